@@ -52,3 +52,21 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 
 	m.waitHosts("state:in-sync -app:web", 1)
 }
+
+func TestEditOfWhatASiteOwnsIsMarked(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Owned")
+	s.Do("POST", "{O}/_apply", `{"site": "shop", "writes": [
+		{"method": "POST", "path": "/organizations/Owned/applications/", "body": {"name": "web"}},
+		{"method": "POST", "path": "/organizations/Owned/roles/", "body": {"name": "front", "q": "*"}},
+		{"method": "POST", "path": "/organizations/Owned/settings/", "body": {"key": "port", "value": 80}}]}`)
+	p := s.Open("{O}/applications/web")
+	p.See("Site shop")
+	p.Visit("{O}/settings?key=port")
+	p.See("Site shop owns this setting")
+	p.Visit("{O}/roles")
+	p.Click("Actions for front")
+	p.Click("Edit")
+	p.Click("web")
+	p.Wait(`document.querySelector(".plan .differs")?.innerText.includes("shop")`)
+}

@@ -3,6 +3,7 @@ import { apiPath, withQuery } from "./api.js";
 import { term } from "./query.js";
 import { hostURL, orgURL } from "./router.js";
 import { may } from "./session.js";
+import { apiCommand, command } from "./text.js";
 
 /**
  * @typedef {object} Level
@@ -41,6 +42,12 @@ export function levelAt(org, ...parts) {
   if (collection === "roles") return { ...level, kind: "role", label: "Role", flags, url: screen({ role: name }) };
   const label = collection === "platforms" ? "Platform" : "Distribution";
   return { ...level, kind: "definition", label, flags, url: orgURL(org, collection, name, "settings") };
+}
+
+/** Returns the command line for the settings of a level. Host groups have no commands, so theirs sends the request. */
+export function levelCommand(level, words, { method, path = `${level.path}/settings/` }) {
+  if (level.kind !== "hostgroup") return command(...words, level.flags);
+  return apiCommand(method, path, {}, { f: ["POST", "PUT"].includes(method) && "request.yaml" });
 }
 
 /** Returns the level of a candidate in an explanation. @param {import("../types.js").Candidate} candidate @returns {Level} */

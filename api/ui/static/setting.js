@@ -77,14 +77,19 @@ export function fromForm(key, form, schema, existing) {
   };
 }
 
-/** Returns the arguments of `muster setting` that write a setting. A secret is never an argument. */
-export function settingArguments(setting, schema, existing) {
-  if (setting.generate === LENGTH.default && !setting.schema?.final) return ["set", setting.key, { generate: true }];
-  if (setting.hosts && !setting.schema) return ["set", setting.key, { hosts: setting.hosts }];
-  if (setting.link || setting.property || setting.generate || setting.schema)
-    return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
-  const isText = typeof setting.value === "string";
-  if (hasSecrets(schema)) return ["set", setting.key, "-", { string: isText, json: !isText }];
-  if (isText && /^[^-]/.test(setting.value)) return ["set", setting.key, setting.value, { string: true }];
-  return ["set", setting.key, JSON.stringify(setting.value ?? null), { json: true }];
+/** Returns the words of the command that writes a setting. A secret is never an argument. */
+export function settingWords(setting, schema) {
+  const { key = "KEY", value, generate, hosts } = setting;
+  if (generate && !setting.schema?.final)
+    return ["secret", "set", key, { generate: true, length: generate !== LENGTH.default && generate }];
+  if (hosts && !setting.schema) return ["setting", "set", key, { hosts }];
+  const assignment = (text) => (key.includes("=") ? [key, text] : [`${key}=${text}`]);
+  const isText = typeof value === "string";
+  const isPlainValue = !setting.link && !setting.property && !generate && !hosts;
+  const isAllSecret = isSecret(setting.schema ?? schema) && !setting.schema?.final;
+  if (isPlainValue && isAllSecret) return ["secret", "set", key, "-", { json: !isText }];
+  if (!isPlainValue || setting.schema) return ["setting", "set", key, { f: "setting.yaml" }];
+  if (hasSecrets(schema)) return ["setting", "set", key, "-", { string: isText, json: !isText }];
+  if (isText && value !== "-") return ["setting", "set", ...assignment(value), { string: true }];
+  return ["setting", "set", ...assignment(JSON.stringify(value ?? null)), { json: true }];
 }

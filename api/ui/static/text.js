@@ -54,16 +54,20 @@ export function shellWord(word) {
   return `'${escaped.replace(/[\0-\t\v-\x1f\x7f]/g, spell)}'`;
 }
 
+/** OFF is the value of a flag that turns something off, as in --locked=false. */
+export const OFF = Symbol("off");
+
 /** flags returns the flags of a command line, each after a space. Empty values are left out, and true gives the flag alone. */
 function flags(values) {
-  const short = { org: "-O", env: "-E", q: "-q", f: "-f" };
+  const spelled = { q: "-l", f: "-f", application: "--app" };
+  const argument = (value) => (value === true ? "" : value === OFF ? "=false" : ` ${shellWord(value)}`);
   return Object.entries(values)
     .filter(([, value]) => value || value === 0)
-    .map(([name, value]) => ` ${short[name] ?? `--${name}`}${value === true ? "" : ` ${shellWord(value)}`}`)
+    .map(([name, value]) => ` ${spelled[name] ?? `--${name}`}${argument(value)}`)
     .join("");
 }
 
-/** command returns a command line of words and objects with flags. A name like "--api=x" comes after "--", so that it is no flag. */
+/** command returns a command line of words and objects with flags. A name like "--server=x" comes after "--", so that it is no flag. */
 export function command(...words) {
   const isFlags = (word) => typeof word === "object";
   const join = (parts) => parts.map((word) => (isFlags(word) ? flags(word) : ` ${shellWord(word)}`)).join("");
@@ -72,6 +76,21 @@ export function command(...words) {
   if (dashed < 0) return `muster${join(given)}`;
   const rest = given.splice(dashed);
   return `muster${join(given)}${join(rest.filter(isFlags))} --${join(rest.filter((word) => !isFlags(word)))}`;
+}
+
+/** commandOf returns the command that manages a kind of object, such as "app" for "application". */
+export const commandOf = (kind) => ({ application: "app", environment: "env" })[kind] ?? kind;
+
+/** definitionCommand returns a command for an application, platform or distribution, which `owner` names as {org, KIND: name}. */
+export function definitionCommand(verb, { org, ...owner }, values = {}) {
+  const [[kind, name]] = Object.entries(owner);
+  return command(commandOf(kind), verb, name, { ...values, org });
+}
+
+/** apiCommand returns the command line for a request that has no command of its own. `fields` are the strings of its body. */
+export function apiCommand(method, path, fields = {}, values = {}) {
+  const given = Object.entries(fields).filter(([, value]) => value);
+  return command("api", method, path.slice(1), ...given.map(([key, value]) => ({ field: `${key}=${value}` })), values);
 }
 
 /** withFlags adds flags to a command line, before its "--" if it has one. */

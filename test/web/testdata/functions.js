@@ -40,12 +40,14 @@ async (load) => {
   );
   check(() => [0, 1, 1234567].map((n) => ui.count(n, "host")), ["0 hosts", "1 host", "1,234,567 hosts"]);
   check(() => ["agent offline", "site.conf drifted"].map(ui.sentence), ["Agent offline", "site.conf drifted"]);
-  check(() => ui.command("set", "--api=http://evil", "-", { org: "o" }), "muster set -O o -- --api=http://evil -");
+  check(() => ui.command("set", "--server=http://evil", "-", { org: "o" }), "muster set --org o -- --server=http://evil -");
   check(() => ui.withFlags(ui.command("set", "a -- b", -1), { batch: 2 }), "muster set 'a -- b' --batch 2 -- -1");
-  check(() => ui.withFlags(ui.command("it's", { q: "--" }), { batch: 2 }), `muster 'it'\\''s' -q '--' --batch 2`);
+  check(() => ui.withFlags(ui.command("it's", { q: "--" }), { batch: 2 }), `muster 'it'\\''s' -l '--' --batch 2`);
   check(() => ui.shellWord("a\x03b\\c"), String.raw`'a'"$(printf '\3')"'b'\\'c'`);
   check(() => ui.validate(ui.formOf({ constructor: { type: "string", required: true } }), {}), ["This is required."]);
-  check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' -O 'b c' --all`);
+  check(() => ui.definitionCommand("edit", { application: "web", org: "o" }, { locked: ui.OFF }), "muster app edit web --locked=false --org o");
+  check(() => ui.apiCommand("POST", "/groups/", { name: "a b", description: "" }), "muster api POST groups/ --field 'name=a b'");
+  check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' --org 'b c' --all`);
   check(() => ui.csv([["=1+1;=2", 'a,"b"', -1, undefined]]), `'=1+1;'=2,"a,""b""",-1,\n`);
 
   check(() => ui.match("/o/:org/hosts/:env/:host/:tab?", ui.hostURL("a b", "?#", "é")), { org: "a b", env: "?#", host: "é" });

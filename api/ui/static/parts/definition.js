@@ -5,7 +5,7 @@ import { useData } from "../live.js";
 import { term } from "../query.js";
 import { orgURL } from "../router.js";
 import { may, maySomewhere } from "../session.js";
-import { command, number, sentence } from "../text.js";
+import { apiCommand, command, commandOf, definitionCommand, number, sentence, OFF } from "../text.js";
 import { chooseUpload, useDocument } from "./edit-form.js";
 import { ErrorMessage } from "./error.js";
 import { List } from "./list.js";
@@ -50,9 +50,9 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tab
   const add =
     may("edit", org) &&
     html`<button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>`;
-  const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
+  const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(commandOf(kind), "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
   return html`
-    <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
+    <${Page} title=${sentence(`${kind}s`)} command=${command(commandOf(kind), "list", { org })}>${source.data?.items.length > 0 && add}<//>
     ${tabs}
     <${List} source=${source} noun=${kind} columns=${all} empty=${empty} />
   `;
@@ -81,13 +81,13 @@ function actionsOf({ org, kind, name, path, doc }) {
       text: `Nobody can change or delete a locked ${kind}.`,
       verb: sentence(action),
       request: { method: "POST", path: `${path}/${action}` },
-      command: command(kind, action, name, { org }),
+      command: command(commandOf(kind), "edit", name, { locked: !doc.locked || OFF, org }),
     });
   const picture = () =>
     chooseUpload({
       title: `Picture of ${name}`,
       path: `${path}/thumb`,
-      command: command(kind, "thumb", "upload", name, "picture.png", { org }),
+      command: apiCommand("POST", `${path}/thumb`, {}, { upload: "picture.png" }),
     });
   return named.toSpliced(-1, 0, { label: "Upload picture", run: picture, refused }, { label: sentence(action), run: lock });
 }
@@ -103,10 +103,10 @@ export function DefinitionPage({ org, kind, name, tab, tabs, Note }) {
   const current = Object.hasOwn(tabs, tab) ? tab : Object.keys(tabs)[0];
   const props = { org, kind, name, path, doc, source, flags: { [kind]: name, org }, writable: may("edit", org) && !doc?.locked };
   const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: orgURL(org, `${kind}s`, name, id) }));
-  const noun = { files: "file", parameters: "parameter", settings: "setting" }[current];
-  const line = noun
-    ? command(noun, "list", props.flags)
-    : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
+  const line =
+    current === "settings"
+      ? command("setting", "list", props.flags)
+      : definitionCommand(["images", "machines"].includes(current) ? current : "show", props.flags);
   const note = html`
     ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
     <${SiteTag} site=${doc?.site} /> ${doc && Note && html`<${Note} ...${props} />`}

@@ -17,7 +17,6 @@ const fields = {
 
 /** Opens the form for the mode of the object at `path`. `flags` name it on the command line; with `org` alone it is the organization. */
 export function editDriftMode(name, path, flags) {
-  const noEnvironment = flags.env || flags.application ? "" : " --no-environment";
   openEdit({
     title: `Drift mode of ${name}`,
     path,
@@ -25,7 +24,6 @@ export function editDriftMode(name, path, flags) {
     pick: ({ drift = "", driftAttempts, driftWait }) => ({ drift, driftAttempts, driftWait }),
     toRequest: ({ drift = "", driftAttempts = 0, driftWait = 0 }) => ({ body: { drift, driftAttempts, driftWait } }),
     command: ({ drift, driftAttempts, driftWait }) =>
-      command("drift", "mode", drift || "inherit", { attempts: driftAttempts, backoff: driftWait && `${driftWait}s` }, flags) +
-      noEnvironment,
+      command("drift", "mode", drift || "inherit", { attempts: driftAttempts, backoff: driftWait && `${driftWait}s` }, flags),
   });
 }

@@ -94,7 +94,7 @@ export function Entries({ definition, collections }) {
     confirmWrite({
       title: `Move ${entry.name} up`,
       verb: "Move",
-      command: command("application", "edit", name, { org }),
+      command: command("app", "edit", name, { org }),
       request: { method: "PUT", path, etag: source.etag, body: { resources: doc.resources.toSpliced(at, 1).toSpliced(at - 1, 0, entry) } },
     });
   const menu = (entry) => {

@@ -25,7 +25,7 @@ export function FactReview({ org, doc }) {
       verb: label,
       danger: verb === "approve",
       request: { method: "PUT", path: withQuery(`${path}/_${verb}`, { review: review.id }) },
-      command: command("inventory", "fact", verb, doc.name, review.id, { org, env: doc.environment }),
+      command: command("host", "facts", doc.name, { [verb]: review.id, org, env: doc.environment }),
     });
   const secrets = review?.secrets.join(", ") || "no new secrets";
   const status = doc.factReview === "rejected" ? "They were rejected." : "They are waiting for approval.";

@@ -39,6 +39,9 @@ export function editGates(org, { name, path }) {
     schema: formOf(fields),
     pick: ({ gates }) => gates ?? {},
     toRequest: (gates) => ({ body: { gates } }),
-    command: command("environment", "edit", name, { org }),
+    command: ({ approvalAbove, maxHosts, windows = [] }) =>
+      command("env", "gates", name, { "approval-above": approvalAbove, "max-hosts": maxHosts }, ...windows.map((window) => ({ window })), {
+        org,
+      }),
   });
 }

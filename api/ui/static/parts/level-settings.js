@@ -1,7 +1,8 @@
 import { html } from "../vendor/preact.js";
+import { levelCommand } from "../levels.js";
 import { param, urlWith } from "../router.js";
 import { brief, hasSecrets, MASK } from "../schema.js";
-import { command, count } from "../text.js";
+import { count } from "../text.js";
 import { useDocument } from "./edit-form.js";
 import { Icon } from "./icon.js";
 import { List } from "./list.js";
@@ -57,7 +58,7 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   ];
   const empty = html`
     <${EmptyState} title="No settings here" text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."
-      command=${level.writable && command("setting", "set", "KEY", "VALUE", level.flags)}>
+      command=${level.writable && levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })}>
       ${level.writable && !param("add") && html`<a class="btn primary" href=${urlWith({ add: "1" })}>Add setting</a>`}
     <//>
   `;

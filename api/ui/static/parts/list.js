@@ -47,7 +47,18 @@ export function useSteadyOrder(rows, rowKey, view) {
  * items. With actions, a function that returns buttons for the selected rows, rows can be selected. body replaces the table. filters replaces the query
  * field, for a list that the server filters.
  */
-export function List({ source, rows = source.data?.items, columns, noun = "item", empty, rowKey = defaultKey, actions, body, filters, children }) {
+export function List({
+  source,
+  rows = source.data?.items,
+  columns,
+  noun = "item",
+  empty,
+  rowKey = defaultKey,
+  actions,
+  body,
+  filters,
+  children,
+}) {
   const [limit, setLimit] = useState(pageSize);
   const [keys, setKeys] = useState([]);
   const [query, sort] = [param("q"), param("sort")];

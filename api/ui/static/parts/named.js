@@ -1,8 +1,8 @@
 // The actions that all named objects of an organization have: applications, platforms, distributions, environments and host groups.
-import { orgPath } from "../api.js";
+import { orgPath, withQuery } from "../api.js";
 import { navigate } from "../router.js";
 import { formOf, textField } from "../schema.js";
-import { command } from "../text.js";
+import { apiCommand, command, commandOf } from "../text.js";
 import { editDriftMode } from "./drift-mode.js";
 import { confirmDelete, openEdit } from "./edit-form.js";
 
@@ -11,13 +11,19 @@ export const namedFields = { name: textField("Name", { required: true }), descri
 
 const nounOf = (kind) => (kind === "hostgroup" ? "host group" : kind);
 
+/** Returns the command line that acts on an object. Host groups exist only for ComodIT and have no commands, so theirs sends the request. */
+const lineOf = (kind, words, { method, path, fields = {} }) =>
+  kind === "hostgroup" ? apiCommand(method, path, fields) : command(commandOf(kind), ...words);
+
 /** Opens the form that adds an object. `urlOf(name)` is its screen; `more` overrides properties of the EditDialog. */
 export function addNamed(org, kind, urlOf, more = {}) {
+  const path = orgPath(org, `${kind}s`, "");
   openEdit({
     title: `Add ${nounOf(kind)}`,
-    path: orgPath(org, `${kind}s`, ""),
+    path,
     schema: formOf(namedFields),
-    command: ({ name, description }) => command(...nounOf(kind).split(" "), "create", name, { org, description }),
+    command: ({ name, description }) =>
+      lineOf(kind, ["create", name, { org, description }], { method: "POST", path, fields: { name, description } }),
     onDone: ({ name }) => navigate(urlOf(name)),
     ...more,
   });
@@ -34,7 +40,7 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       onDone,
       schema: formOf(namedFields),
       pick: (doc) => ({ name: doc.name, description: doc.description }),
-      command: command(...nounOf(kind).split(" "), "edit", name, { org }),
+      command: (fields) => lineOf(kind, ["edit", name, { org }], { method: "PUT", path, fields }),
     });
   const clone = () =>
     openEdit({
@@ -44,14 +50,15 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       onDone,
       schema: formOf({ name: namedFields.name }),
       toRequest: (query) => ({ method: "PUT", query, body: undefined }),
-      command: (value) => command(...nounOf(kind).split(" "), "clone", name, value.name, { org }),
+      command: (value) =>
+        lineOf(kind, ["create", value.name, { from: name, org }], { method: "PUT", path: withQuery(`${path}/_clone`, value) }),
     });
   const remove = () =>
     confirmDelete({
       title: `Delete ${nounOf(kind)} ${name}`,
       path,
       typeName,
-      command: command(...nounOf(kind).split(" "), "delete", name, { org }),
+      command: lineOf(kind, ["delete", name, { org }], { method: "DELETE", path }),
       onDone: () => navigate(urlOf("")),
     });
   const driftFlag = { application: "application", environment: "env" }[kind];

@@ -35,7 +35,7 @@ export function editQuota({ organization, quota }) {
       fields: Object.fromEntries(Object.entries(limits).map(field)),
       initial: quota,
       request: (body) => ({ method: "PUT", path: apiPath("quotas", organization), body }),
-      command: () => command("organization", "quota", "update", organization, { f: "quota.yaml" }),
+      command: () => command("org", "quota", organization, { f: "quota.yaml" }),
     });
   return { label: "Edit quota", run };
 }

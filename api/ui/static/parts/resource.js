@@ -31,8 +31,8 @@ export function FileDiff({ org, env, host, resource, version }) {
   const { data, error } = isRevealed && revealed.data ? revealed : masked;
   const reveal = () =>
     send({ path, query: { reveal: true }, reveal: true })
-      .catch((refusal) => ({ data: undefined, error: refusal }))
-      .then((answer) => setRevealed({ of: path + version, data: answer.data, error: answer.error }));
+      .then((answer) => setRevealed({ of: path + version, data: answer.data, error: undefined }))
+      .catch((refusal) => setRevealed({ of: path + version, data: undefined, error: refusal }));
   if (!allowed) return html`<p class="muted">Only the groups users and admin see the lines, since a file may contain secrets.</p>`;
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
   if (!data) return html`<p class="muted">Asking the agent for the file</p>`;

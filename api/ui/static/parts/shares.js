@@ -1,10 +1,11 @@
 // Shared secrets and isolated environments.
 import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
+import { levelCommand } from "../levels.js";
 import { useData } from "../live.js";
 import { formOf, textField } from "../schema.js";
 import { may } from "../session.js";
-import { command } from "../text.js";
+import { command, OFF } from "../text.js";
 import { openEdit } from "./edit-form.js";
 import { Card } from "./page.js";
 import { Table } from "./table.js";
@@ -27,7 +28,8 @@ export function shareSecret(level, key) {
     path: orgPath(level.flags.org, "_share"),
     schema: formOf({ with: textField("Share with", { required: true, description }) }),
     toRequest: (value) => ({ body: { setting: `${prefixOf(level)}settings/${key}`, with: value.with } }),
-    command: (value) => command("setting", "share", key, { ...level.flags, with: value.with }),
+    command: (value) =>
+      levelCommand(level, ["secret", "share", key, { with: value.with }], { method: "POST", path: orgPath(level.flags.org, "_share") }),
   });
 }
 
@@ -40,7 +42,13 @@ export function isolationAction(org, { name, path }, isolated) {
     : "It will only receive organization secrets that are shared with it. The ones that its machines have stay shared.";
   const request = { method: "PUT", path: `${path}/_${verb}` };
   const run = () =>
-    confirmWrite({ title: `${label}: ${name}`, verb: label, text, request, command: command("environment", verb, name, { org }) });
+    confirmWrite({
+      title: `${label}: ${name}`,
+      verb: label,
+      text,
+      request,
+      command: command("env", "edit", name, { isolated: !isolated || OFF, org }),
+    });
   return { label, run, refused: isolated && !may("admin", org) ? "Only an administrator of the organization may do this." : "" };
 }
 

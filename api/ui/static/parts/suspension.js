@@ -15,7 +15,7 @@ export function suspension(name) {
       danger: true,
       fields: { reason: textField("Reason", { required: true, description }) },
       request: (body) => ({ method: "PUT", path: apiPath("suspensions", name), body }),
-      command: ({ reason }) => command("organization", "suspend", name, { reason }),
+      command: ({ reason }) => command("org", "suspend", name, { reason }),
       onDone: loadAccount,
     });
   return { label: "Suspend", danger: true, run };
@@ -29,7 +29,7 @@ export function resumption(name) {
       text: "Its users and keys work again, and the changes, commands and jobs that have waited begin.",
       verb: "Resume organization",
       request: { method: "DELETE", path: apiPath("suspensions", name) },
-      command: command("organization", "resume", name),
+      command: command("org", "resume", name),
       onDone: loadAccount,
     });
   return { label: "Resume", run };

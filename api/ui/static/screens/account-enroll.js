@@ -11,7 +11,7 @@ export default function Enrollment() {
   const { username, totp } = account.value;
   const token = new URLSearchParams(location.hash.slice(1)).get("token");
   const submit = () => send({ method: "POST", path: "/account/totp/_enroll", body: { token } }).then(confirmCodes);
-  const line = command("account", "codes", "enroll");
+  const line = command("account", "mfa", "enroll");
   let content = html`
     <${DirectForm} verb="Show secret" submit=${submit} command=${line}>
       <p>Have your authenticator app ready: the link works only once.</p>

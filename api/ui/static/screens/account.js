@@ -31,7 +31,7 @@ function turnCodesOn() {
   changeLogin({
     title: "Turn on one-time codes",
     verb: "Show secret",
-    command: command("account", "codes", "begin"),
+    command: command("account", "mfa", "begin"),
     request: () => ({ method: "POST", path: "/account/totp" }),
     onDone: confirmCodes,
   });
@@ -47,7 +47,7 @@ export function confirmCodes({ data }) {
       <${Copyable} values=${{ Secret: data.secret, "Address for the app": data.uri }} />
     `,
     fields: codeField,
-    command: command("account", "codes", "confirm"),
+    command: command("account", "mfa", "confirm"),
     submit: (body) => send({ method: "PUT", path: "/account/totp/_confirm", body }).then(loadAccount),
   });
 }
@@ -57,7 +57,7 @@ function turnCodesOff() {
     title: "Turn off one-time codes",
     verb: "Turn off",
     fields: codeField,
-    command: command("account", "codes", "off"),
+    command: command("account", "mfa", "off"),
     request: ({ code }) => ({ method: "DELETE", path: "/account/totp", headers: { "X-ComodIT-TotpToken": code } }),
     onDone: loadAccount,
   });

@@ -30,7 +30,7 @@ function FirstEnvironment({ org }) {
   const [name, setName] = useState("Production");
   const request = name ? { method: "POST", path: orgPath(org, "environments", ""), body: { name } } : null;
   return html`
-    <${WriteForm} request=${request} verb="Create environment" command=${command("environment", "create", name, { org })}>
+    <${WriteForm} request=${request} verb="Create environment" command=${command("env", "create", name, { org })}>
       <${Field} label="Environment" help="Each host belongs to an environment. There is none yet." value=${name} onInput=${setName} />
     <//>
   `;
@@ -51,7 +51,7 @@ export function Enroll({ org }) {
     return html`<p class="padded muted">To enroll an existing machine, ask someone who can deploy to the environment for the command.</p>`;
   const request = { method: "POST", path: orgPath(org, "environments", env, "enrolltokens", ""), body: { uses: 0, expires: "24h" } };
   return html`
-    <${WriteForm} request=${request} verb="Create command" command=${command("enroll-token", "create", { org, env })}
+    <${WriteForm} request=${request} verb="Create command" command=${command("token", "create", { org, env })}
       onDone=${(answer) => setCreated({ token: answer.data, before: total })}>
       <${Field} label="Environment" help="One command installs the agent, and makes each machine a host of this environment."
         options=${environments} value=${env} onInput=${setChosen} />

@@ -31,10 +31,10 @@ function LibraryEntry({ entry: { name, description, definition } }) {
 function writeOf(org, entry, { name, description }) {
   if (!entry) {
     const request = { method: "POST", path: orgPath(org, "applications", ""), body: { format: 2, name, description } };
-    return { request, line: command("application", "create", { f: `${name}.yaml`, org }) };
+    return { request, line: command("app", "create", { f: `${name}.yaml`, org }) };
   }
   const request = { method: "POST", path: orgPath(org, "purchased", "applications", ""), body: { published: entry.uuid, name } };
-  return { request, line: command("application", "library", "add", entry.name, { name: name !== entry.name && name, org }) };
+  return { request, line: command("library", "add", entry.name, { name: name !== entry.name && name, org }) };
 }
 
 /** AddApplication calls onDone with the name of the new application. initial names the library's application to start with. */

@@ -110,7 +110,7 @@ function Document({ definition, source, stored }) {
       ${
         writable &&
         html`<${SaveText} edit=${edit} source=${source} request=${request} path="definition.yaml" onError=${onError}
-          command=${command("application", "edit", name, { org })} />`
+          command=${command("app", "edit", name, { org })} />`
       }
     <//>
   `;

@@ -16,5 +16,5 @@ export default function Install({ org, application, onClose }) {
   return html`<${EditDialog} title="Install ${application}" verb="Install" path=${orgPath(org, "rollouts", "_start")} onClose=${onClose}
     schema=${formOf({ q: textField("Hosts", { required: true, code: true, description, examples }) })}
     toRequest=${({ q }) => ({ body: { q, action: "install", application, yes: true } })}
-    command=${({ q }) => command("host", "install", application, { q, org })} />`;
+    command=${({ q }) => command("app", "install", application, { q, org })} />`;
 }

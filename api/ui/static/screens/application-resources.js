@@ -4,7 +4,7 @@ import { apiPath } from "../api.js";
 import { conditionColumn } from "../format2.js";
 import { useData } from "../live.js";
 import { formOf, textField, toText } from "../schema.js";
-import { command, sentence } from "../text.js";
+import { definitionCommand, sentence } from "../text.js";
 import { itemActions } from "../parts/application-items.js";
 import { menuColumn } from "../parts/definition.js";
 import { chooseUpload } from "../parts/edit-form.js";
@@ -84,7 +84,7 @@ function Resources({ definition, kind }) {
     chooseUpload({
       title: `Replace tree ${tree.name}`,
       path: path + apiPath("trees", tree.name, "content"),
-      command: command("application", "tree", "upload", tree.name, "PATH", flags),
+      command: definitionCommand("edit", flags, { "upload-tree": `${tree.name}=PATH` }),
     });
   const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
   const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;

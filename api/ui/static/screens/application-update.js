@@ -32,7 +32,7 @@ export default function UpdateApplication({ org, name, onClose }) {
   const request = loaded && (force || !copy.data?.edited) ? { method: "PUT", path, body: { forceUpdate: force } } : null;
   return html`
     <${WriteDialog} title="Update ${name} from the library" verb="Update" wide request=${request} danger=${force} onClose=${onClose}
-      command=${command("application", "library", "update", name, { force, org })}>
+      command=${command("library", "upgrade", name, { force, org })}>
       <${ErrorMessage} error=${copy.error ?? ours.error ?? theirs.error} />
       <p class="muted">Red lines are removed, green lines are added. Settings, the name and the drift mode stay.</p>
       <div class="entry tall">

@@ -96,7 +96,7 @@ export default function Audit({ org }) {
     <//>
   `;
   return html`
-    <${Page} title="Audit" command=${command("log", "audit", { org, ...flags, secrets: read === "true", refused: refused === "true" })}>${button(exporting)}<//>
+    <${Page} title="Audit" command=${command("audit", "list", { org, ...flags, secrets: read === "true", refused: refused === "true" })}>${button(exporting)}<//>
     ${!org && html`<${SiteTabs} current="audit" />`}
     <div class="toolbar">
       <${QueryField} label="Filter records" placeholder="Filter by text, actor:NAME, kind:setting or since:24h" value=${param("q")}

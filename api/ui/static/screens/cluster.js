@@ -82,7 +82,7 @@ function saveSnapshot() {
         apart from the snapshots: <code>muster cluster key export muster.keys</code>
       </p>
     `,
-    command: command("cluster", "snapshot", "save", "muster.snapshot"),
+    command: command("backup", "save", "muster.snapshot"),
     submit: () => download({ path: "/cluster/snapshot" }, "muster.snapshot"),
   });
 }

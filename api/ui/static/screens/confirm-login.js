@@ -11,7 +11,7 @@ function CodeForm() {
   const fields = { code: textField("One-time code", { required: true, description: "The six digits of your authenticator app." }) };
   const submit = ({ code }) =>
     send({ method: "POST", path: "/account/totp/_verify", body: { code: code.replaceAll(" ", "") }, anonymous: true }).then(signedIn);
-  return html`<${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "codes", "verify")} />`;
+  return html`<${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "mfa", "verify")} />`;
 }
 
 /** The provider opens in another tab, so that this one keeps its input. */

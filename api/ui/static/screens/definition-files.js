@@ -6,7 +6,7 @@ import { authored, conditionText, fromPartForm, isFormat2, partForm, written } f
 import { useData } from "../live.js";
 import { param, setParams, urlWith } from "../router.js";
 import { formOf, textField } from "../schema.js";
-import { command } from "../text.js";
+import { definitionCommand } from "../text.js";
 import { chooseUpload, confirmDelete, openEdit, upload } from "../parts/edit-form.js";
 import { Editor } from "../parts/editor.js";
 import { ErrorMessage } from "../parts/error.js";
@@ -69,7 +69,7 @@ function editFile(definition, file) {
     pick: file && ((doc) => ({ ...doc, version: undefined })),
     schema: fileForm(definition, file),
     toRequest: (value, stored) => ({ body: withCleared(fromPartForm(value), stored) }),
-    command: ({ name, path, owner, group, mode }) => command("file", file ? "update" : "create", name, { path, owner, group, mode }, flags),
+    command: definitionCommand("edit", flags),
     onDone: ({ name }) => setParams({ file: name }),
   });
 }
@@ -94,8 +94,12 @@ function fileActions(definition, file) {
   const path = filePath(definition.path, file);
   const download = () => Object.assign(document.createElement("a"), { href: `/api${path}/content`, download: file.name }).click();
   const replace = () =>
-    chooseUpload({ title: `Replace ${file.name}`, path: `${path}/content`, command: command("file", "upload", file.name, "PATH", flags) });
-  const remove = () => confirmDelete({ title: `Delete file ${file.name}`, path, command: command("file", "delete", file.name, flags) });
+    chooseUpload({
+      title: `Replace ${file.name}`,
+      path: `${path}/content`,
+      command: definitionCommand("edit", flags, { upload: `${file.name}=PATH` }),
+    });
+  const remove = () => confirmDelete({ title: `Delete file ${file.name}`, path, command: definitionCommand("edit", flags) });
   return [
     writable && { label: "Edit properties", run: () => editFile(definition, file) },
     writable && { label: "Upload content", run: replace },
@@ -156,7 +160,7 @@ function File({ definition, file }) {
     <${Card} class="workbench" title=${file.name} note=${note} actions=${menu}>
       <${ErrorMessage} error=${source.error} />
       ${without ? html`<${EmptyState} text=${without} />` : panes}
-      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${command("file", "upload", file.name, "PATH", flags)} />`}
+      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${definitionCommand("edit", flags, { upload: `${file.name}=PATH` })} />`}
       ${writable && !without && !file.verbatim && !edit.dirty && html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`}
     <//>
   `;
@@ -170,7 +174,7 @@ export default function Files(definition) {
     return html`
       <${Card}>
         <${EmptyState} title="No files yet" text="A file is a template. Muster fills in the settings of each host."
-          command=${command("file", "create", "NAME", flags)}>${add("btn primary")}<//>
+          command=${definitionCommand("edit", flags)}>${add("btn primary")}<//>
       <//>
     `;
   }

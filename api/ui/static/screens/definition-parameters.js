@@ -3,7 +3,7 @@ import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
 import { allowTemplates, isFormat2 } from "../format2.js";
 import { describe, formOf, textField, typeOf } from "../schema.js";
-import { command } from "../text.js";
+import { definitionCommand } from "../text.js";
 import { menuColumn } from "../parts/definition.js";
 import { confirmDelete, openEdit } from "../parts/edit-form.js";
 import { defaultText } from "../parts/library.js";
@@ -76,13 +76,13 @@ export default function Parameters({ path, doc, flags, writable }) {
           generate: generate ?? (parameter?.generate && 0),
         },
       }),
-      command: ({ name, key }) => command("parameter", parameter ? "update" : "create", name || key, { f: "parameter.yaml" }, flags),
+      command: definitionCommand("edit", flags),
     });
   const remove = (parameter) =>
     confirmDelete({
       title: `Delete parameter ${parameter.name}`,
       path: pathOf(parameter),
-      command: command("parameter", "delete", parameter.name, flags),
+      command: definitionCommand("edit", flags),
     });
   const keyCell = (row) => (writable ? html`<button class="name" onClick=${() => edit(row)}>${row.key}</button>` : row.key);
   const columns = [
@@ -99,7 +99,7 @@ export default function Parameters({ path, doc, flags, writable }) {
   const add = (style) => writable && html`<button class=${style} onClick=${() => edit()}>Add parameter</button>`;
   const empty = html`
     <${EmptyState} title="No parameters yet" text="A parameter declares a setting that templates use, with its type and its default."
-      command=${command("parameter", "create", { f: "parameter.yaml" }, flags)}>${add("btn primary")}<//>
+      command=${definitionCommand("edit", flags)}>${add("btn primary")}<//>
   `;
   return html`
     ${doc.parameters.length > 0 && html`<div class="tab-actions">${add("btn")}</div>`}

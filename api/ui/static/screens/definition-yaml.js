@@ -4,7 +4,7 @@ import { STRICT } from "../api.js";
 import { useEdit } from "../draft.js";
 import { authored } from "../format2.js";
 import { same, typeOf } from "../schema.js";
-import { command, sentence } from "../text.js";
+import { command, commandOf, sentence } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
 import { CopyButton } from "../parts/copy.js";
 import { Editor } from "../parts/editor.js";
@@ -56,7 +56,7 @@ export default function DefinitionYAML({ org, kind, name, path, doc, source, wri
         <${Editor} label="Definition" path="definition.yaml" value=${edit.value} onChange=${writable && edit.set} error=${error} />
       </div>
       <${ErrorMessage} error=${edit.dirty && !edit.conflict && error} />
-      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path="definition.yaml" command=${command(kind, "edit", name, { org })} />`}
+      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path="definition.yaml" command=${command(commandOf(kind), "edit", name, { org })} />`}
     <//>
   `;
 }

@@ -21,7 +21,7 @@ export async function revokeWaiver(org, { environment: env, host, resource, path
     verb: "Revoke",
     text: "The drift counts again. If the resource is enforced, the agent corrects it.",
     request: { method: "PUT", path: hostPath(org, env, host, "drift", "_revoke"), body: { resource } },
-    command: command("drift", "revoke", host, resource, { org, env }),
+    command: command("drift", "waive", host, resource, { revoke: true, org, env }),
   });
 }
 

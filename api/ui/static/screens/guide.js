@@ -67,7 +67,7 @@ function Configure({ org, host }) {
   };
   return html`
     <${WriteForm} key="install" verb="Install example" request=${exists ? request : null}
-      command=${command("host", "install", host.name, example.name, { org, env: host.environment })}>
+      command=${command("app", "install", example.name, host.name, { org, env: host.environment })}>
       <p>Every write shows its plan first. This one puts the example on ${host.name}.</p>
     <//>
   `;
@@ -96,7 +96,7 @@ function CauseDrift({ org, host }) {
       title: "Edit the file with a script",
       verb: "Run script",
       request: { method: "PUT", path: hostPath(org, env, name, "applications", example.name, "handler", "edit", "_run") },
-      command: command("host", "run-handler", name, example.name, "edit", { org, env }),
+      command: command("app", "run-handler", example.name, "edit", name, { org, env }),
     });
   return html`
     <p class="padded">Edit <code>${greeting}</code> on ${name} by hand, or let the example's script add a line to it.</p>
@@ -150,7 +150,7 @@ export default function Guide({ org }) {
   const hostLink = host && html`<a class="link" href=${hostURL(org, host.environment, host.name)}>${host.name} is connected</a>`;
   return html`
     <div class="guide">
-      <${Page} title="Get started" note="Three steps, about two minutes" command=${command("enroll-token", "create", { org })}>
+      <${Page} title="Get started" note="Three steps, about two minutes" command=${command("token", "create", { org })}>
         ${host && html`<button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>${repaired ? "Go to the overview" : "Skip the guide"}</button>`}
       <//>
       <ol class="stack">

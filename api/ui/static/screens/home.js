@@ -13,7 +13,7 @@ function FirstOrganization() {
   const request = name ? { method: "POST", path: "/organizations/", query: { populate: true }, body: { name } } : null;
   return html`
     <${Card} class="guide" title="Create your organization">
-      <${WriteForm} request=${request} verb="Create organization" command=${command("organization", "create", name, { populate: true })}
+      <${WriteForm} request=${request} verb="Create organization" command=${command("org", "create", name, { populate: true })}
         onDone=${loadAccount}>
         <${Field} label="Name" help="An organization has its own hosts, applications and people." value=${name} onInput=${setName} />
       <//>
@@ -36,7 +36,7 @@ export default function Home() {
   useLayoutEffect(() => org && navigate(orgURL(org), { replace: true }), [org]);
   if (org) return null;
   return html`
-    <${Page} title="Welcome to Muster" command="muster organization list" />
+    <${Page} title="Welcome to Muster" command="muster org list" />
     <${account.value.admin ? FirstOrganization : NoOrganization} />
   `;
 }

@@ -91,7 +91,7 @@ const actions = {
     verb: "Install",
     title: "Install application",
     fields: ({ applications }) => [{ name: "application", label: "Application", options: applications?.map((app) => app.name) }],
-    words: ({ application }) => ["host", "install", application],
+    words: ({ application }) => ["app", "install", application],
   },
   remove: {
     verb: "Uninstall",
@@ -101,7 +101,7 @@ const actions = {
       { name: "application", label: "Application", options: installed },
       { name: "purge", label: "Also remove what was there before the application", type: "checkbox", optional: true },
     ],
-    words: ({ application, purge }) => ["host", "uninstall", application, { purge }],
+    words: ({ application, purge }) => ["app", "uninstall", application, { purge }],
   },
   handler: {
     verb: "Run handler",
@@ -112,7 +112,7 @@ const actions = {
         { name: "handler", label: "Handler", options: applications && handlers.flatMap((handler) => handler.name || []) },
       ];
     },
-    words: ({ application, handler }) => ["host", "run-handler", application, handler],
+    words: ({ application, handler }) => ["app", "run-handler", application, handler],
   },
   command: {
     verb: "Run",
@@ -134,7 +134,7 @@ const actions = {
       { name: "expires", label: "Wait for offline hosts", placeholder: "10m", optional: true },
     ],
     body: ({ line, scripted, script, ...rest }) => ({ ...rest, argv: argvOf({ line, scripted }), script: scripted ? script : undefined }),
-    words: ({ scripted, as, limit, expires }) => ["run", { script: scripted && "script.sh", as, limit, expires }],
+    words: ({ scripted, as, limit, expires }) => ["run", { script: scripted && "script.sh", as, "max-runtime": limit, expires }],
     argv: argvOf,
   },
   patch: {
@@ -148,7 +148,7 @@ const actions = {
       ...(values.reboot ? [returnField] : []),
     ],
     body: (values) => ({ ...values, for: values.reboot ? values.for : undefined }),
-    words: ({ for: timeout, ...flags }) => ["host", "patch", { ...flags, "reboot-timeout": flags.reboot && timeout }],
+    words: ({ for: timeout, ...flags }) => ["patch", { ...flags, "reboot-timeout": flags.reboot && timeout }],
   },
   reboot: {
     verb: "Reboot",
@@ -158,7 +158,7 @@ const actions = {
     follow: true,
     text: "The agent reboots the machine. A host's turn ends when it is back.",
     fields: () => [returnField],
-    words: (values) => ["host", "reboot", { "reboot-timeout": values.for }],
+    words: (values) => ["reboot", { "reboot-timeout": values.for }],
   },
   set: {
     verb: "Save and apply",
@@ -200,13 +200,13 @@ const actions = {
     words: (values) => ["host", "pause", values],
   },
   resume: { verb: "Resume changes", words: () => ["host", "resume"] },
-  upgrade: { verb: "Upgrade agent", words: () => ["machine", "upgrade-agent"] },
+  upgrade: { verb: "Upgrade agent", words: () => ["agent", "upgrade"] },
   provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["machine", "provision"] },
   power: {
     verb: "Change power state",
     on: "of",
     fields: () => [{ name: "verb", label: "Action", options: powerVerbs }],
-    words: ({ verb }) => ["machine", verb],
+    words: ({ verb }) => (verb === "off" ? ["machine", "stop", { force: true }] : ["machine", verb]),
   },
   lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["machine", "lock"] },
   unlock: { verb: "Unlock", on: "", words: () => ["machine", "unlock"] },

@@ -74,7 +74,7 @@ export default function HostApplications({ org, env, host, path, doc, act, refus
     return html`
       <${Card}>
         <${EmptyState} title="No applications" text="An application puts packages, files and services on a host, and keeps them that way."
-          command=${command("host", "install", host, "APPLICATION", { org, env })}>
+          command=${command("app", "install", "APPLICATION", host, { org, env })}>
           ${act && (refused ?? html`<button class="btn primary" onClick=${() => act("install")}>Install application</button>`)}
         <//>
       <//>

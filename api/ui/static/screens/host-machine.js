@@ -58,7 +58,7 @@ function AttachDialog({ org, env, host, path, kind, onClose }) {
   const field = textField(sentence(kind), { required: true, select: true, enum: data?.items.map(({ name }) => name) });
   if (loading) return null;
   return html`<${EditDialog} title="Choose the ${kind} of ${host}" verb="Save" path="${path}/${kind}/" schema=${formOf({ [kind]: field })}
-    command=${(value) => command("host", kind, "set", host, value[kind], { org, env })} onClose=${onClose} />`;
+    command=${(value) => command("host", "edit", host, { [kind]: value[kind], org, env })} onClose=${onClose} />`;
 }
 
 function Provision(props) {

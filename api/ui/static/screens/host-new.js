@@ -47,7 +47,7 @@ function Form({ org, environments, platforms, distributions, applications }) {
     description,
     platform,
     distribution,
-    install: body.applications?.join(","),
+    app: body.applications?.join(","),
     setting: mac ? `mac_address=${mac}` : undefined,
     org,
     env,

@@ -23,12 +23,12 @@ import { Time } from "../parts/time.js";
 /** tabCommands has the tabs in their order, each with the words of its command. */
 const tabCommands = {
   drift: (host) => ["drift", "list", host, { diff: true }],
-  applications: (host) => ["host", "application", "list", host],
-  settings: (host) => ["setting", "list", { host }],
-  changes: (host) => ["change", "list", { host, all: true }],
-  updates: (host) => ["inventory", "package", "list", { updates: true, q: term("name", host) }],
-  facts: (host) => ["inventory", "fact", "show", host],
-  files: (host) => ["machine", "fetch", host, "PATH"],
+  applications: (host) => ["app", "list", { host }],
+  settings: (host) => ["setting", "list", { host, effective: true }],
+  changes: (host) => ["rollout", "list", { host }],
+  updates: (host) => ["inventory", "packages", { updates: true, q: term("name", host) }],
+  facts: (host) => ["host", "facts", host],
+  files: (host) => ["host", "inspect", host, "PATH"],
   machine: (host) => ["machine", "show", host],
   timeline: (host) => ["host", "timeline", host],
 };

@@ -203,7 +203,7 @@ export default function Hosts({ org }) {
       ${header}
       <section class="card">
         <${EmptyState} title="No hosts yet" text="A host is a machine that Muster keeps in its configured state."
-          command=${command("enroll-token", "create", { org })}>${add}<//>
+          command=${command("token", "create", { org })}>${add}<//>
       </section>
     `;
   }

@@ -132,9 +132,9 @@ function InstallUpdates({ org }) {
 
 /** Each tab has its component, and the words of its command. */
 const tabs = {
-  updates: [Updates, () => ["package", "list", param("name"), { updates: true, security: Boolean(param("security")) }]],
-  packages: [Packages, () => ["package", "list", param("name"), { "older-than": param("older") }]],
-  facts: [Facts, () => ["fact", "list", chosenFact()]],
+  updates: [Updates, () => ["packages", param("name"), { updates: true, security: Boolean(param("security")) }]],
+  packages: [Packages, () => ["packages", param("name"), { "older-than": param("older") }]],
+  facts: [Facts, () => ["facts", chosenFact()]],
 };
 
 /** Inventory answers which hosts have an update, a package or a fact. */

@@ -52,14 +52,22 @@ function addKey(org, environments) {
       body: { ...key, host: key.environment && key.host, expirationDate: key.expirationDate || "default" },
     }),
     command: ({ name, group, method, environment: env, host, holders, expirationDate }) =>
-      command("key", "create", name, { group, method, holder: holders?.join(","), expires: expirationDate, org, env, host: env && host }),
+      command("api-key", "create", name, {
+        group,
+        method,
+        holder: holders?.join(","),
+        expires: expirationDate,
+        org,
+        env,
+        host: env && host,
+      }),
     onDone: showKey,
   });
 }
 
 function actionsOf(org, { name }, allKeys) {
   const path = orgPath(org, "applicationkeys", name);
-  const line = (verb, flags = {}) => command("key", verb, name, { ...flags, org });
+  const line = (verb, flags = {}) => command("api-key", verb, name, { ...flags, org });
   const note = () => html`<p>Programs that use the current secret are refused from now on.</p>`;
   const reset = () =>
     openForm({
@@ -68,7 +76,7 @@ function actionsOf(org, { name }, allKeys) {
       fields: { expires: { ...expires, description: "A lifetime such as 90d, a time, or never. Leave it empty to keep the date." } },
       note,
       request: (form) => ({ method: "PUT", path: `${path}/_reset`, query: form.expires ? { expires: form.expires } : {} }),
-      command: (form) => line("reset", { expires: form.expires }),
+      command: (form) => line("rotate", { expires: form.expires }),
       onDone: showKey,
     });
   const others = allKeys.map((key) => key.name).filter((other) => other !== name);
@@ -112,8 +120,8 @@ function EnrollTokens({ org, env }) {
     <${Tokens} title="Enrollment tokens of ${env}" path=${orgPath(org, "environments", env, "enrolltokens", "")} expires="24h" onCreated=${show}
       empty="With a token, an existing machine becomes a host of this environment."
       fields=${enrollFields} extra=${[hostsOfToken, ownerColumn]}
-      create=${({ takeOver, ...flags }) => command("enroll-token", "create", { ...flags, "take-over": takeOver, org, env })}
-      revoke=${(id) => command("enroll-token", "delete", id, { org, env })} />
+      create=${({ takeOver, ...flags }) => command("token", "create", { ...flags, "take-over": takeOver, org, env })}
+      revoke=${(id) => command("token", "delete", id, { org, env })} />
   `;
 }
 
@@ -135,10 +143,10 @@ export default function Keys({ org }) {
     textColumn("Problem", "problem", { class: "removed" }),
     add && menuColumn((key) => actionsOf(org, key, keys.data.items)),
   ];
-  const example = command("key", "create", "deploy", { group: "deployers", org });
+  const example = command("api-key", "create", "deploy", { group: "deployers", org });
   const empty = html`<${EmptyState} text="With a key, a program uses the API with the permissions of a group." command=${example}>${button(add)}<//>`;
   return html`
-    <${OrganizationPage} org=${org} tab="keys" command=${command("key", "list", { org })}>${button(add, "primary")}<//>
+    <${OrganizationPage} org=${org} tab="keys" command=${command("api-key", "list", { org })}>${button(add, "primary")}<//>
     <div class="stack">
       <div><${List} source=${keys} noun="key" columns=${columns} empty=${empty} /></div>
       ${environments.map((env) => may("deploy", org, env) && html`<${EnrollTokens} key=${env} org=${org} env=${env} />`)}

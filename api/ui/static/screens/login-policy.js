@@ -14,7 +14,7 @@ const rules = { any: "Any login", mfa: "A second factor", oidc: "The identity pr
 
 function editPolicy(path, org, policy) {
   const emergency = ({ login, emergencyAccount }) => (login !== "any" && emergencyAccount) || "";
-  const words = org ? ["organization", "login-policy", "set", org] : ["cluster", "login-policy", "set"];
+  const words = org ? ["org", "login-policy"] : ["cluster", "login-policy"];
   openForm({
     title: "Change the login policy",
     verb: "Save",
@@ -32,7 +32,7 @@ function editPolicy(path, org, policy) {
       },
     },
     request: (value) => ({ method: "PUT", path, body: { login: value.login, emergencyAccount: emergency(value) } }),
-    command: (value) => command(...words, value.login, { "emergency-account": emergency(value) }),
+    command: (value) => command(...words, value.login, { "emergency-account": emergency(value), org }),
   });
 }
 
@@ -42,7 +42,7 @@ function createLink() {
     verb: "Create link",
     fields: { username: textField("User name", { required: true }) },
     request: ({ username }) => ({ method: "POST", path: apiPath("users", username, "totp", "_link") }),
-    command: command("user", "codes-link", "NAME"),
+    command: command("user", "mfa-link", "NAME"),
     onDone: ({ data }) =>
       showOnce(
         "Link for one-time codes",

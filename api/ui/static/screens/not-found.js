@@ -15,7 +15,7 @@ function Suspended({ organization, reason, since }) {
     return () => clearInterval(timer);
   }, []);
   return html`
-    <${Page} title="${organization} is suspended" command="muster organization list" />
+    <${Page} title="${organization} is suspended" command="muster org list" />
     <${Card}>
       <${EmptyState} title="Reason" text=${reason}>
         <p class="muted">Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.</p>

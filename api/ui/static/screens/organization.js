@@ -29,7 +29,7 @@ function edit(org) {
     },
     toForm: ({ description, waves, maxKeyLifetime }) => ({ description, maxKeyLifetime, ...waves }),
     toDocument: ({ description, maxKeyLifetime = "", ...waves }) => ({ description, maxKeyLifetime, waves }),
-    command: () => command("organization", "edit", org),
+    command: () => command("org", "edit", org),
   });
 }
 
@@ -40,7 +40,7 @@ function exportOrganization(org) {
     title: `Export ${org}`,
     verb: "Export",
     fields: { passphrase: textField("Passphrase", { secret: true, minLength: 12, description }) },
-    command: command("organization", "export", org, { file }),
+    command: command("org", "export", org, { file }),
     submit: (body) => download({ method: "POST", path: orgPath(org, "_export"), body }, file),
   });
 }
@@ -54,7 +54,7 @@ function EncryptionKey({ org }) {
       text: "All secrets of the organization are encrypted again with a new key, in the background. Its agents get new keys, too.",
       verb: "Rotate key",
       request: { method: "POST", path },
-      command: command("organization", "key", "rotate", org),
+      command: command("org", "rotate-keys", org),
     });
   const runForAgents = () =>
     confirmWrite({
@@ -62,7 +62,7 @@ function EncryptionKey({ org }) {
       text: "Each agent replaces its own keys when it is connected. The encryption key of the organization is rotated, too.",
       verb: "Rotate all keys",
       request: { method: "POST", path, query: { agents: true } },
-      command: command("organization", "key", "rotate", org, { agents: true }),
+      command: command("org", "rotate-keys", org, { agents: true }),
     });
   const state = key?.id ? html`<code>${key.id}</code>, created <${Time} value=${key.created} />` : "It is created with the first secret.";
   return html`
@@ -81,7 +81,7 @@ function Data({ org }) {
     what: `organization ${org}`,
     path: orgPath(org),
     typeName: org,
-    command: command("organization", "delete", org),
+    command: command("org", "delete", org),
     onDone: () => location.assign("/"),
   });
   const importing = { label: "Import", run: importOrganization };
@@ -101,7 +101,7 @@ export default function Organization({ org }) {
   const { data: use, error: quotaError } = useData(orgPath(org, "quota"));
   const manages = may("admin", org);
   return html`
-    <${OrganizationPage} org=${org} tab="quota" title="Organization" command=${command("organization", "quota", "mine", { org })} />
+    <${OrganizationPage} org=${org} tab="quota" title="Organization" command=${command("org", "quota", { org })} />
     <${ErrorMessage} error=${error ?? quotaError} />
     <div class="stack">
       <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>

@@ -20,7 +20,7 @@ function addOrganization() {
     verb: "Add organization",
     fields: { name: textField("Name", { required: true }), description: textField("Description") },
     request: (body) => ({ method: "POST", path: "/organizations/", query: { populate: true }, body }),
-    command: ({ name, description }) => command("organization", "create", name, { description, populate: true }),
+    command: ({ name, description }) => command("org", "create", name, { description, populate: true }),
     onDone: loadAccount,
   });
 }
@@ -51,7 +51,7 @@ export function importOrganization() {
       name: textField("Name", { description: "By default the name in the file." }),
       passphrase: textField("Passphrase", { secret: true, description: "Needed if the file has secrets." }),
     },
-    command: command("organization", "import", "FILE"),
+    command: command("org", "import", "FILE"),
     submit: upload,
   });
 }
@@ -61,7 +61,7 @@ function actionsOf(use) {
   const reset = { verb: "Reset", what: `the quota of ${name} to the default`, path: apiPath("quotas", name) };
   return [
     editQuota(use),
-    !use.default && deletion({ ...reset, command: command("organization", "quota", "delete", name) }),
+    !use.default && deletion({ ...reset, command: command("org", "quota", name, { reset: true }) }),
     use.suspended ? resumption(name) : suspension(name),
   ];
 }
@@ -79,7 +79,7 @@ export default function Organizations() {
     menuColumn(actionsOf, "organization"),
   ];
   return html`
-    <${Page} title="Organizations" command=${command("organization", "quota", "list")}>
+    <${Page} title="Organizations" command=${command("org", "quota", { all: true })}>
       ${button({ label: "Import", run: importOrganization })}${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />

@@ -1,6 +1,17 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { failureText, finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenRollouts, useWaitingApprovals } from "../fleet.js";
+import {
+  failureText,
+  finished,
+  fleetPath,
+  hostStates,
+  hostsURL,
+  inWords,
+  onHosts,
+  useFleet,
+  useOpenRollouts,
+  useWaitingApprovals,
+} from "../fleet.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
@@ -32,7 +43,7 @@ function headline(total, inSync = 0) {
 }
 
 function Summary({ org, fleet: { total, states } }) {
-  const heading = usePage({ title: "Overview", command: command("host", "count", { by: "environment", org }) });
+  const heading = usePage({ title: "Overview", command: command("status", { by: "environment", org }) });
   const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["drift"] }).data?.items ?? [];
   const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
   // A host has one status, so those that have also failed or are being updated do not count as drifted there. The sidebar counts them.
@@ -80,7 +91,17 @@ function useCauses(org) {
     const review =
       group.count === 1 ? hostURL(org, group.environments[0], group.hosts[0], status === "failed" && "changes") : hostsURL(org, q);
     const cause = group.failure ? failureText(group.failure) : sentence(group.value);
-    return { ...group, id: group.value, status, q, review, cause, error: group.failure?.error, hosts: group.count, firstHost: group.hosts[0] };
+    return {
+      ...group,
+      id: group.value,
+      status,
+      q,
+      review,
+      cause,
+      error: group.failure?.error,
+      hosts: group.count,
+      firstHost: group.hosts[0],
+    };
   });
   const rank = (cause) => Object.keys(hostStates).indexOf(cause.status);
   return {

@@ -26,7 +26,7 @@ function acceptOne(org, { code, name, environment: env, duplicate }, onDone) {
     fields: { host: textField("Host", { description }) },
     note: () => html`<p>Compare the code with the one that the machine shows. A machine can claim any name.</p>`,
     request: ({ host }) => ({ method: "POST", path: discoveryPath(org, env, "_accept"), body: { codes: [code], host } }),
-    command: ({ host }) => command("host", "accept", code, { host, org, env }),
+    command: ({ host }) => command("agent", "accept", code, { host, org, env }),
     onDone,
   });
 }
@@ -42,7 +42,7 @@ function decision(org, verb, machines, onDone) {
       danger: verb === "Reject",
       text: machines.map(({ code, name }) => `${name} (${code})`).join(", "),
       request: { method: "POST", path: discoveryPath(org, env, `_${word}`), body: { codes } },
-      command: command("host", word, ...codes, { org, env }),
+      command: command("agent", word, ...codes, { org, env }),
       onDone,
     });
   return { label: verb, run };
@@ -64,7 +64,7 @@ function Discovery({ org, env }) {
   const path = discoveryPath(org, env);
   const { data, error } = useData(path, { on: ["discovery"] });
   if (!data) return html`<${ErrorMessage} error=${error} />`;
-  const line = (...words) => command("environment", "discovery", env, ...words, { org });
+  const line = (...words) => command("agent", "discovery", ...words, { org, env });
   const state = data.enabled ? "off" : "on";
   const toggle = () =>
     confirmWrite({
@@ -89,7 +89,7 @@ function Discovery({ org, env }) {
       verb: "Undo rejection",
       fields: { code: textField("Code", { required: true, description: `The last ones: ${data.rejected.slice(-5).join(", ")}.` }) },
       request: ({ code }) => ({ method: "POST", path: discoveryPath(org, env, "_reject"), body: { codes: [code], undo: true } }),
-      command: ({ code }) => command("host", "reject", code, { undo: true, org, env }),
+      command: ({ code }) => command("agent", "reject", code, { undo: true, org, env }),
     });
   const details = html`
     <div class="form">
@@ -124,7 +124,7 @@ export default function Pending({ org }) {
   ];
   const text = "A machine without a token waits here until someone who can deploy to its environment accepts it.";
   return html`
-    <${Page} title="Pending machines" crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]} command=${command("host", "list", { pending: true, org })} />
+    <${Page} title="Pending machines" crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]} command=${command("agent", "list", { org })} />
     <div class="stack">
       <div>
         <${List} source=${machines} noun="machine" columns=${columns} rowKey=${({ environment, code }) => `${environment}/${code}`}

@@ -116,13 +116,13 @@ function Invitations({ org }) {
         text: `This account is newer than the invitation. Confirm it only if you meant ${fullname ?? username} (${email ?? "no mail address"}).`,
         verb: "Confirm",
         request: { method: "PUT", path: `${path}/_confirm` },
-        command: command("group", "invitation", "confirm", uuid, { org }),
+        command: command("group", "confirm", uuid, { org }),
       });
     const withdraw = {
       verb: "Withdraw",
       what: `the invitation of ${username}`,
       path,
-      command: command("group", "invitation", "delete", uuid, { org }),
+      command: command("group", "confirm", uuid, { reject: true, org }),
     };
     return [accepted && { label: "Confirm", run }, deletion(withdraw)];
   }
@@ -157,7 +157,7 @@ export default function People({ org }) {
   const add = maySomewhere("admin", org) && { label: "Add person", run: () => openDialog(AddPerson, { org }) };
   const empty = html`<${EmptyState} text="Groups decide who may see and change what.">${button(add)}<//>`;
   return html`
-    <${OrganizationPage} org=${org} tab="people" command=${command("group", "tree", { org })}>${button(add, "primary")}<//>
+    <${OrganizationPage} org=${org} tab="people" command=${command("group", "list", { all: true, org })}>${button(add, "primary")}<//>
     <div class="stack">
       <div><${List} source=${tree} rows=${tree.data && membersOf(seesTree ? tree.data : { groupViews: tree.data.items })} noun="member" columns=${columns} empty=${empty} /></div>
       ${may("admin", org) && html`<${Invitations} org=${org} />`}

@@ -96,7 +96,7 @@ export default function Promotion({ org }) {
   const empty = html`
     <${EmptyState} title="Every environment receives changes directly"
       text="To test changes in one environment before they reach another, promote the second from the first."
-      command=${command("environment", "update", "Prod", { "promote-from": "Staging", org })} />
+      command=${command("env", "edit", "Prod", { "promote-from": "Staging", org })} />
   `;
   return html`
     <${RolloutsPage} org=${org} tab="promotion" command=${command("promote", { org })} />

@@ -104,7 +104,7 @@ export default function Recording({ org, id }) {
     ["End", session.ended ? sentence(session.reason) : "Still open. Reload the page to see what came since."],
   ];
   return html`
-    <${Page} title=${session ? `${session.account}@${session.host}` : "Recording"} command=${command("host", "session", "play", id, { org })}>
+    <${Page} title=${session ? `${session.account}@${session.host}` : "Recording"} command=${command("session", "play", id, { org })}>
       ${cast && html`<button class="btn" onClick=${() => download(request, `${id}.cast`).catch(showFailure)}>Download</button>`}
       ${session && html`<${EndSession} org=${org} session=${session} />`}
     <//>

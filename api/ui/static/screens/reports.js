@@ -65,7 +65,7 @@ function DeletedHosts({ org }) {
   const columns = [...hostColumns(org), timeColumn("Deleted", "deleted"), textColumn("By", "actor", { facet: true })];
   const empty = html`<${EmptyState} title="No deleted hosts" text="The timeline of a deleted host stays available here." />`;
   return html`
-    <${Page} title="Reports" command=${command("report", "deleted-hosts", { org })} />
+    <${Page} title="Reports" command=${command("host", "list", { deleted: true, org })} />
     <${ReportTabs} org=${org} current="deleted-hosts" />
     <${List} source=${source} columns=${columns} rowKey=${(row) => row.uuid} noun="host" empty=${empty} />
   `;

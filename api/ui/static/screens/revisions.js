@@ -42,7 +42,7 @@ export default function Revisions({ org }) {
   const source = useData(withQuery(orgPath(org, "revisions", ""), query), { ...onRevisions, keep: true });
   const empty = html`
     <${EmptyState} title="No revisions yet" text="Every change to applications, roles, settings or labels is a numbered revision."
-      command=${command("setting", "set", "KEY", "VALUE", { org })} />
+      command=${command("setting", "set", "KEY=VALUE", { org })} />
   `;
   const older =
     query.limit < maxLimit

@@ -71,15 +71,15 @@ function addRole(org, known) {
     note: addingApplication(org),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
     command: ({ name, q, applications = [], after = [], labels = [], description }) => {
-      const flags = [...repeated("install", applications), ...repeated("after", after), ...repeated("label", labels)];
-      return command("host", "role", "create", name, ...flags, { q, description, org });
+      const flags = [...repeated("app", applications), ...repeated("after", after), ...repeated("label", labels)];
+      return command("role", "create", name, ...flags, { q, description, org });
     },
   });
 }
 
 function actionsOf(org, { name }, known) {
   const path = orgPath(org, "roles", name);
-  const line = (verb) => command("host", "role", verb, name, { org });
+  const line = (verb) => command("role", verb, name, { org });
   return [
     {
       label: "Edit",
@@ -94,7 +94,12 @@ function actionsOf(org, { name }, known) {
           command: () => line("edit"),
         }),
     },
-    deletion({ what: `role ${name}`, text: "Its hosts lose the applications that no other role assigns to them.", path, command: line("delete") }),
+    deletion({
+      what: `role ${name}`,
+      text: "Its hosts lose the applications that no other role assigns to them.",
+      path,
+      command: line("delete"),
+    }),
   ];
 }
 
@@ -120,11 +125,11 @@ export default function Roles({ org }) {
     siteColumn(roles.data?.items),
     add && menuColumn((role) => actionsOf(org, role, known)),
   ];
-  const example = command("host", "role", "create", "web", { q: "label.role:web", install: "nginx", org });
+  const example = command("role", "create", "web", { q: "tier=web", app: "nginx", org });
   const text = "A role assigns applications and settings to every host that matches its selector, including hosts that you add later.";
   const empty = html`<${EmptyState} text=${text} command=${example}>${button(add)}<//>`;
   return html`
-    <${Page} title="Roles" command=${command("host", "role", "list", { org })}>${button(add, "primary")}<//>
+    <${Page} title="Roles" command=${command("role", "list", { org })}>${button(add, "primary")}<//>
     <${List} source=${roles} noun="role" columns=${columns} empty=${empty} />
   `;
 }

@@ -60,7 +60,7 @@ function confirmAction(org, rollout, action, rows, host = "") {
     verb,
     title: `${verb}: ${inWords(rollout.description)}`,
     request: { method: "PUT", path: orgPath(org, "rollouts", rollout.id, `_${action}`), query: { host, kill } },
-    command: command("rollout", action, rollout.id, { host, kill, org }),
+    command: action === "revert" ? command("revert", rollout.id, { org }) : command("rollout", action, rollout.id, { host, kill, org }),
     known: laterSteps(rollout, action, rows),
     noWaves: action !== "revert",
     onDone: ({ data }) => data.id && data.id !== rollout.id && navigate(orgURL(org, "rollouts", data.id)),

@@ -72,7 +72,7 @@ export default function Rollouts({ org }) {
   const rows = source.data && [...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values()];
   const empty = html`
     <${EmptyState} title="No rollouts yet" text="A rollout is what one write does on all hosts that it affects."
-      command=${command("host", "install", "APPLICATION", { q: "*", org })}>
+      command=${command("app", "install", "APPLICATION", { q: "*", org })}>
       <a class="btn primary" href=${hostsURL(org)}>Choose hosts</a>
     <//>
   `;

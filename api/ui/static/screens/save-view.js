@@ -12,7 +12,7 @@ export default function SaveView({ org, q, onClose }) {
   const request = name ? { method: "POST", path: orgPath(org, "roles", ""), body: { name, q } } : null;
   const role = term("role", name || "NAME");
   return html`
-    <${WriteDialog} title="Save view" request=${request} command=${command("host", "role", "create", name, { q, org })} onClose=${onClose}
+    <${WriteDialog} title="Save view" request=${request} command=${command("role", "create", name, { q, org })} onClose=${onClose}
       onDone=${() => setParams({ q: role })}>
       <${Field} label="Name" help="Everybody in the organization can then use ${role} in queries." value=${name} onInput=${setName} />
       <code>${q}</code>

@@ -22,7 +22,7 @@ export function EndSession({ org, session: { id, user, account, host, ended }, c
       verb: "End session",
       danger: true,
       request: { method: "POST", path: orgPath(org, "sessions", id, "_kill") },
-      command: command("host", "session", "kill", id, { org }),
+      command: command("session", "kill", id, { org }),
     });
   return (
     !ended &&
@@ -39,7 +39,7 @@ function DeleteRecording({ org, session: { id, user, host, ended, deletedBy } })
       verb: "Delete recording",
       danger: true,
       request: { method: "DELETE", path: orgPath(org, "sessions", id, "recording") },
-      command: command("host", "session", "delete-recording", id, { org }),
+      command: command("session", "delete", id, { org }),
     });
   if (!ended || deletedBy || !may("admin", org)) return null;
   return html`<button class="btn s" aria-label="Delete recording of ${user} on ${host}" onClick=${confirm}>Delete</button>`;
@@ -84,7 +84,7 @@ export default function Sessions({ org }) {
       command=${command("ssh", "root@HOST", { org })} />
   `;
   return html`
-    <${Page} title="Sessions" note=${source.data?.items.length === limit && "the newest 1,000"} command=${command("host", "session", "list", { org })} />
+    <${Page} title="Sessions" note=${source.data?.items.length === limit && "the newest 1,000"} command=${command("session", "list", { org })} />
     <${List} source=${source} columns=${columns} noun="session" empty=${empty} />
   `;
 }

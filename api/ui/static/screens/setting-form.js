@@ -1,11 +1,11 @@
 import { html, useLayoutEffect, useRef } from "../vendor/preact.js";
 import { withQuery } from "../api.js";
 import { useEdit } from "../draft.js";
+import { levelCommand } from "../levels.js";
 import { useData } from "../live.js";
 import { setParams } from "../router.js";
 import { describe, hasSecrets, toText, validate, withoutSecrets } from "../schema.js";
-import { formSchema, fromForm, settingArguments, toForm } from "../setting.js";
-import { command } from "../text.js";
+import { formSchema, fromForm, settingWords, toForm } from "../setting.js";
 import { CloseButton, confirmDelete, useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { SchemaForm } from "../parts/form.js";
@@ -55,7 +55,7 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
     confirmDelete({
       title: `Delete ${key} on ${level.name}`,
       path: request.path,
-      command: command("setting", "delete", key, level.flags),
+      command: levelCommand(level, ["setting", "delete", key], { method: "DELETE", path: request.path }),
       onDone: close,
     });
   const buttons = ({ ready, submit }) => html`
@@ -74,7 +74,7 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
     ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
   `;
   const writing = html`<${WriteForm} request=${ready ? request : null} verb="Save and apply" fields=${fields} buttons=${buttons}
-    command=${command("setting", ...settingArguments(body, schema, existing), level.flags)} onDone=${done} onError=${version.reload} />`;
+    command=${levelCommand(level, settingWords(body, schema), request)} onDone=${done} onError=${version.reload} />`;
   const reading = html`<div class="form">${place}<pre class="code boxed">${toText(form.value) || "No value"}</pre></div>`;
   return html`
     <div class="setting-form" ref=${card}>

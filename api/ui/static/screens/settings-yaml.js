@@ -1,9 +1,9 @@
 // The dialog that edits all settings of a level at once.
 import { html } from "../vendor/preact.js";
 import { useEdit } from "../draft.js";
+import { levelCommand } from "../levels.js";
 import { MASK, same, typeOf } from "../schema.js";
 import { may } from "../session.js";
-import { command } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
 import { Dialog } from "../parts/dialog.js";
 import { useDocument } from "../parts/edit-form.js";
@@ -49,7 +49,7 @@ export default function SettingsYAML({ level, onClose }) {
         </div>
         <${ErrorMessage} error=${source.error ?? error} />
       </div>
-      <${SaveText} edit=${edit} source=${source} request=${request} command=${command("setting", "set", "KEY", "VALUE", level.flags)} onDone=${done} />
+      <${SaveText} edit=${edit} source=${source} request=${request} command=${levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })} onDone=${done} />
     <//>
   `;
 }

@@ -2,13 +2,13 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { hostsURL } from "../fleet.js";
-import { levelAt } from "../levels.js";
+import { levelAt, levelCommand } from "../levels.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";
 import { orgURL, param } from "../router.js";
 import { formOf } from "../schema.js";
 import { may } from "../session.js";
-import { command, count } from "../text.js";
+import { apiCommand, command, count } from "../text.js";
 import { openEdit, useDocument } from "../parts/edit-form.js";
 import { editGates, gatesTexts } from "../parts/gates.js";
 import { LevelSettings, SettingButtons, settingText } from "../parts/level-settings.js";
@@ -84,7 +84,7 @@ function editMembers(org, { name, path }) {
     }),
     pick: (group) => ({ hosts: group.hosts.map((member) => member.canonicalName) }),
     toRequest: ({ hosts }) => ({ body: { hosts: hosts.map(toMember) } }),
-    command: command("host", "group", "edit", name, { org }),
+    command: apiCommand("PUT", path, {}, { f: "hostgroup.yaml" }),
   });
 }
 
@@ -95,7 +95,7 @@ function editWaves(org, { name, path }) {
     schema: formOf(wavesFields("Leave both fields empty for the default of the organization.")),
     pick: ({ waves = {} }) => waves,
     toRequest: (waves) => ({ body: { waves } }),
-    command: command("environment", "edit", name, { org }),
+    command: command("env", "edit", name, { org }),
   });
 }
 
@@ -108,7 +108,7 @@ function editSource(org, { name, path }) {
     schema: formOf({ promoteFrom: { type: "string", pretty: "Promote from environment", description } }),
     pick: ({ promoteFrom = "" }) => ({ promoteFrom }),
     toRequest: ({ promoteFrom = "" }) => ({ body: { promoteFrom } }),
-    command: command("environment", "edit", name, { org }),
+    command: command("env", "edit", name, { org }),
   });
 }
 
@@ -179,7 +179,7 @@ export default function Settings({ org }) {
     ${kind === "role" && html`<a class="link" href=${hostsURL(org, term(kind, name))}>Its hosts</a>`}
   `;
   return html`
-    <${Page} title="Settings" note=${note} command=${command("setting", "list", level.flags)}>
+    <${Page} title="Settings" note=${note} command=${levelCommand(level, ["setting", "list"], { method: "GET" })}>
       ${kind === "hostgroup" && level.writable && html`<button class="btn" onClick=${() => editMembers(org, level)}>Edit hosts</button>`}
       <${SettingButtons} level=${level} />
       ${!["organization", "role"].includes(kind) && level.writable && html`<${Menu} items=${actions} />`}

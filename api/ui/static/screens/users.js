@@ -54,7 +54,7 @@ function actionsOf(name) {
       title: `Turn off the one-time codes of ${name}`,
       verb: "Turn off",
       request: () => ({ method: "DELETE", path: `${path}/totp` }),
-      command: line("reset-codes"),
+      command: line("reset-mfa"),
       onDone: () => notify(`The one-time codes of ${name} are off.`),
     });
   const setDisabled = (verb, disabled, text) => ({
