@@ -105,7 +105,7 @@ func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
 
 func TestInvalidApplicationChangesNothing(t *testing.T) {
 	t.Parallel()
-	const two = "name: a\nfiles: [{name: first, path: /etc/first}, {name: conf, path: /etc/conf}]\n"
+	const two = "format: 1\nname: a\nfiles: [{name: first, path: /etc/first}, {name: conf, path: /etc/conf}]\n"
 	for _, c := range []struct {
 		doc, template, flags string
 		code                 int
@@ -120,7 +120,8 @@ func TestInvalidApplicationChangesNothing(t *testing.T) {
 		{two + `parameters: [{name: p, key: p, schema: {secret: true}, value: "********"}]`, "", "", 1, "--secret p=FILE"},
 		{two + `users: [{name: u, password: "********"}]`, "", "", 1, "masked the password"},
 		{"name: a\nfiles: [{name: ../conf, path: /etc/conf}]", "", "", 1, "name"},
-		{"- a list", "", "", 1, "one object"},
+		{"- a list", "", "", 1, "this is not an application"},
+		{"packages: [a]\ncrons: []", "", "", 1, `definition.yaml:2: crons: unknown key: did you mean "cron"?`},
 		{two, "", "--set port", 64, "KEY=VALUE"},
 		{two, "", "--secret a=- --secret b=-", 64, "only once"},
 		{two, "", "--dry-run --root=", 64, "--root is empty"},
@@ -136,7 +137,7 @@ func TestInvalidApplicationChangesNothing(t *testing.T) {
 
 func TestCheckFailsForWhatCannotBeChecked(t *testing.T) {
 	t.Parallel()
-	r := newTrial(t, "name: a\nfiles: [{name: a, path: /a}, {name: b, path: /b}]")
+	r := newTrial(t, "files: [{path: /a, content: a}, {path: /b, content: b}]")
 	r.write(r.root, "a/inside", "")
 	r.run("check", 1, "failed /a: a directory is in its place", "would change /b")
 	r.run("apply", 4, "failed /a: a directory is in its place", "1 skipped")

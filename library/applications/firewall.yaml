@@ -18,7 +18,7 @@ description: Closes all incoming ports but SSH and those that you list, with nft
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: firewall_ssh_ports
-    description: ports of sshd; those of the setting `ssh_hardening_ports`, or 22. An empty list closes SSH
+    description: ports of sshd; by default the setting `ssh_hardening_ports`, or 22. An empty list closes SSH
     value: "${ssh_hardening_ports?has_content?then(ssh_hardening_ports, [22])}"
     schema: {type: array, items: {type: integer, minimum: 1, maximum: 65535}}
   - key: firewall_ssh_sources
@@ -95,7 +95,7 @@ firewall:
   - name: firewall
     order: 100
     policy: {input: "${firewall_input_policy}", forward: "${firewall_forward_policy}"}
-    # A rule with an empty list is left out.
+    # A rule with an empty list is skipped.
     rules: >-
       ${([
         {'action': 'drop', 'sources': firewall_blocked_sources?map(s -> s?is_hash?then(s.address, s))},

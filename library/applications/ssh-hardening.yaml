@@ -237,6 +237,6 @@ commands:
         exit 0
       done < /etc/passwd
       [ -n "$locked" ] || exit 0
-      echo "nobody could log in with SSH (tried:$locked): give a key to a user who is allowed, or set ssh_hardening_require_login to false"
+      echo "nobody could log in with SSH (tried:$locked): add a key for a user who is allowed, or set ssh_hardening_require_login to false"
       exit 1
     run: *remains

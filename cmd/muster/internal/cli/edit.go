@@ -129,7 +129,7 @@ func decodeEdited(text []byte) (*ordered.Object, error) {
 	return doc, nil
 }
 
-// refusalLines is the number of lines in the comment that editor writes above a text that was not accepted.
+// refusalLines is the number of lines in the comment that editor writes when it reopens refused text.
 const refusalLines = 6
 
 // editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
