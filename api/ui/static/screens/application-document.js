@@ -57,7 +57,9 @@ function errorLine(message, text, { document, lines }) {
 function maySpill(text, stored) {
   const { value, error } = fromYAML(text);
   const parameters = (doc) => JSON.stringify([doc?.defaults, doc?.parameters]);
-  return Boolean(error) || /password: (?!true|["']?\*{8}|""|["']?\$\{)/.test(text) || parameters(value) !== parameters(fromYAML(stored).value);
+  return (
+    Boolean(error) || /password: (?!true|["']?\*{8}|""|["']?\$\{)/.test(text) || parameters(value) !== parameters(fromYAML(stored).value)
+  );
 }
 
 /** Returns an expanded application, with only the values of its parameters. */

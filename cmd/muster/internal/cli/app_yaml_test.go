@@ -77,6 +77,7 @@ users: [{name: u, system: false, groups: []}]
 files: [{path: /a, content: "", keepContent: false, notify: [restart other, run sync]}]
 links: [{path: /l, target: /a, force: false, verbatim: false}]
 resources: [{collection: sysctl, attributes: {key: a.b, value: 0}}, {collection: links, attributes: {path: /m, target: /a}}]`)
+	sh.file("examples/applications/web.yaml", "packages: [curl]") // EnrollHosts installs it
 	e := exported{sh, site}
 	e.ok("apply " + site + " --detach")
 	e.ok("app create -f " + e.file("old.json", `{"name": "old", "services": [{"name": "s"}]}`))
