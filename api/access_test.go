@@ -16,7 +16,8 @@ var inTable = strings.NewReplacer("{env}", "Dev", "{host}", "web1", "{app}", "we
 	"{file}", "site.conf", "{file...}", "site.conf",
 	"{param}", "Listen%20port", "{group}", "admin", "{num}", "1", "{svc}", "nginx", "{pkg}", "nginx", "{svc...}", "nginx",
 	"{pkg...}", "nginx", "{type}", "files", "{id...}", "x", "{handler}", "reload", "{key}", "port", "{id}", "t",
-	"{plat}", "cloud", "{dist}", "os", "{hg}", "all", "{orch}", "roll", "{pipe}", "release", "{stage}", "first", "{step}",
+	"{plat}", "cloud", "{dist}", "os", "{hg}", "all", "{orch}", "roll", "{workflow}", "roll",
+	"{pipe}", "release", "{stage}", "first", "{step}",
 	"tell", "{hook}", "hook", "{role}", "fronts", "{chan}", "chat", "{mod}", "nodejs", "{git}",
 	"site", "{job}", "nightly", "{tree}", "pages")
 

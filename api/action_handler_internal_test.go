@@ -60,16 +60,12 @@ func TestArgumentsOfActionsAreTheFieldsOfHostAction(t *testing.T) {
 // The dialogs of the web interface and the contract's table are written by hand.
 func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 	t.Parallel()
-	var names, power, comodit []string
+	var names, power []string
 	for _, action := range rollout.Actions() {
 		names = append(names, action.Name)
 		for _, route := range action.Routes {
 			if action.Name == "power" {
 				power = append(power, route.Verb)
-			}
-
-			if route.Job != "" {
-				comodit = append(comodit, string(route.Job))
 			}
 		}
 	}
@@ -82,7 +78,6 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		{dialogs, "const actions = {", "\n};", `(?m)^  "?([a-z-]+)"?: \{`, names,
 			[]string{"configure", "unset", "service", "package", "revoke"}},
 		{dialogs, "const powerVerbs = [", "];", `value: "(\w+)"`, power, nil},
-		{"ui/static/screens/jobs.js", "const actions = {", "};", `(\w+): "`, comodit, nil},
 		{"../docs/reference/api-contract.md", "| action | fields", "\n*", "(?m)(?:^  \\||[,;]) `([a-z-]+)`", names, nil},
 	} {
 		source, err := os.ReadFile(c.file)

@@ -7,14 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -295,30 +291,4 @@ func TestDeployerDeliversSecretsThatTheyMayNotRead(t *testing.T) {
 	if got := s.queuedFile(); got != want {
 		t.Errorf("the host receives %q, want %q", got, want)
 	}
-}
-
-func TestScheduledJobRunsAgainWithRealSecrets(t *testing.T) {
-	t.Parallel()
-	s := newProbedSite(t, rightGuess)
-	s.join("arne", "operators", "acme")
-	s.join("arne", "auditors", "acme/Prod")
-	s.see("POST", acmeJobs, `{"name": "j", "enabled": true, "cron": "* * * * *", "q": "env:Prod",
-		"action": "install", "arguments": {"application": "web"}}`, 201)
-
-	s.update(func(tx *state.Tx) error {
-		org, err := lookup.OrganizationByName(tx, "acme")
-		if err != nil {
-			return err
-		}
-
-		job := *jobs.List(tx, org.ID)[0]
-		job.Next = tx.Now()
-		if err := state.Put(tx, &job); err != nil {
-			return err
-		}
-
-		return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
-	})
-
-	s.play([]exchange{{"GET", acmeJobs + "j", "", 200, `"lastRollout"`}})
 }

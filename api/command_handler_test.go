@@ -73,17 +73,17 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 		{"audra", "POST", inAcme + "/rollouts/_start", onBoth, 403, "shell permission", "printed"},
 		{"audra", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 403, "", "printed"},
 		{"audra", "PUT", ro + "/_retry", "", 403, "", "printed"},
-		{"audra", "POST", inAcme + "/jobs/",
-			`{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`,
+		{"audra", "POST", workflows,
+			`{"name": "j", "hosts": "name:h0*", "steps": [{"run": "id"}]}`,
 			403, "shell permission", "printed"},
 		{"rita", "GET", ro + "/output", "", 404, "", "printed"},
 		{"rita", "GET", ro + "/live", "", 404, "", "printed"},
 		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/output", "", 404, "", "printed"},
 		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/live", "", 404, "", "printed"},
-		{"uma", "POST", inAcme + "/jobs/",
-			`{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 201, "argv", "printed"},
-		{"audra", "PUT", inAcme + "/jobs/j/_run", "", 403, "", "printed"},
-		{"uma", "PUT", inAcme + "/jobs/j/_run", "", 200, "", "printed"},
+		{"uma", "POST", workflows,
+			`{"name": "j", "hosts": "name:h0*", "steps": [{"run": "id"}]}`, 201, "steps", "printed"},
+		{"audra", "PUT", workflows + "j/_run", "", 403, "", "printed"},
+		{"uma", "PUT", workflows + "j/_run", "", 200, "", "printed"},
 		{"uma", "PUT", ro + "/_retry", "", 200, "running", "printed"},
 	} {
 		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) ||
@@ -120,14 +120,14 @@ func TestCommandBeginsOnlyWhileItsAuthorHasTheRight(t *testing.T) {
 	w.play([]exchange{{"GET", inAcme + "/rollouts/" + lost, "", 200, "not run: tom may no longer run commands"}})
 }
 
-func TestAuditLogHasChecksAndTheCommandsOfJobs(t *testing.T) {
+func TestAuditLogHasChecksAndTheCommandsOfWorkflows(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1)
 	for _, c := range []struct{ method, path, body, want string }{
 		{"PUT", waveEnv + "/hosts/h00/_run?check=one", `{"argv": ["id"]}`, "; check: one"},
 		{"POST", waveEnv + "/settings/?check=two", `{"key": "port", "value": "81"}`, "; check: two"},
-		{"POST", acmeJobs, `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["three"]}}`, "three"},
-		{"PUT", acmeJobs + "j/_run?check=four", "", "; check: four"},
+		{"POST", workflows, `{"name": "j", "hosts": "name:h0*", "steps": [{"run": "three"}]}`, "three"},
+		{"PUT", workflows + "j/_run?check=four", "", "; check: four"},
 	} {
 		w.write(c.method, c.path, c.body)
 		if got := string(model.ToJSON(w.lastOf("acme"))); !strings.Contains(got, c.want) {

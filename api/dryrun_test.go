@@ -36,6 +36,7 @@ var tried = map[string]string{
 	"purchased.create":       `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
 	"suspensions.set": `{"reason": "tried"}`,
 	"roles.create":    `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
+	"workflows.create":     `{"name": "other", "hosts": "name:web1", "steps": ["reapply"], "schedule": "daily"}`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`,
 	"environment.groups.update": `{"users": []}`,

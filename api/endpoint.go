@@ -215,7 +215,7 @@ func endpoints() map[string]endpoint {
 		bootEndpoints(), consoleEndpoints(), driftResolutionEndpoints(),
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
 		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
-		orchestrationEndpoints(), orchestrationHandlerEndpoints(),
+		orchestrationEndpoints(), orchestrationHandlerEndpoints(), workflowEndpoints(),
 		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
 		maps.Copy(all, group)

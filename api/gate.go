@@ -281,10 +281,10 @@ func describeWrite(c *call, at scope) string {
 func describeRest(run *model.PipelineRunRow) string {
 	var steps []string
 	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {
-		steps = append(steps, s.Stage+"/"+s.Name+" ("+cmp.Or(s.Orchestration, "webhook "+s.Webhook)+")")
+		steps = append(steps, s.Title()+" ("+cmp.Or(s.Orchestration, "webhook "+s.Webhook)+")")
 	}
 
-	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
+	return "Continue run " + run.ID + " of workflow " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
 // newHeldError returns the *heldError for a change that must wait for an approval, a maintenance window or a scheduled

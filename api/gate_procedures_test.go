@@ -186,7 +186,7 @@ func TestRequestToContinueAPipelineNamesItsRemainingSteps(t *testing.T) {
 	g.ask("ann", "PUT", run+"/_pause", "", 200, "")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
 	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "",
-		200, "of pipeline ship with all/first (tier)")
+		200, "of workflow ship with all/first (tier)")
 }
 
 func TestPausedRolloutsCannotBeReleasedTogether(t *testing.T) {

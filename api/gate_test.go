@@ -162,11 +162,10 @@ func TestStoredRequestRunsOnlyAsItWasShown(t *testing.T) {
 	g.lead(1, later, model.RequestFailed)
 	g.ask("ann", "GET", later, "", 200, "the plan has changed")
 
-	g.write("POST", inAcme+"/jobs/",
-		`{"name": "j", "action": "command", "q": "name:h00", "arguments": {"script": "#!/bin/sh\nuptime"}}`)
-	run := g.store("ann", "PUT", inAcme+"/jobs/j/_run", "", "")
-	g.ask("bob", "GET", run, "", 200, `"command":{"script":"#!/bin/sh\nuptime"}`)
-	g.write("PUT", inAcme+"/jobs/j", `{"arguments": {"script": "#!/bin/sh\nhalt"}}`)
+	g.write("POST", workflows, `{"name": "j", "hosts": "name:h00", "steps": [{"run": "#!/bin/sh\nuptime"}]}`)
+	run := g.store("ann", "PUT", workflows+"j/_run", "", "")
+	g.ask("bob", "GET", run, "", 200, `"script":"#!/bin/sh\nuptime"`)
+	g.write("PUT", workflows+"j", `{"steps": [{"run": "#!/bin/sh\nhalt"}]}`)
 	g.ask("bob", "PUT", run+"/_approve", "", 409, "")
 
 	// The approver must have the right on all hosts, not only on those that the selector shows.
@@ -375,14 +374,14 @@ func TestSessionOnFakeMachineNeedsApprovalAtZero(t *testing.T) {
 
 func TestScheduledJobWaitsForApproval(t *testing.T) {
 	g := newGatedSite(t, 2, `{"approvalAbove": 1}`)
-	g.write("POST", inAcme+"/jobs/", `{"name": "j", "enabled": true, "cron": "* * * * *", "action": "reapply", "q": "h*"}`)
+	g.write("POST", workflows, `{"name": "j", "schedule": "* * * * *", "steps": ["reapply"], "hosts": "name:h*"}`)
 	job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
 	for _, want := range []string{"it waits as request", "of an earlier run still waits"} {
 		g.Advance(time.Minute)
 		g.Do(func(tx *state.Tx) error {
 			return jobs.RunDue(tx, job.ID, api.JobWorld(g.Runner().World, &fleet.Index{}))
 		})
-		g.ask("bob", "GET", inAcme+"/jobs/j", "", 200, want)
+		g.ask("bob", "GET", workflows+"j", "", 200, want)
 	}
 
 	g.Settle()

@@ -56,11 +56,7 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 // JobWorld returns the services with which jobs run under the permissions that their actors have in the API.
 func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	actions.Select = selectFor(hosts)
-	return jobs.World{
-		Actions: actions,
-		Select:  func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) { return selectForJob(tx, hosts, req) },
-		Compare: compareActors,
-	}
+	return jobs.World{Actions: actions, Compare: compareActors}
 }
 
 // compareActors implements jobs.World.Compare. It compares the permissions of editor, who is changing a job, with the
@@ -75,49 +71,18 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 	}
 }
 
-// selectForJob implements jobs.World.Select. It returns the hosts on which a scheduled job acts now. It makes the same
-// checks as runAction, with the current permissions of the job's actor: the user or API key in whose name it runs. A
-// selector that may match unintended hosts is refused, because nobody is there to confirm it.
-func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
-	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
-	if !ok {
-		return out, model.Errorf(model.Forbidden,
-			"%s has no permissions in the organization anymore: an administrator can save the job again to take it over",
-			req.Actor.Name)
+// jobWorld is JobWorld for a request. A site declares the whole job, so whoever applies it may take it over from an
+// owner who has left, such as the previous CI key. They could also delete the job and create it again.
+func jobWorld(c *call) jobs.World {
+	world := JobWorld(c.rolloutServices(), c.srv.cfg.Fleet)
+	world.Compare = func(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
+		comparison := compareActors(r, orgID, editor, actor)
+		comparison.MayTakeOver = comparison.MayTakeOver || c.partOfSite
+		return comparison
 	}
 
-	view := tx.Before()
-	selected, err := index.Get(view, req.OrgID).Select(req.Q, at.fleetAccess(at.sees(view, false)))
-	if err != nil {
-		return out, err
-	}
-
-	if selected.Unsafe {
-		return out, model.Errorf(model.Invalid,
-			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
-				"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist",
-			inParentheses(selected.Warnings))
-	}
-
-	selected.SortByName()
-	for _, h := range selected.Hosts {
-		out.Hosts = append(out.Hosts, h.Row)
-	}
-
-	// The canary is the host that is changed first, on its own.
-	if req.Canary != "" {
-		canary, err := at.findHost(view, "canary", req.Canary)
-		if err != nil {
-			return out, err
-		}
-
-		out.CanaryID = canary.ID
-	}
-
-	return out, at.checkMayActOnAll(view, out.Hosts, &req.Action)
+	return world
 }
-
-func jobWorld(c *call) jobs.World { return JobWorld(c.rolloutServices(), c.srv.cfg.Fleet) }
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
@@ -134,7 +99,7 @@ func jobEndpoints() map[string]endpoint {
 			return checkedJob(c, tx, j, err)
 		},
 		update: func(c *call, tx *state.Tx, at scope, _ string) (*model.JobRow, error) {
-			j, err := updateJob(c, tx, at)
+			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.asActor())
 			return checkedJob(c, tx, j, err)
 		},
 		remove: jobs.Delete,
@@ -145,51 +110,18 @@ func jobEndpoints() map[string]endpoint {
 	return all
 }
 
-// updateJob merges the body into the job in the path. A site replaces a job that has stopped, so that nothing of the
-// old owner runs with the permissions of whoever applies the site.
-func updateJob(c *call, tx *state.Tx, at scope) (*model.JobRow, error) {
-	stored, err := jobs.ByName(tx, at.org.ID, c.params["job"])
-	if err != nil {
-		return nil, err
-	}
-
-	if !c.partOfSite || access.JobReason(tx, stored) == "" {
-		return jobs.Update(tx, at.org.ID, stored.Name, c.body, c.caller.asActor())
-	}
-
-	doc, err := model.Decode[model.Job](c.body)
-	if err != nil {
-		return nil, err
-	}
-
-	return jobs.Replace(tx, stored, doc, c.caller.asActor())
-}
-
 // checkedJob returns a job that was just written, or an error if the caller could not run it now.
 func checkedJob(c *call, tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
 	if err != nil {
 		return nil, err
 	}
 
-	if j.Document.Query != "" {
-		state.Admit(tx, j.OrgID)
-	}
-
-	// A site declares the whole job, so whoever applies it may take it over from an owner who has left, such as the
-	// previous CI key. They could also delete the job and create it again.
-	world := jobWorld(c)
-	world.Compare = func(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
-		comparison := compareActors(r, orgID, editor, actor)
-		comparison.MayTakeOver = comparison.MayTakeOver || c.partOfSite
-		return comparison
-	}
-
-	return j, jobs.Check(tx, j, world)
+	return j, jobs.Check(tx, j, jobWorld(c))
 }
 
-// showSchedule returns the next five times at which a job with the query's cron expression and date would run.
+// showSchedule returns the next five times at which a workflow with the query's schedule would run.
 func showSchedule(c *call, view *state.View, _ scope) (any, error) {
-	times, err := jobs.NextRuns(c.query.Get("cron"), c.query.Get("date"), view.Now(), 5)
+	times, err := jobs.NextRuns(c.query.Get("schedule"), c.query.Get("at"), view.Now(), 5)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +139,7 @@ func showSchedule(c *call, view *state.View, _ scope) (any, error) {
 type jobRun struct {
 	job     *model.JobRow // as it is after the run has started
 	hostID  string        // the job's single target, if it has one
-	skipped bool          // the job's selector matched no host
+	skipped bool          // the selector of the job's orchestration matched no host
 }
 
 func jobRunSteps() steps {
@@ -215,8 +147,8 @@ func jobRunSteps() steps {
 	return steps{write: run.start, after: run.await}
 }
 
-// start runs the job in the path with the caller's permissions. A job is a stored task that acts on one host, on the
-// hosts that a selector matches, or by starting an orchestration or a pipeline. start only queues that work, and
+// start runs the job in the path with the caller's permissions. A job is a stored task that acts on one host, or by
+// starting an orchestration or a pipeline. start only queues that work, and
 // records in j what await needs in order to wait for it after the commit.
 func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 	row, err := jobs.ByName(tx, at.org.ID, c.params["job"])
@@ -230,31 +162,38 @@ func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 		j.hostID = h.ID
 	}
 
-	// The query can ask for the hosts to be changed in batches, called waves.
+	if j.job, err = startJob(c, tx, at, row); err != nil {
+		return nil, err
+	}
+
+	j.skipped = c.rollout == nil && model.JobAction(row.Document.Action) == model.JobRunOrchestration
+	return spec.JobResult{Done: true}, nil
+}
+
+// startJob runs a job with the caller's permissions and the waves in the query, and returns its updated row.
+func startJob(c *call, tx *state.Tx, at scope, job *model.JobRow) (*model.JobRow, error) {
 	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
-	// A job with a selector, an orchestration or a pipeline may plan changes for many hosts, so wait for the
-	// organization's share of the CPU.
-	if row.Document.Query != "" || row.Document.RunsProcedure() {
+	// An orchestration or a pipeline may plan changes for many hosts, so wait for the organization's share of the CPU.
+	if job.Document.RunsProcedure() {
 		state.Admit(tx, at.org.ID)
 	}
 
-	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.asActor(), waves, jobWorld(c))
-	j.job, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
+	if c.rollout, c.selection, err = jobs.Run(tx, job.ID, c.caller.asActor(), waves, jobWorld(c)); err != nil {
+		return nil, err
+	}
 
-	// A rollout tracks the resulting changes of hosts. A job with a selector starts none if no host matched.
-	j.skipped = c.rollout == nil && row.Document.Query != ""
-	return spec.JobResult{Done: true}, err
+	return jobs.ByName(tx, at.org.ID, job.Name)
 }
 
 // await returns the response to a job that was started. With the query parameter wait (contract section 2.1), it first
 // waits until the job's work is finished. It returns an Unknown error if the request times out or the server stops
 // before that.
 func (j *jobRun) await(c *call) (any, error) {
-	// The job's selector matched no host, so there is nothing to wait for.
+	// No host matched, so there is nothing to wait for.
 	if j.skipped {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
@@ -291,7 +230,8 @@ func (j *jobRun) await(c *call) (any, error) {
 		}
 
 		if err := ws.Wait(ctx); err != nil {
-			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: see muster job show")
+			return nil, model.Errorf(model.Unknown,
+				"the job was run, but its changes are not finished yet: see muster workflow history")
 		}
 	}
 }

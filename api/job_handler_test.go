@@ -126,9 +126,9 @@ func waited(t *testing.T, ws *state.WatchSet) <-chan struct{} {
 func TestScheduleListsNextRuns(t *testing.T) {
 	t.Parallel()
 	newSite(t).seed().play([]exchange{
-		{"GET", inAcme + "/_schedule?cron=0+3+1+*+*&date=2099-01-01T00:00:00Z", "", 200, `"2099-05-01T03:00:00.000+0000"]`},
-		{"GET", inAcme + "/_schedule?date=2099-01-01T00:00:00Z", "", 200, `["2099-01-01T00:00:00.000+0000"]`},
-		{"GET", inAcme + "/_schedule?date=1990-01-01T00:00:00Z", "", 200, `[]`},
-		{"GET", inAcme + "/_schedule?cron=61+*+*+*+*", "", 400, "minute"},
+		{"GET", inAcme + "/_schedule?schedule=0+3+1+*+*&at=2099-01-01T00:00:00Z", "", 200, `"2099-05-01T03:00:00.000+0000"]`},
+		{"GET", inAcme + "/_schedule?at=2099-01-01T00:00:00Z", "", 200, `["2099-01-01T00:00:00.000+0000"]`},
+		{"GET", inAcme + "/_schedule?at=1990-01-01T00:00:00Z", "", 200, `[]`},
+		{"GET", inAcme + "/_schedule?schedule=61+*+*+*+*", "", 400, "minute"},
 	})
 }

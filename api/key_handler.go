@@ -142,6 +142,6 @@ func keyExpiryWarnings(c *call, r state.Reader) []string {
 		return nil
 	}
 
-	return []string{fmt.Sprintf("API key %s expires at %s, and its jobs, webhooks and tokens stop with it. "+
+	return []string{fmt.Sprintf("API key %s expires at %s, and its schedules, webhooks and tokens stop with it. "+
 		"To renew it, run: muster api-key rotate %[1]s --expires default", key.Name, model.FormatTime(expiry))}
 }

@@ -23,8 +23,9 @@ const (
 	acmeKeys = inAcme + "/applicationkeys/"
 	oneDay   = 24 * time.Hour
 
-	minutelyJob = `{"name": "minutely", "cron": "* * * * *", "action": "reapply", "q": "name:h00"}`
-	eventHook   = `{"name": "events", "serverName": "example.org", "events": ["*"]}`
+	minutelyJob = `{"name": "minutely", "cron": "* * * * *", "action": "REBUILD_HOST",
+		"input": "organizations/acme/environments/Dev/hosts/h00"}`
+	eventHook = `{"name": "events", "serverName": "example.org", "events": ["*"]}`
 )
 
 // newKeySite returns a gatedSite with the environments Dev and Side, in which bob is an administrator.
@@ -67,7 +68,7 @@ func (g gatedSite) tryJob() error {
 		return errors.New("the job is not scheduled")
 	}
 
-	tx := state.DryRun(g.db.Local().WithTime(g.db.Now().Add(time.Hour)), "")
+	tx := state.DryRun(g.db.Local().WithTime(g.db.Now().Add(time.Minute)), "")
 	return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
 }
 
@@ -159,7 +160,7 @@ func TestNothingThatAKeyCreatesExceedsOrOutlivesIt(t *testing.T) {
 	g.expectError(g.tryJob(), "key child expired")
 	g.ask("ann", "GET", inAcme+"/webhooks/", "", 200, `"ownerProblem":"key child expired`)
 
-	g.expectWarning(g.ask("bob", "DELETE", acmeKeys+"brief", "", 204, ""), "job minutely: stopped until someone saves it")
+	g.expectWarning(g.ask("bob", "DELETE", acmeKeys+"brief", "", 204, ""), "workflow minutely: stopped until someone saves it")
 	g.ask("bob", "GET", acmeKeys+"child", "", 404, "")
 	g.expectError(g.tryEnroll(token), "unknown enrollment token")
 }

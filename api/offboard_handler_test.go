@@ -59,7 +59,7 @@ func (e *estate) expectListed(report model.Offboarding) {
 	e.t.Helper()
 	for _, want := range []string{
 		"group: admin of the organization", "group: shell-users of Dev/h01", "login sessions: 1", "API key: own",
-		"API key: held", "enrollment token: " + e.token, "job: minutely", "webhook: events", "notification channel: chat",
+		"API key: held", "enrollment token: " + e.token, "workflow: minutely", "webhook: events", "notification channel: chat",
 		"invitation: guest to operators", "one-time link: site.conf", "request: " + path.Base(e.request),
 		"rollout: " + path.Base(e.rollout), "access key: acme", "unreleased edit: revision", "secret read: settings/vault",
 		"secret set: settings/vault", "root on host: Dev/h02",
@@ -167,7 +167,7 @@ func TestDeletingAUserListsAndStopsEverything(t *testing.T) {
 	// A cluster administrator who is not in the organization learns only how many objects there are.
 	e.user("operator", "", "")
 	e.write("PUT", "/users/operator", `{"admin": true}`)
-	if plan := e.ask("operator", "DELETE", "/users/bob?dry_run=true", "", 200, `"kind":"job"`); strings.Contains(plan.body, "minutely") {
+	if plan := e.ask("operator", "DELETE", "/users/bob?dry_run=true", "", 200, `"kind":"workflow"`); strings.Contains(plan.body, "minutely") {
 		t.Errorf("the plan names a job: %s", plan.body)
 	}
 

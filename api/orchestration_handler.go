@@ -68,14 +68,25 @@ func addControls(
 }
 
 // runOrchestration runs an orchestration on its hosts, or on the host in the path.
-func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
-	req := rollout.RunRequest{Author: c.caller.asActor()}
-	if req.Orchestration, err = lookup.ByName[model.OrchestrationRow](tx, at.org.ID, c.params["orch"]); err != nil {
+func runOrchestration(c *call, tx *state.Tx, at scope) (any, error) {
+	row, err := lookup.ByName[model.OrchestrationRow](tx, at.org.ID, c.params["orch"])
+	if err != nil {
 		return nil, err
 	}
 
-	if req.Waves, err = parseWaves(c, tx.Before(), at); err != nil {
+	if err := startOrchestration(c, tx, at, rollout.RunRequest{Orchestration: row}); err != nil {
 		return nil, err
+	}
+
+	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), nil
+}
+
+// startOrchestration completes req with the caller, the host in the path and the waves in the query, and starts the run
+// as the request's rollout.
+func startOrchestration(c *call, tx *state.Tx, at scope, req rollout.RunRequest) (err error) {
+	req.Author = c.caller.asActor()
+	if req.Waves, err = parseWaves(c, tx.Before(), at); err != nil {
+		return err
 	}
 
 	if at.host != nil {
@@ -84,11 +95,11 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 
 	state.Admit(tx, at.org.ID)
 	if c.rollout, c.selection, err = c.rolloutServices().StartRun(tx, req); err != nil {
-		return nil, err
+		return err
 	}
 
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
-	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), nil
+	return nil
 }
 
 // orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration
@@ -111,19 +122,28 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 		return nil, err
 	}
 
+	if err := controlRun(c, tx, at, run, verb); err != nil {
+		return nil, err
+	}
+
+	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), nil
+}
+
+// controlRun applies a verb to the run of an orchestration, and makes the result the request's rollout.
+func controlRun(c *call, tx *state.Tx, at scope, run *model.RolloutRow, verb string) (err error) {
 	if !c.rolloutViewer(tx.Before(), at).May(run, verb) {
-		return nil, errForbidden()
+		return errForbidden()
 	}
 
 	if c.rollout, err = rollout.ControlRun(tx, run, verb); err != nil {
-		return nil, err
+		return err
 	}
 
 	// A run can be bound to the plan of a reviewed dry run, and halts if a host would now receive something else. The
 	// caller can resume it by accepting a new plan. An earlier approval does not cover that plan, so the hosts that differ
 	// may need approval again.
 	if err := declareNewPlan(c, tx, run); err != nil {
-		return nil, err
+		return err
 	}
 
 	// When a dry run resumes a halted run that is bound to a reviewed plan, show what the remaining hosts would receive.
@@ -132,7 +152,7 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 		c.selection, err = c.rolloutServices().PreviewRest(tx, *run, at.mayRead)
 	}
 
-	return c.rolloutViewer(tx.Untracked(), at).Context(c.rollout), err
+	return err
 }
 
 // selectFor returns an implementation of rollout.World.Select, which evaluates a selector with the current permissions
@@ -153,7 +173,7 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 
 		if selected.Unsafe {
 			return nil, model.Errorf(model.Invalid,
-				"query has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
+				"the selector has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
 					"write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
 		}
 
@@ -202,7 +222,7 @@ func (at scope) checkOrchestration(tx *state.Tx, o *model.OrchestrationRow) erro
 	}
 
 	if _, err := selector.Parse(o.Query); err != nil {
-		return model.Errorf(model.Invalid, "query: %s", err.Error())
+		return model.Errorf(model.Invalid, "the selector is invalid: %s", err.Error())
 	}
 
 	return rollout.ValidateOperations(tx, o)
@@ -212,6 +232,10 @@ func (at scope) checkOrchestration(tx *state.Tx, o *model.OrchestrationRow) erro
 func (at scope) checkPipeline(tx *state.Tx, p *model.PipelineRow) error {
 	for _, stage := range p.Stages {
 		for _, step := range stage.Steps {
+			if _, err := selector.Parse(step.Query); err != nil {
+				return model.Errorf(model.Invalid, "the selector of stage %q is invalid: %s", step.Name, err.Error())
+			}
+
 			o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID)
 			if !ok {
 				continue
@@ -237,7 +261,7 @@ func (at scope) checkMayEditOrchestration(o *model.OrchestrationRow) error {
 
 	for _, permission := range needed {
 		if !at.grants.Everywhere().Has(permission) {
-			return model.Errorf(model.Forbidden, "orchestration %q may run with the permissions of others, "+
+			return model.Errorf(model.Forbidden, "workflow %q may run with the permissions of others, "+
 				"so you need the %s permission in the whole organization: ask an administrator", o.Name, permission)
 		}
 	}
@@ -271,7 +295,7 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 			return err
 		}
 
-		const why = "the setting triggers an orchestration that cannot run, " +
+		const why = "the setting triggers a workflow that cannot run, " +
 			"so nothing was done (trigger_orchestration_handler=false leaves it out): "
 		return &model.Error{
 			Code:     refused.Code,
@@ -287,9 +311,9 @@ func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 func triggerWarnings(c *call, dryRun bool) (all []string) {
 	for _, ro := range c.triggered.runs {
 		if dryRun {
-			all = append(all, "this would start orchestration "+ro.Orchestration.Name)
+			all = append(all, "this would start workflow "+ro.Orchestration.Name)
 		} else {
-			all = append(all, "this starts orchestration "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
+			all = append(all, "this starts workflow "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
 		}
 	}
 

@@ -48,6 +48,10 @@ func (s *site) seedRuns() names {
 		for _, verb := range []string{"show", "pause", "resume", "cancel", "restart"} {
 			all[route+".contexts."+verb+":ctx"] = id
 		}
+
+		if route == "orchestrations" {
+			all["workflows.runs.show:run"] = id
+		}
 	}
 
 	return all
@@ -68,7 +72,7 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 		{"PUT", orchestrations + "drain/_run?dry_run=true", "", 200,
 			`{"host":"Dev/h02","operations":[{"position":0,"title":"Run drain on Dev/h00","command":"drain h02"`},
 		{"PUT", orchestrations + "drain/_run?dry_run=true&batch=2", "", 200, `"waves":{"batch":"2","maxFailures":1}`},
-		{"PUT", orchestrations + "drain", `{"query": "(a"}`, 400, "query: "},
+		{"PUT", orchestrations + "drain", `{"query": "(a"}`, 400, "selector is invalid"},
 		{"PUT", orchestrations + "drain", `{"applicationsOperations": [{"action": "reboot", "for": "9h"}]}`,
 			400, "from 1s to 2h"},
 		{"GET", waveEnv + "/hosts/h01/orchestrations", "", 200, `"count":2`},
@@ -88,7 +92,7 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 	w.Settle()
 	w.play([]exchange{
 		{"GET", run, "", 200,
-			`"status":"ERROR","state":"failed","error":"operation 1 of 1: Run handler reload of web: nginx does not start"`},
+			`"status":"ERROR","state":"failed","error":"step 1 of 1: Run handler reload of web: nginx does not start"`},
 		{"PUT", run + "/_restart", `{"skipError": true}`, 200, `"status":"RUNNING"`},
 	})
 
@@ -131,7 +135,7 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 		{"audra", "POST", inAcme + "/jobs/",
 			`{"name": "j", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/both"}`,
 			403, "may run commands", "-"},
-		{"audra", "POST", waveEnv + "/settings/", setPort, 403, "triggers an orchestration that cannot run", "-"},
+		{"audra", "POST", waveEnv + "/settings/", setPort, 403, "triggers a workflow that cannot run", "-"},
 		{"audra", "POST", waveEnv + "/settings/?trigger_orchestration_handler=false", setPort, 201, "81", "-"},
 		{"audra", "PUT", orchestrations + "reload", `{"applicationsOperations": [{"action": "command", "argv": ["id"]}]}`,
 			403, "permissions of others", "-"},
@@ -195,9 +199,9 @@ func TestSettingsTriggerAnOrchestrationOnceForEachRequest(t *testing.T) {
 	w.write("POST", orchestrations+"reload/handlers/", `{"name": "on", "triggers": ["a", "b"]}`)
 	const runs, both = orchestrations +
 		"reload/contexts/", `{"newOrUpdatedSettings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`
-	w.play([]exchange{{"PUT", waveEnv + "/settings/?dry_run=true", both, 200, "this would start orchestration reload"}})
+	w.play([]exchange{{"PUT", waveEnv + "/settings/?dry_run=true", both, 200, "this would start workflow reload"}})
 	if a := w.raw("PUT", waveEnv+"/settings/", both); !strings.Contains(a.header.Get(spec.HeaderWarning),
-		"this starts orchestration reload") {
+		"this starts workflow reload") {
 		t.Errorf("%d %v", a.status, a.header)
 	}
 
@@ -226,7 +230,7 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 	const p, stages, steps = pipelines + "p", pipelines + "p/stages/", pipelines + "p/stages/first/steps/"
 	w.play([]exchange{
 		{"POST", pipelines, `{"name": "p"}`, 201, `"stages":[]`},
-		{"PUT", p + "/_run", "", 400, "has no steps"},
+		{"PUT", p + "/_run", "", 400, "has no stages"},
 		{"POST", stages, `{"name": "last", "order": 7}`, 201, `"pipeline":"p"`},
 		{"POST", stages, `{"name": "first"}`, 201, `"order":8`},
 		{"POST", stages, `{"name": "first"}`, 409, ""},
@@ -238,7 +242,7 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 		{"POST", steps, `{"name": "a", "orchestration": "drain"}`, 201, `"stage":"first"`},
 		{"POST", steps, `{"name": "b", "orchestration": "drain"}`, 201, `"order":1`},
 		{"PUT", steps + "a", `{"orchestration": "reload"}`, 200, `"orchestration":"reload"`},
-		{"DELETE", orchestrations + "drain", "", 409, "named by 1 pipeline"},
+		{"DELETE", orchestrations + "drain", "", 409, "used by 1 workflow"},
 		{"DELETE", steps + "b", "", 204, ""},
 		{"GET", steps + "b", "", 404, "no step"},
 		{"DELETE", stages + "last", "", 204, ""},
@@ -260,7 +264,7 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 	w.Must(err)
 	w.Settle()
 	w.play([]exchange{
-		{"GET", run, "", 200, `"error":"step first/a: the state of its rollout is stopped`},
+		{"GET", run, "", 200, `"error":"stage first/a: the state of its rollout is stopped`},
 		{"PUT", run + "/_restart", `{"skipError": false}`, 200, `"status":"RUNNING"`},
 		{"PUT", run + "/_cancel", "", 200, `"state":"canceled"`},
 		{"GET", p + "/contexts/", "", 200, `"status":"ERROR"`},
@@ -284,7 +288,7 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 			`{"name": "o", "action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/reload", "cron": "* * * * *"}`, 201, ""},
 		{"POST", all, `{"name": "p", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/p"}`, 201, ""},
 		{"PUT", all + "p/_run", "", 200, ""},
-		{"PUT", all + "p/_run", "", 409, "the last run of its pipeline"},
+		{"PUT", all + "p/_run", "", 409, "its last run is still running"},
 		{"GET", all + "p", "", 200, `"lastResult":"running"`},
 	})
 
@@ -294,12 +298,12 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{}, &fleet.Index{}))
 	})
-	w.play([]exchange{{"PUT", all + "o/_run", "", 409, "of the last run is still running"}})
+	w.play([]exchange{{"PUT", all + "o/_run", "", 409, "its last run is still running"}})
 	w.Settle()
 	w.ExpectFiles("h02", "listen 80;")
 	w.play([]exchange{
 		{"GET", all + "o", "", 200, `"lastResult":"succeeded"`},
-		{"GET", orchestrations + "reload/contexts/", "", 200, `"createdBy":"job o"`},
+		{"GET", orchestrations + "reload/contexts/", "", 200, `"createdBy":"workflow o"`},
 		{"PUT", orchestrations + "reload", `{"name": "again"}`, 200, ""},
 		{"PUT", pipelines + "p", `{"name": "q"}`, 200, `"orchestration":"again"`},
 		{"GET", all + "o", "", 200, "orchestrations/again"},

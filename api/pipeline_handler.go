@@ -67,19 +67,30 @@ func withPipeline[R state.Reader](
 }
 
 func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, error) {
+	run, err := startPipeline(c, tx, at, p)
+	if err != nil {
+		return nil, err
+	}
+
+	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+}
+
+// startPipeline starts a run of a pipeline with the caller's permissions.
+func startPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.PipelineRunRow, error) {
 	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
 		return nil, rollout.ErrPipelineWaves()
 	}
 
 	state.Admit(tx, at.org.ID)
-	run, found, err := c.rolloutServices().StartPipeline(tx, p, c.caller.asActor())
+	req := rollout.PipelineRequest{Pipeline: p, Author: c.caller.asActor()}
+	run, found, err := c.rolloutServices().StartPipeline(tx, req)
 	if err != nil {
 		return nil, err
 	}
 
 	c.selection = found
-	c.summary = "run " + run.ID + " of pipeline " + p.Name
-	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+	c.summary = "run " + run.ID + " of workflow " + p.Name
+	return run, nil
 }
 
 // controlPipeline applies a verb, such as pause or resume, to the pipeline run in the path, and returns the run's
@@ -93,17 +104,29 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 		return nil, err
 	}
 
-	viewer := c.rolloutViewer(tx.Before(), at)
-	run, err := viewer.GetPipelineRun(p.ID, c.params["ctx"])
+	run, err := c.rolloutViewer(tx.Before(), at).GetPipelineRun(p.ID, c.params["ctx"])
 	if err != nil {
 		return nil, err
 	}
 
-	if !viewer.MayPipeline(run, verb) {
+	if run, err = controlPipelineRun(c, tx, at, run, verb); err != nil {
+		return nil, err
+	}
+
+	// These reads only build the response, so they need not conflict with concurrent writes.
+	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+}
+
+// controlPipelineRun applies a verb to a run of a pipeline, and returns the updated run.
+func controlPipelineRun(
+	c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, verb string,
+) (*model.PipelineRunRow, error) {
+	if !c.rolloutViewer(tx.Before(), at).MayPipeline(run, verb) {
 		return nil, errForbidden()
 	}
 
-	if run, err = rollout.ControlPipeline(tx, run, verb); err != nil {
+	run, err := rollout.ControlPipeline(tx, run, verb)
+	if err != nil {
 		return nil, err
 	}
 
@@ -112,8 +135,7 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 		c.gates.continued = run
 	}
 
-	// These reads only build the response, so they need not conflict with concurrent writes.
-	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
+	return run, nil
 }
 
 // pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the

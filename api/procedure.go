@@ -22,13 +22,13 @@ func (at scope) checkMayStopProcedures(tx *state.Tx) error {
 		"organization to change or delete it: ask an administrator"
 	for _, change := range state.Changed[model.OrchestrationRow](tx) {
 		if change.Old != nil {
-			return model.Errorf(model.Forbidden, "orchestration %q "+advice, change.Old.Name)
+			return model.Errorf(model.Forbidden, "workflow %q "+advice, change.Old.Name)
 		}
 	}
 
 	for _, change := range state.Changed[model.PipelineRow](tx) {
 		if change.Old != nil {
-			return model.Errorf(model.Forbidden, "pipeline %q "+advice, change.Old.Name)
+			return model.Errorf(model.Forbidden, "workflow %q "+advice, change.Old.Name)
 		}
 	}
 
@@ -55,8 +55,8 @@ func (at scope) checkMayStopJob(tx *state.Tx, change state.RowChange[model.JobRo
 		return nil
 	}
 
-	return model.Errorf(model.Forbidden, "job %q runs as %s, who may operate hosts that you may not: "+
-		"ask its owner or an administrator to disable or delete it", change.Old.Name, change.Old.Actor.Name)
+	return model.Errorf(model.Forbidden, "the schedule of %q runs as %s, who may operate hosts that you may not: "+
+		"ask its owner or an administrator to pause or delete it", change.Old.Name, change.Old.Actor.Name)
 }
 
 // checkMayRegroupHosts returns Forbidden if a transaction adds a host that the caller may not operate to a host group
@@ -73,7 +73,7 @@ func (at scope) checkMayRegroupHosts(tx *state.Tx) error {
 			host, exists := state.Get[model.HostRow](tx, id)
 			isMoved := slices.Contains(before, id) != slices.Contains(after, id)
 			if exists && isMoved && !at.grants.OnHost(host).Has(model.PermOperate) {
-				return model.Errorf(model.Forbidden, "an orchestration or a pipeline acts on host group %q, so you need the "+
+				return model.Errorf(model.Forbidden, "a workflow acts on host group %q, so you need the "+
 					"operate permission on the hosts that you add or remove: ask an administrator", change.Old.Name)
 			}
 		}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
@@ -18,10 +17,6 @@ const minRefusedSecret = 6
 type publicText struct {
 	place string // for errors
 	text  string
-
-	// These fields are set if a job will store the text as the value of a setting.
-	key      string
-	isSecret bool // the setting's own schema says so
 }
 
 // checkPublicTexts returns an Invalid error if a request puts a secret into a health check, a job or an orchestration.
@@ -43,14 +38,7 @@ func checkPublicTexts(c *call, tx *state.Tx, at scope) error {
 
 	state.Admit(tx, at.org.ID)
 	r := tx.Untracked()
-	secrets, secretKeys := lookup.SecretSettings(r, at.org.ID)
-	for _, text := range texts {
-		if text.isSecret || secretKeys[text.key] {
-			return model.Errorf(model.Invalid, "%s would show the secret %q to everyone who can read the job: "+
-				"schedule the change with muster setting set --at instead", text.place, text.key)
-		}
-	}
-
+	secrets, _ := lookup.SecretSettings(r, at.org.ID)
 	for _, secret := range at.knownSecrets(r, secrets) {
 		if place := placeOfSecret(texts, secret.values); place != "" {
 			return model.Errorf(model.Invalid, "%s contains the value of the secret %q, which every reader would see: "+
@@ -163,28 +151,16 @@ func textsOfCommand(place string, command model.HostCommand) []publicText {
 func textsOfOrchestration(orchestration *model.OrchestrationRow) []publicText {
 	texts := textsOfCheck(orchestration.Waves.Check)
 	for _, op := range orchestration.Operations {
-		texts = append(texts, textsOfCommand("an operation of orchestration "+orchestration.Name, op.HostCommand)...)
+		texts = append(texts, textsOfCommand("a step of workflow "+orchestration.Name, op.HostCommand)...)
 	}
 
 	return texts
 }
 
 func textsOfJob(job *model.JobRow) []publicText {
-	var action model.HostAction
-	_ = json.Unmarshal(model.ToJSON(job.Document.Arguments), &action) // the job's own validation reports mistakes
-
-	place := "an argument of job " + job.Name
-	texts := append(textsOfCheck(job.Document.Check), textsOfCommand(place, action.HostCommand)...)
-	if job.Document.OperationArguments() {
-		texts = append(texts, publicText{place: place, text: string(job.Document.Operation)})
+	if !job.Document.OperationArguments() {
+		return nil
 	}
 
-	for _, setting := range append(action.Settings, model.Setting{Key: action.Key, Value: action.Value}) {
-		if len(setting.Value) > 0 {
-			isSecret := model.ParseSecrecy(setting.Schema) != nil
-			texts = append(texts, publicText{place: place, text: string(setting.Value), key: setting.Key, isSecret: isSecret})
-		}
-	}
-
-	return texts
+	return []publicText{{place: "an argument of job " + job.Name, text: string(job.Document.Operation)}}
 }

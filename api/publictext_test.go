@@ -33,26 +33,25 @@ func TestLiteralPasswordsAreMaskedAndKept(t *testing.T) {
 	}
 }
 
-func TestChecksAndJobsWithSecretsAreRefused(t *testing.T) {
+func TestChecksAndWorkflowsWithSecretsAreRefused(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.user("arne", "authors", "acme")
 	const refusal = `the secret \"pw\"`
-	job := func(fields string) string {
-		return `{"name": "j", "cron": "0 3 * * *", "q": "env:Dev", ` + fields + `}`
+	workflow := func(fields string) string {
+		return `{"name": "j", "schedule": "daily", "hosts": "env:Dev", ` + fields + `}`
 	}
 
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", secretSetting("pw", "s3cret"), 201, ""},
 		{"POST", web1 + "/applications/?check=mysql+-ps3cret", `{"application": "web"}`, 400, refusal},
-		{"POST", inAcme + "/jobs/", job(`"action": "command", "arguments": {"argv": ["mysql", "-ps3cret"]}`), 400, refusal},
-		{"POST", inAcme + "/jobs/", job(`"action": "set", "arguments": {"key": "pw", "value": "next"}`), 400, refusal},
-		{"POST", inAcme + "/jobs/", job(`"action": "reboot", "check": "mysql -ps3cret"`), 400, refusal},
+		{"POST", workflows, workflow(`"steps": [{"run": "mysql -ps3cret"}]`), 400, refusal},
+		{"POST", workflows, workflow(`"steps": ["reboot"], "waves": {"check": "mysql -ps3cret"}`), 400, refusal},
 		{"POST", inAcme + "/orchestrations/", `{"name": "o", "query": "env:Dev",
 			"applicationsOperations": [{"action": "command", "argv": ["mysql", "-ps3cret"]}]}`, 400, refusal},
-		{"POST", inAcme + "/jobs/", job(`"action": "command", "arguments": {"argv": ["echo", "later-secret"]}`), 201, ""},
+		{"POST", workflows, workflow(`"steps": [{"run": "echo later-secret"}]`), 201, ""},
 		{"POST", inAcme + "/settings/", secretSetting("later", "later-secret"), 201, ""},
-		{"PUT", inAcme + "/jobs/j", `{"enabled": false}`, 200, ""},
+		{"PUT", workflows + "j", `{"paused": true}`, 200, ""},
 	})
 
 	// The refusal would confirm an author's guess.

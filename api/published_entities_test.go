@@ -265,8 +265,8 @@ func TestPublishedDeletions(t *testing.T) {
 		{"DELETE", inAcme + "/environments/Dev", "", 409,
 			`1 host(s) with a machine: destroy or forget the machines first","Dev/web1"]`},
 		{"DELETE", inAcme, "", 409, `"Dev/web1"]`},
-		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is named by 1 orchestration(s): change them first","roll"]`},
-		{"DELETE", inAcme + "/applications/web", "", 409, `is named by 1 orchestration(s)`},
+		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is used by 1 workflow(s): change them first","roll"]`},
+		{"DELETE", inAcme + "/applications/web", "", 409, `is used by 1 workflow(s)`},
 	})
 
 	// Hosts that the caller may not see are only counted.
@@ -359,7 +359,7 @@ func TestPublishedDefinitions(t *testing.T) {
 		{"PUT", inAcme + "/webhooks/hook", `{"port": 70000, "protocol": "FTP"}`, 400,
 			`protocol is \"FTP\": use HTTP or HTTPS","port is 70000`},
 		{"PUT", inAcme + "/webhooks/hook/_run", "", 503, "calls no webhooks"},
-		{"DELETE", inAcme + "/webhooks/hook", "", 409, "named by 1 pipeline"},
+		{"DELETE", inAcme + "/webhooks/hook", "", 409, "used by 1 workflow"},
 		{"DELETE", inAcme + "/pipelines/release", "", 204, ""},
 		{"DELETE", inAcme + "/webhooks/hook", "", 204, ""},
 		{"GET", inAcme + "/notifications/", "", 200, `"count":1`},

@@ -43,7 +43,7 @@ func documentedWrites() map[string]string {
 			host.applications.files.update host.applications.services.* host.changes.* host.compliance.* host.drift.*
 			host.instance.start host.instance.stop host.instance.off host.instance.pause host.instance.resume
 			host.instance.alerts.clear host.machine.reboot host.machine.upgrade_agent machines.retry
-			jobs.* orchestrations.* host.orchestrations.run pipelines.* rollouts.* requests.reject requests.approve
+			workflows.* host.workflows.run jobs.* orchestrations.* host.orchestrations.run pipelines.* rollouts.* requests.reject requests.approve
 			inventory.runs.* host.inventory.documents.delete`,
 		"deploy": `host.applications.packages.* host.applications.services.disable host.instance.* host.machine.*
 			host.facts.review.* machines.delete platforms.machines.delete webhooks.* notifications.* enrolltokens.*

@@ -24,6 +24,10 @@ func rolloutEndpoints() map[string]endpoint {
 		"rollouts.revert":     {need: model.PermVisit, secrets: noSecrets, restores: true, write: revertRollout},
 		"rollouts.show": reading(model.PermVisit, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			viewer := c.rolloutViewer(r, at)
+			if run, ok := viewer.PipelineRun(c.params["rollout"]); ok {
+				return viewer.PipelineProgress(run), nil
+			}
+
 			ro, err := viewer.Get(c.params["rollout"])
 			if err != nil {
 				return nil, err
@@ -35,7 +39,7 @@ func rolloutEndpoints() map[string]endpoint {
 	}
 
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
-		control := func(c *call, tx *state.Tx, at scope) (any, error) { return controlRollout(c, tx, at, verb) }
+		control := func(c *call, tx *state.Tx, at scope) (any, error) { return controlRolloutOrRun(c, tx, at, verb) }
 
 		// Pausing and canceling stop work, so they are allowed even when a quota is used up.
 		all["rollouts."+verb] = endpoint{

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -61,7 +62,7 @@ func allowInSites(all map[string]endpoint) {
 	mark(editsInSite, "settings.bulk", "settings.delete", "files.create",
 		"files.update", "files.delete", "files.content.set",
 		"parameters.create", "parameters.update", "parameters.delete", "thumb.set", "trees.content.set")
-	for _, t := range model.Types() {
+	for _, t := range model.SiteTypes() {
 		if t.Local {
 			continue
 		}
@@ -248,7 +249,7 @@ func deployableClaims(c *call, tx *state.Tx, at scope, doc model.SiteWrites) []m
 // site prunes what it owns, so a caller could otherwise have an administrator's next apply delete any object.
 func permittedClaims(c *call, at scope, claims []model.SiteClaim) (permitted []model.SiteClaim) {
 	mayClaim := map[string]bool{}
-	for _, t := range model.Types() {
+	for _, t := range model.SiteTypes() {
 		update := c.srv.endpoints[t.Route+".update"]
 		mayClaim[t.Name] = !t.Local && !t.Embedded && at.permissions.Has(update.need)
 	}
@@ -271,8 +272,11 @@ func permittedClaims(c *call, at scope, claims []model.SiteClaim) (permitted []m
 // warnOfSiteEdits makes the endpoints that change what a site can declare warn if a site owns the changed object
 // or setting. allowInSites must have marked the endpoints.
 func warnOfSiteEdits(all map[string]endpoint) {
+	// ComodIT's routes edit the rows of workflows.
+	workflowEdit := regexp.MustCompile(`^(orchestrations|pipelines|jobs)\.(.*\.)?(create|update|delete)$`)
 	for name, e := range all {
-		editsOwned := e.inSite != notInSite || strings.HasSuffix(name, "settings.update") || name == "host.drift.adopt"
+		editsOwned := e.inSite != notInSite || strings.HasSuffix(name, "settings.update") || name == "host.drift.adopt" ||
+			workflowEdit.MatchString(name)
 		if !editsOwned || e.write == nil {
 			continue
 		}

@@ -114,6 +114,7 @@ func rules() []rule {
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
 			"fsm/rules/access", "fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
 			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment", "fsm/rules/sites", "fsm/rules/offboard",
+			"fsm/rules/workflow",
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},

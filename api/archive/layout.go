@@ -28,10 +28,15 @@ const (
 // Layout defines the paths of objects, from the object types.
 type Layout struct{ under map[string][]model.Type }
 
-// NewLayout returns the layout.
-func NewLayout() Layout {
+// NewLayout returns the layout of an export.
+func NewLayout() Layout { return layoutOf(model.Types()) }
+
+// NewSiteLayout returns the layout of a site, which has workflows instead of orchestrations, pipelines and jobs.
+func NewSiteLayout() Layout { return layoutOf(model.SiteTypes()) }
+
+func layoutOf(types []model.Type) Layout {
 	l := Layout{map[string][]model.Type{}}
-	for _, t := range model.Types() {
+	for _, t := range types {
 		if !t.Local {
 			l.under[t.Owner] = append(l.under[t.Owner], t)
 		}

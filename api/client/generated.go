@@ -3914,6 +3914,7 @@ func (c *Client) CancelRollout(ctx context.Context, org string, rollout string, 
 //
 // Options:
 //   - [WithHost]: Only this host.
+//   - [WithSkip]: Continue the run of a workflow without what has failed, or without the host that it waits for.
 func (c *Client) RetryRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.retry", "", opts, org, rollout))
 }
@@ -3974,7 +3975,7 @@ func (c *Client) ListUndeliveredLists(ctx context.Context, org string, opts ...O
 	return items[spec.UndeliveredList](ctx, c.request("hostlists.undelivered.list", "", opts, org))
 }
 
-// ListActions returns the actions that rollouts and jobs can run on hosts.
+// ListActions returns the actions that rollouts can run on hosts.
 //
 //	GET /organizations/{org}/actions
 func (c *Client) ListActions(ctx context.Context, org string, opts ...Option) ([]model.ActionDefinition, error) {
@@ -4634,13 +4635,106 @@ func (c *Client) ListDeletedHosts(ctx context.Context, org string, opts ...Optio
 	return items[model.DeletedHost](ctx, c.request("reports.deletedhosts.list", "", opts, org))
 }
 
-// GetSchedule returns the next times at which a job would run.
+// ListWorkflows returns every workflow that the caller may see.
+//
+//	GET /organizations/{org}/workflows
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
+func (c *Client) ListWorkflows(ctx context.Context, org string, opts ...Option) ([]model.Workflow, error) {
+	return items[model.Workflow](ctx, c.request("workflows.list", "", opts, org))
+}
+
+// CreateWorkflow creates the workflow in the body.
+//
+//	POST /organizations/{org}/workflows
+func (c *Client) CreateWorkflow(ctx context.Context, org string, body model.Workflow, opts ...Option) (model.Workflow, error) {
+	return result[model.Workflow](ctx, c.request("workflows.create", "", opts, org).json(body))
+}
+
+// GetWorkflow returns one workflow.
+//
+//	GET /organizations/{org}/workflows/{workflow}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+//   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
+func (c *Client) GetWorkflow(ctx context.Context, org string, workflow string, opts ...Option) (model.Workflow, error) {
+	return result[model.Workflow](ctx, c.request("workflows.show", "", opts, org, workflow))
+}
+
+// UpdateWorkflow updates one workflow. Fields that the body omits stay unchanged.
+//
+//	PUT /organizations/{org}/workflows/{workflow}
+//
+// Options:
+//   - [WithForce]: Apply all affected resources to their hosts again, even if nothing differs.
+func (c *Client) UpdateWorkflow(ctx context.Context, org string, workflow string, body model.Workflow, opts ...Option) (model.Workflow, error) {
+	return result[model.Workflow](ctx, c.request("workflows.update", "", opts, org, workflow).json(body))
+}
+
+// DeleteWorkflow deletes one workflow.
+//
+//	DELETE /organizations/{org}/workflows/{workflow}
+func (c *Client) DeleteWorkflow(ctx context.Context, org string, workflow string, opts ...Option) error {
+	return c.request("workflows.delete", "", opts, org, workflow).run(ctx)
+}
+
+// RunWorkflow starts a run of a workflow. The routes for rollouts control the run by its ID.
+//
+//	PUT /organizations/{org}/workflows/{workflow}/_run
+//
+// Options:
+//   - [WithQ]: Selector that replaces the workflow's hosts in this run.
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RunWorkflow(ctx context.Context, org string, workflow string, opts ...Option) (model.WorkflowRun, error) {
+	return result[model.WorkflowRun](ctx, c.request("workflows.run", "", opts, org, workflow))
+}
+
+// RunHostWorkflow starts a run of a workflow on one host. It requires no permission on the organization.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/workflows/{workflow}/_run
+//
+// Options:
+//   - [WithBatch]: Roll out to hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that receives the change before all others.
+//   - [WithCheck]: Shell command that must succeed on each host after the change. It is retried for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RunHostWorkflow(ctx context.Context, org string, env string, host string, workflow string, opts ...Option) (model.WorkflowRun, error) {
+	return result[model.WorkflowRun](ctx, c.request("host.workflows.run", "", opts, org, env, host, workflow))
+}
+
+// ListWorkflowRuns returns the last 100 runs of a workflow, newest first, including missed runs.
+//
+//	GET /organizations/{org}/workflows/{workflow}/runs
+func (c *Client) ListWorkflowRuns(ctx context.Context, org string, workflow string, opts ...Option) ([]model.WorkflowRun, error) {
+	return items[model.WorkflowRun](ctx, c.request("workflows.runs.list", "", opts, org, workflow))
+}
+
+// GetWorkflowRun returns a run of a workflow with the steps of each host.
+//
+//	GET /organizations/{org}/workflows/{workflow}/runs/{run}
+func (c *Client) GetWorkflowRun(ctx context.Context, org string, workflow string, run string, opts ...Option) (model.WorkflowRun, error) {
+	return result[model.WorkflowRun](ctx, c.request("workflows.runs.show", "", opts, org, workflow, run))
+}
+
+// GetSchedule returns the next times at which a workflow with a schedule would run.
 //
 //	GET /organizations/{org}/_schedule
 //
 // Options:
-//   - [WithCron]: Cron expression of the job.
-//   - [WithDate]: Date of the job.
+//   - [WithSchedule]: Schedule to preview, such as sat 03:00 Europe/Brussels.
+//   - [WithAt]: Time of a single run, or at which the schedule starts.
 func (c *Client) GetSchedule(ctx context.Context, org string, opts ...Option) (spec.Schedule, error) {
 	return result[spec.Schedule](ctx, c.request("schedule.show", "", opts, org))
 }
@@ -5183,14 +5277,8 @@ func WithConsistency(value string) Option { return withQuery("consistency", valu
 // WithContents sets the query parameter contents.
 func WithContents(value bool) Option { return withQuery("contents", value) }
 
-// WithCron sets the query parameter cron.
-func WithCron(value string) Option { return withQuery("cron", value) }
-
 // WithCursor sets the query parameter cursor.
 func WithCursor(value string) Option { return withQuery("cursor", value) }
-
-// WithDate sets the query parameter date.
-func WithDate(value string) Option { return withQuery("date", value) }
 
 // WithDefault sets the query parameter default.
 func WithDefault(value bool) Option { return withQuery("default", value) }
@@ -5351,6 +5439,9 @@ func WithResources(value bool) Option { return withQuery("resources", value) }
 // WithReveal sets the query parameter reveal.
 func WithReveal(value bool) Option { return withQuery("reveal", value) }
 
+// WithSchedule sets the query parameter schedule.
+func WithSchedule(value string) Option { return withQuery("schedule", value) }
+
 // WithSealedDigests sets the query parameter sealed_digests.
 func WithSealedDigests(value bool) Option { return withQuery("sealed_digests", value) }
 
@@ -5377,6 +5468,9 @@ func WithSince(value string) Option { return withQuery("since", value) }
 
 // WithSite sets the query parameter site.
 func WithSite(value string) Option { return withQuery("site", value) }
+
+// WithSkip sets the query parameter skip.
+func WithSkip(value bool) Option { return withQuery("skip", value) }
 
 // WithSkipInterrupted sets the query parameter skip_interrupted.
 func WithSkipInterrupted(value bool) Option { return withQuery("skip_interrupted", value) }

@@ -588,18 +588,7 @@ func own() []Section {
 // membership and snapshots.
 func ownSiteRoutes() []Section {
 	return []Section{
-		{Own, "Schedules of jobs", []Row{
-			{
-				Name:     "schedule.show",
-				Method:   GET,
-				Path:     "{O}/_schedule",
-				Status:   200,
-				Response: jsonOf[Schedule](),
-				Query:    []Param{param[string]("cron", "Cron expression of the job."), param[string]("date", "Date of the job.")},
-				Func:     "GetSchedule",
-				Doc:      "returns the next times at which a job would run.",
-			},
-		}},
+		{Own, "Workflows", workflowRows()},
 		{Own, "Quotas", []Row{
 			{
 				Name:     "quota.show",

@@ -126,7 +126,7 @@ func (r Route) PathParams() []Param {
 	}
 
 	// Every other parameter names an object, and is described by its type.
-	for _, t := range model.Types() {
+	for _, t := range append(model.Types(), model.WorkflowType()) {
 		if docs[t.Param] == "" {
 			docs[t.Param] = "Name of the " + t.Title + "."
 		}

@@ -92,9 +92,13 @@ func rollouts() []Section {
 			Path:     "{O}/rollouts/{rollout}/_retry",
 			Status:   200,
 			Response: jsonOf[model.Rollout](),
-			Query:    []Param{param[string]("host", "Only this host.")},
-			Func:     "RetryRollout",
-			Doc:      "retries a rollout on its failed hosts.",
+			Query: []Param{
+				param[string]("host", "Only this host."),
+				param[bool]("skip",
+					"Continue the run of a workflow without what has failed, or without the host that it waits for."),
+			},
+			Func: "RetryRollout",
+			Doc:  "retries a rollout on its failed hosts.",
 		},
 		{
 			Name:     "rollouts.revert",
@@ -153,7 +157,7 @@ func rollouts() []Section {
 			Status:   200,
 			Response: unpagedListOf[model.ActionDefinition](),
 			Func:     "ListActions",
-			Doc:      "returns the actions that rollouts and jobs can run on hosts.",
+			Doc:      "returns the actions that rollouts can run on hosts.",
 		},
 		{
 			Name:     "hosts.run",

@@ -288,6 +288,8 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	// Risky is either an object with options, or just true or false.
 	case t == reflect.TypeFor[model.Risky]():
 		return orKind(s.named(t, input), "boolean")
+	case input && t == reflect.TypeFor[model.WorkflowStep](): // a step without options may be just its name
+		return orKind(s.named(t, input), "string")
 	case input && t == reflect.TypeFor[model.LooseBool]():
 		return orKind(schema, "string")
 	case input && t == reflect.TypeFor[[]model.File](): // old exports list only the names of files

@@ -193,15 +193,14 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("platform images prints %s", out)
 	}
 
-	at := "organizations/" + info.Organization + "/environments/" + info.Environment + "/hosts/h2"
-	org("job", "create", "night", "--action", "STOP_HOST", "--input", at, "--cron", "0 22 * * mon-fri")
-	org("job", "run", "night")
+	org("workflow", "create", "night", "--step", "power: stop", "-l", "name:h2", "--schedule", "mon-fri 22:00")
+	org("workflow", "run", "night")
 	if out := do("machine", "show", "h2"); !strings.Contains(out, "STOPPED") {
-		m.t.Errorf("after the job: %s", out)
+		m.t.Errorf("after the workflow: %s", out)
 	}
 
-	if out := org("job", "list", "-o", "name"); out != "night\n" {
-		m.t.Errorf("job list prints %s", out)
+	if out := org("workflow", "list", "-o", "name"); out != "night\n" {
+		m.t.Errorf("workflow list prints %s", out)
 	}
 
 	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "host", "inspect", "h2", "/etc/motd", "--org",

@@ -2,10 +2,8 @@ package model
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"maps"
-	"reflect"
-	"slices"
 	"strings"
 	"time"
 )
@@ -44,23 +42,16 @@ type Job struct {
 	Input        string          `json:"input"`     // path of the host that it acts on, or of what it runs
 	Operation    json.RawMessage `json:"operation"` // an object, stored as given
 
-	// A job with a selector has no input. It runs an action of ActionDefinition as a rollout. Not in the contract.
-	Query     string                     `json:"q,omitempty"`         // selector of its hosts
-	Arguments map[string]json.RawMessage `json:"arguments,omitempty"` // fields of HostAction
-	Batch     string                     `json:"batch,omitempty"`     // size of the waves
-	// MaxFailures is the number of failed hosts at which the job's rollout stops.
-	MaxFailures int    `json:"maxFailures,omitempty"`
-	Canary      string `json:"canary,omitempty"` // HOST or ENVIRONMENT/HOST
-	Check       string `json:"check,omitempty"`  // shell command that must succeed on each host
-	Soak        string `json:"soak,omitempty"`   // how long each host is watched after that
+	// Deadline is how late a scheduled run may start before it counts as missed. The default is 1h. Not in the contract.
+	Deadline string `json:"deadline,omitempty"`
 
 	// Results. Not in the contract.
 	Next        string `json:"nextRun,omitempty" readonly:"true"`     // when it runs next
 	LastRun     string `json:"lastRun,omitempty" readonly:"true"`     // when it last ran
 	LastError   string `json:"lastError,omitempty" readonly:"true"`   // why its last run failed
 	LastRollout string `json:"lastRollout,omitempty" readonly:"true"` // id of the rollout of its last run
-	// LastResult is the state of the last run's rollout. It is failed if the rollout could not start, and skipped if no
-	// host matched.
+	// LastResult is the state of the last run's rollout. It is failed if the rollout could not start, skipped if no
+	// host matched, and missed if the deadline had passed.
 	LastResult RolloutState `json:"lastResult,omitempty" readonly:"true"`
 	SiteMark
 	OwnerMark
@@ -69,29 +60,7 @@ type Job struct {
 }
 
 // UnmarshalJSON decodes a job, preserving unknown fields and empty values.
-//
-// It also arranges for a selector-related field to be encoded as empty, rather than omitted, if the caller clears it
-// later. An update keeps the fields that its body omits, so the field couldn't be cleared otherwise.
-func (j *Job) UnmarshalJSON(data []byte) error {
-	if err := decode(data, j); err != nil {
-		return err
-	}
-
-	keepIf := func(set bool, name, empty string) {
-		if set {
-			j.keep(name, json.RawMessage(empty))
-		}
-	}
-
-	keepIf(j.Query != "", "q", `""`)
-	keepIf(j.Arguments != nil, "arguments", "{}")
-	keepIf(j.Batch != "", "batch", `""`)
-	keepIf(j.MaxFailures != 0, "maxFailures", "0")
-	keepIf(j.Canary != "", "canary", `""`)
-	keepIf(j.Check != "", "check", `""`)
-	keepIf(j.Soak != "", "soak", `""`)
-	return nil
-}
+func (j *Job) UnmarshalJSON(data []byte) error { return decode(data, j) }
 
 // MarshalJSON writes the document as it was given, with the fields that every job has.
 func (j Job) MarshalJSON() ([]byte, error) {
@@ -163,13 +132,7 @@ func (j *Job) Validate() error {
 		c.fail("enabled is %s: specify true or false", j.Enabled)
 	}
 
-	if j.Cron != "" {
-		_, err := ParseCron(j.Cron)
-		c.check(err)
-	}
-
-	_, err := ParseTime("date", j.Date)
-	c.check(err)
+	c.check(ValidateSchedule(j.Cron, "date", j.Date, j.Deadline))
 	if op := bytes.TrimSpace(j.Operation); len(op) > 0 && string(op) != "null" && op[0] != '{' {
 		c.fail("operation is not an object: specify one, such as {\"operation\": \"NONE\"}, or leave it out")
 	}
@@ -184,6 +147,7 @@ func (j *Job) Validate() error {
 	// The input is the path of the job's target.
 	var t JobTarget
 	if j.Input != "" {
+		var err error
 		t, err = ParseJobInput(j.Input)
 		c.check(err)
 	}
@@ -197,50 +161,31 @@ func (j *Job) Validate() error {
 			"and no other action does", JobRunOrchestration, JobRunPipeline)
 	}
 
-	j.validateSelection(&c)
 	return c.err()
 }
 
-// validateSelection checks the fields that only a job with a host selector uses. Such a job may not have unknown
-// fields, although other jobs preserve them: ignoring a misspelled "batch" would run the action on all hosts
-// concurrently.
-func (j *Job) validateSelection(c *checker) {
-	if j.Query == "" {
-		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
-			c.fail("q is missing: arguments, batch, maxFailures, canary, check and soak are for a job with a selector")
-		}
-
-		return
+// ValidateSchedule checks when a job or a workflow runs, and can return an Invalid error. Each value may be empty.
+// dateField names the date in errors.
+func ValidateSchedule(cron, dateField, date, deadline string) error {
+	var c checker
+	if cron != "" {
+		_, err := ParseCron(cron)
+		c.check(err)
 	}
 
-	if strings.TrimSpace(j.Query) == "" {
-		c.fail(`q is blank: specify a selector; "*" selects all hosts`)
+	_, err := ParseTime(dateField, date)
+	c.check(err)
+	if deadline != "" {
+		_, err := commandTime("deadline", deadline)
+		c.check(err)
 	}
 
-	if j.Input != "" {
-		c.fail("specify the hosts in q or in input, not in both")
-	}
-
-	c.check(j.Waves().Validate())
-
-	// j.fields holds what the decoder preserved, which includes the unknown fields.
-	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
-	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
-		if !slices.ContainsFunc(known, func(f field) bool { return f.name == name }) {
-			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures, canary, "+
-				"check and soak", name)
-		}
-	}
+	return c.err()
 }
 
 // RunsProcedure reports whether the job runs an orchestration or a pipeline.
 func (j *Job) RunsProcedure() bool {
 	return JobAction(j.Action) == JobRunOrchestration || JobAction(j.Action) == JobRunPipeline
-}
-
-// Waves returns the job's rollout options. The canary is specified by name, not by ID.
-func (j *Job) Waves() Waves {
-	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary, Check: j.Check, Soak: j.Soak}
 }
 
 // JobTarget is the target in a job's input.
@@ -315,10 +260,36 @@ type JobRow struct {
 	Error    string    `json:"error,omitempty"` // error from the last run
 	Runs     int       `json:"runs,omitempty"`
 	Rollout  string    `json:"rollout,omitempty"` // id of the rollout that it began last
-	Skipped  bool      `json:"skipped,omitempty"` // no host matched in the last run
+
+	Unstarted []UnstartedRun `json:"unstarted,omitempty"` // the latest ones, oldest first
 
 	PipelineRun string   `json:"pipelineRun,omitempty"` // id of the run of a pipeline that it began last
 	Editors     []string `json:"editors,omitempty"`     // IDs of the users behind its last edit
+}
+
+// UnstartedRun is a run of a job that has left no rollout.
+type UnstartedRun struct {
+	Time   time.Time    `json:"time"`
+	State  RolloutState `json:"state"` // failed, missed, skipped, or pending while it waits for a gate
+	Reason string       `json:"reason"`
+}
+
+// Title names the job in logs and notices, and as the actor of its runs.
+func (j *JobRow) Title() string {
+	if j.Document.RunsProcedure() {
+		return "workflow " + j.Name
+	}
+
+	return "job " + j.Name
+}
+
+// DefaultDeadline is how late a scheduled run may start if its job sets no deadline.
+const DefaultDeadline = "1h"
+
+// Deadline returns how late a scheduled run may start.
+func (j *JobRow) Deadline() time.Duration {
+	deadline, _ := commandTime("deadline", cmp.Or(j.Document.Deadline, DefaultDeadline)) // it was validated
+	return deadline
 }
 
 // Table names the table of jobs.
@@ -367,7 +338,7 @@ func (j *JobRow) NextRun(after time.Time) time.Time {
 
 	if date.After(after) {
 		// Next returns a time strictly after its argument, so step back to let the date itself match.
-		after = date.Add(-time.Minute)
+		after = date.Add(-time.Nanosecond)
 	}
 
 	return c.Next(after)

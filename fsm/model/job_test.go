@@ -28,6 +28,26 @@ func TestCronNext(t *testing.T) {
 		// A field that begins with * does not count as given.
 		{"0 0 */2 * mon", "2026-03-02 00:00 Mon", "2026-03-09 00:00 Mon"},
 		{"10/20 * * * *", "2026-03-01 10:11 Sun", "2026-03-01 10:30 Sun"},
+
+		// The nth weekday, and schedules in words.
+		{"0 22 * * tue#2 Europe/Berlin", "2026-12-29 07:00 Tue", "2027-01-12 21:00 Tue"},
+		{"second Tuesday at 22:00 Europe/Berlin", "2027-06-08 20:00 Tue", "2027-07-13 20:00 Tue"},
+		{"0 0 * * fri#L", "2026-05-01 00:00 Fri", "2026-05-29 00:00 Fri"},
+		{"last fri 04:30", "2026-02-01 00:00 Sun", "2026-02-27 04:30 Fri"},
+		{"0 0 * feb mon#5", "2026-03-01 00:00 Sun", "2044-02-29 00:00 Mon"},
+		{"mon-fri 22:00", "2026-03-06 22:00 Fri", "2026-03-09 22:00 Mon"},
+		{"every day 03:00 Asia/Kolkata", "2026-03-01 10:00 Sun", "2026-03-01 21:30 Sun"},
+		{"monthly", "2026-03-01 10:00 Sun", "2026-04-01 00:00 Wed"},
+		{"@weekly", "2026-03-01 10:00 Sun", "2026-03-08 00:00 Sun"},
+		{"hourly", "2026-03-01 10:00 Sun", "2026-03-01 11:00 Sun"},
+
+		// Brussels skips 02:00 to 03:00 on March 29, and repeats it on October 25. Each day has one run.
+		{"0 3 * * sat Europe/Brussels", "2026-03-28 02:00 Sat", "2026-04-04 01:00 Sat"},
+		{"30 2 * * * Europe/Brussels", "2026-03-28 01:30 Sat", "2026-03-29 01:00 Sun"},
+		{"30 2 * * * Europe/Brussels", "2026-03-29 01:00 Sun", "2026-03-30 00:30 Mon"},
+		{"30 2 * * * Europe/Brussels", "2026-10-24 00:30 Sat", "2026-10-25 00:30 Sun"},
+		{"30 2 * * * Europe/Brussels", "2026-10-25 00:30 Sun", "2026-10-26 01:30 Mon"},
+		{"30 2 * * * Europe/Brussels", "2026-10-25 01:10 Sun", "2026-10-26 01:30 Mon"},
 	} {
 		after, err := time.Parse(form, c.after)
 		if err != nil {
@@ -52,11 +72,13 @@ func TestCronNext(t *testing.T) {
 
 func TestCronRefuses(t *testing.T) {
 	for cron, what := range map[string]string{
-		"": "five", "* * * *": "4 fields", "60 * * * *": "minute", "* 24 * * *": "hour",
+		"": "five", "* * * *": "five fields", "60 * * * *": "minute", "* 24 * * *": "hour",
 		"* * 0 * *": "day of the month", "* * * 13 *": "month",
 		"* * * * 8": "day of the week", "*/0 * * * *": "minute", "*/-1 * * * *": "minute", "1-2-3 * * * *": "minute",
-		"0 0 30 2 *": "never comes", "@daily": "1 fields", "a * * * *": "minute", "0 0 * foo *": "month",
+		"0 0 30 2 *": "never comes", "@reboot": "daily 03:00", "a * * * *": "minute", "0 0 * foo *": "month",
 		"0 0 L * *": "day of the month", "TZ=UTC 0 0 * *": "minute",
+		"0 0 * * * Europe/Nowhere": "time zone", "sat 03:00 Mars/Olympus": "time zone", "0 0 * * * Local": "invalid",
+		"0 0 * * tue#6": "#1 to #5", "0 0 1 * tue#2": "#1 to #5", "second mon-fri 03:00": "one day", "hourly 03:00": "invalid",
 		strings.Repeat("1,", 200) + "1 * * * *": "at most 256",
 	} {
 		if _, err := model.ParseCron(cron); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), what) {
@@ -67,7 +89,8 @@ func TestCronRefuses(t *testing.T) {
 
 // FuzzCron checks that the next time of an accepted expression is later and matches the expression.
 func FuzzCron(f *testing.F) {
-	for _, s := range []string{"* * * * *", "30 4 1,15 * 5", "*/15 9-17 * jan-mar mon-fri", "0 0 29 2 *"} {
+	for _, s := range []string{"* * * * *", "30 4 1,15 * 5", "*/15 9-17 * jan-mar mon-fri", "0 0 29 2 *",
+		"second tue 02:30 Europe/Berlin", "0 0 * * fri#L"} {
 		f.Add(s, int64(1_800_000_000))
 	}
 
@@ -143,25 +166,5 @@ func TestJobDocument(t *testing.T) {
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), what) {
 			t.Errorf("%s: %v, want %s", change, err, what)
 		}
-	}
-}
-
-func TestEmptiedFieldsOfAJobAreEmptiedByItsUpdate(t *testing.T) {
-	const stored = `{"name": "j", "q": "*", "arguments": {"for": "1h"}, "batch": "2", "maxFailures": 3, "canary": "web1"}`
-	var old, edited model.Job
-	for _, j := range []*model.Job{&old, &edited} {
-		if err := json.Unmarshal([]byte(stored), j); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	edited.Query = ""
-	edited.Arguments = nil
-	edited.Batch = ""
-	edited.MaxFailures = 0
-	edited.Canary = ""
-	got, err := model.Merge(old, model.ToJSON(edited))
-	if err != nil || got.Query != "" || len(got.Arguments) > 0 || got.Waves() != (model.Waves{}) {
-		t.Errorf("after the update: %s, %v", model.ToJSON(got), err)
 	}
 }

@@ -51,22 +51,27 @@ type ServiceAction struct {
 // OperationAction is an operation without an application. It is not in ComodIT's contract.
 type OperationAction struct {
 	// Action is the built-in action to run. A check is a command that is repeated until it succeeds.
-	Action string `json:"action,omitempty" enum:"command,check,patch,reboot"`
+	Action string `json:"action,omitempty" enum:"command,check,patch,reboot,reapply,reapply-drift,power,upgrade"`
 	HostCommand
-	// Host is the ENVIRONMENT/HOST on which the command runs, instead of the host whose turn it is.
+	// Host is the HOST or ENVIRONMENT/HOST on which the command runs, instead of the host whose turn it is.
 	Host     string `json:"host,omitempty"`
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
 	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
-	For      string `json:"for,omitempty"`      // time within which the host must be back from its reboot
+	For      string `json:"for,omitempty"`      // time limit of a reboot, or length of a new agent's trial
+	Verb     string `json:"verb,omitempty"`     // what the action power does: start, stop, off, reboot, pause or resume
 }
 
 // The actions of operations.
 const (
-	OperationCommand = "command"
-	OperationCheck   = "check"
-	OperationPatch   = "patch"
-	OperationReboot  = "reboot"
+	OperationCommand      = "command"
+	OperationCheck        = "check"
+	OperationPatch        = "patch"
+	OperationReboot       = "reboot"
+	OperationReapply      = "reapply"
+	OperationReapplyDrift = "reapply-drift"
+	OperationPower        = "power"
+	OperationUpgrade      = "upgrade"
 )
 
 // Limits of an orchestration. Each run stores a copy of its operations.
@@ -137,7 +142,7 @@ func (o *Orchestration) OrderedOperations() []Operation {
 }
 
 // validate returns an Invalid error for the first problem with one operation of an orchestration. An operation must be
-// exactly one of three things: a built-in action (command, check, patch or reboot), an application's handler, or an
+// exactly one of three things: a built-in action (such as command or patch), an application's handler, or an
 // action on an application's service.
 func (op *Operation) validate() error {
 	if err := op.validateActionFields(); err != nil {
@@ -147,6 +152,7 @@ func (op *Operation) validate() error {
 	hasHandler := op.Handler != nil && *op.Handler != ""
 	hasService := op.ServiceAction != nil
 	serviceActions := []string{"START", "STOP", "RESTART", "RELOAD", "ENABLE", "DISABLE", "UPDATE"}
+	powerVerbs := []string{"start", "stop", "off", "reboot", "pause", "resume"}
 	switch {
 	case op.Action != "" && (op.Application != "" || hasHandler || hasService):
 		return Errorf(Invalid, "specify either an action, or an application with a handler or serviceAction")
@@ -155,6 +161,8 @@ func (op *Operation) validate() error {
 		return op.validateCommand()
 	case !slices.Contains([]string{"", "never", "if-needed", "always"}, op.Reboot):
 		return Errorf(Invalid, "reboot is %.40q: specify never, if-needed or always", op.Reboot)
+	case op.Action == OperationPower && !slices.Contains(powerVerbs, op.Verb):
+		return Errorf(Invalid, "power is %.40q: specify one of %s", op.Verb, strings.Join(powerVerbs, ", "))
 	case op.Action != "":
 		return nil
 	// Both are set, or neither.
@@ -174,16 +182,21 @@ func (op *Operation) validate() error {
 // and only the fields that it uses are set.
 func (a *OperationAction) validateActionFields() error {
 	fieldsByAction := map[string][]string{
-		"":               nil,
-		OperationCommand: {"argv", "script", "as", "limit", "expires", "host"},
-		OperationCheck:   {"argv", "script", "as", "limit", "expires", "host"},
-		OperationPatch:   {"security", "reboot", "restart", "for"},
-		OperationReboot:  {"for"},
+		"":                    nil,
+		OperationCommand:      {"argv", "script", "as", "limit", "expires", "host"},
+		OperationCheck:        {"argv", "script", "as", "limit", "expires", "host"},
+		OperationPatch:        {"security", "reboot", "restart", "for"},
+		OperationReboot:       {"for"},
+		OperationReapply:      nil,
+		OperationReapplyDrift: nil,
+		OperationPower:        {"verb"},
+		OperationUpgrade:      {"for"},
 	}
 
+	const actions = "command, check, patch, reboot, reapply, reapply-drift, power or upgrade"
 	allowed, known := fieldsByAction[a.Action]
 	if !known {
-		return Errorf(Invalid, "action is %.40q: specify command, check, patch or reboot", a.Action)
+		return Errorf(Invalid, "action is %.40q: specify %s", a.Action, actions)
 	}
 
 	// All fields are omitempty, so the JSON encoding lists exactly the ones that are set.
@@ -192,11 +205,12 @@ func (a *OperationAction) validateActionFields() error {
 	delete(set, "action")
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if a.Action == "" {
-			return Errorf(Invalid, "%s needs an action: specify command, check, patch or reboot", name)
+			return Errorf(Invalid, "%s needs an action: specify %s", name, actions)
 		}
 
 		if !slices.Contains(allowed, name) {
-			return Errorf(Invalid, "the action %s has no field %s: it takes %s", a.Action, name, strings.Join(allowed, ", "))
+			return Errorf(Invalid, "the action %s has no field %s: it takes %s", a.Action, name,
+				cmp.Or(strings.Join(allowed, ", "), "none"))
 		}
 	}
 
@@ -221,12 +235,13 @@ func (a *OperationAction) validateCommand() error {
 // replace them.
 func (a *OperationAction) validateLiterals() error {
 	if strings.Contains(a.Script+a.Host, "${_host.") {
-		return Errorf(Invalid, "${_host...} is only replaced in argv: pass the value to a script as an argument")
+		return Errorf(Invalid,
+			"${_host...} is not replaced in a script or in host: pass the value to the script as an argument")
 	}
 
-	if env, host, _ := strings.Cut(a.Host, "/"); a.Host != "" &&
-		(CheckName("environment", env) != nil || CheckName("host", host) != nil) {
-		return Errorf(Invalid, "host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
+	names := strings.SplitN(a.Host, "/", 2)
+	if a.Host != "" && slices.ContainsFunc(names, func(name string) bool { return CheckName("host", name) != nil }) {
+		return Errorf(Invalid, "host is %.80q: write it as HOST or ENVIRONMENT/HOST", a.Host)
 	}
 
 	return nil

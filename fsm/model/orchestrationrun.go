@@ -16,6 +16,7 @@ type OrchestrationRun struct {
 	// After is the ID of the rollout that triggered the run. It is cleared when that rollout ends.
 	After     string `json:"after,omitempty"`
 	Triggered bool   `json:"triggered,omitempty"` // a setting has started it
+	Scheduled bool   `json:"scheduled,omitempty"` // a job has started it, so it skips unreachable hosts
 	// Pipeline is the id of the run of a pipeline, until the turn of this step comes.
 	Pipeline string `json:"pipeline,omitempty"`
 }
@@ -62,6 +63,12 @@ func (t *Turn) Last() *OperationResult {
 	return &t.Begun[len(t.Begun)-1]
 }
 
+// AwaitsDriver reports whether the driver of the host's platform is working on the current operation.
+func (t *Turn) AwaitsDriver() bool {
+	last := t.Last()
+	return last != nil && last.Driver && last.State == RolloutRunning
+}
+
 // OperationResult is an operation that a host has begun.
 type OperationResult struct {
 	State   RolloutState `json:"state"`
@@ -69,6 +76,7 @@ type OperationResult struct {
 	Ended   time.Time    `json:"ended,omitzero"`
 	Reason  string       `json:"reason,omitempty"`  // explains a result that no change accounts for
 	Changes []int        `json:"changes,omitempty"` // numbers of its changes
+	Driver  bool         `json:"driver,omitempty"`  // it ends when the driver of the host's platform has done its work
 }
 
 // RunStatus is the state of a run as ComodIT names it. The ComodIT client waits while the status is RUNNING, and then

@@ -23,7 +23,7 @@ type Offboarding struct {
 
 // OffboardingItem is one line of an Offboarding.
 type OffboardingItem struct {
-	Kind   string `json:"kind"` // such as "API key", "job" or "secret read"
+	Kind   string `json:"kind"` // such as "API key", "workflow" or "secret read"
 	Name   string `json:"name"`
 	Result string `json:"result"` // what offboarding does with it, or what you should do
 }

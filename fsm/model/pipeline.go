@@ -39,6 +39,8 @@ type Step struct {
 	Webhook       string             `json:"webhook,omitempty"`
 	Orchestration string             `json:"orchestration,omitempty"`     // name of the orchestration to run
 	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"` // overrides the orchestration's hosts
+	// Query is a selector that overrides the orchestration's hosts. Not in the contract.
+	Query string `json:"query,omitempty"`
 }
 
 // maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
@@ -69,10 +71,13 @@ func (p *Pipeline) Validate() error {
 			switch {
 			case (step.Webhook == "") == (step.Orchestration == ""):
 				c.fail("step %.80q: specify either orchestration or webhook", step.Name)
-			case step.Webhook != "" && len(step.Hostgroups) > 0:
-				c.fail("step %.80q: a webhook has no hosts: leave out orderedHostGroups", step.Name)
+			case step.Webhook != "" && (len(step.Hostgroups) > 0 || step.Query != ""):
+				c.fail("step %.80q: a webhook has no hosts: omit orderedHostGroups and query", step.Name)
+			case step.Query != "" && len(step.Hostgroups) > 0:
+				c.fail("step %.80q: specify the hosts in query or in orderedHostGroups, not in both", step.Name)
 			}
 
+			c.check(validateHosts("query", step.Query, nil))
 			c.orderedGroups(step.Hostgroups)
 		}
 	}
@@ -104,6 +109,7 @@ type StepRow struct {
 	WebhookID       string   `json:"webhookId,omitempty"`
 	OrchestrationID string   `json:"orchestrationId,omitempty"`
 	Hostgroups      []string `json:"hostgroups,omitempty"` // ids, in the order of their positions
+	Query           string   `json:"query,omitempty"`
 }
 
 // Sort puts the stages, and the steps of each, in the order in which they run.
@@ -144,6 +150,7 @@ type PipelineRunRow struct {
 	Created    time.Time `json:"created"`
 	Epoch      uint64    `json:"epoch,omitempty"` // epoch in which a user last started or controlled it
 	Steps      []RunStep `json:"steps"`
+	Scheduled  bool      `json:"scheduled,omitempty"` // a job has started it
 
 	At      int          `json:"at,omitempty"` // index of the step whose turn it is
 	Paused  bool         `json:"paused,omitempty"`
@@ -164,6 +171,15 @@ type RunStep struct {
 	Started       time.Time    `json:"started,omitzero"`
 	Ended         time.Time    `json:"ended,omitzero"`
 	Error         string       `json:"error,omitempty"`
+}
+
+// Title returns the name of the step as a stage of a workflow.
+func (s RunStep) Title() string {
+	if s.Stage == s.Name {
+		return s.Name
+	}
+
+	return s.Stage + "/" + s.Name
 }
 
 // Table names the table of runs of pipelines.

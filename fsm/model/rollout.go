@@ -25,6 +25,9 @@ const (
 	RolloutStopped  RolloutState = "stopped" // the canary or too many hosts failed, or it deviated from its plan
 	RolloutReverted RolloutState = "reverted"
 	RolloutReplaced RolloutState = "replaced" // a later rollout delivers its revisions
+
+	// Only of scheduled runs, which then have no rollout.
+	RolloutMissed RolloutState = "missed" // its deadline had passed before it could start
 )
 
 // Open reports whether work remains in this state.
@@ -288,7 +291,7 @@ type Rollout struct {
 	// Actions are the actions that the caller can take now: pause, resume, cancel, retry or revert.
 	Actions []string `json:"actions"`
 
-	Orchestration string `json:"orchestration,omitempty"` // name of the orchestration of which it is a run
+	Workflow string `json:"workflow,omitempty"` // name of the workflow of which it is a run
 
 	Revisions []int `json:"revisions,omitempty"` // numbers of the revisions that it delivers
 	Released  bool  `json:"released,omitempty"`  // its revisions are the state for new hosts

@@ -27,9 +27,9 @@ type Type struct {
 	Computed []string
 }
 
-// TypeNamed returns the type with a name.
+// TypeNamed returns the type with a name, which may also be the workflow type.
 func TypeNamed(name string) (t Type, ok bool) {
-	for _, t := range Types() {
+	for _, t := range append(Types(), WorkflowType()) {
 		if t.Name == name {
 			return t, true
 		}

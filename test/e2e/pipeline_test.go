@@ -224,7 +224,7 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	r.putFile("root-h01/broken", "")
 	r.putFile("root-h02/broken", "")
 	t.Log(comodit("orchestrations actions run ORG roll --wait").ends(1,
-		"orchestration roll in error for host production/h01 : operation 2 of 4: Run sh: exit status 1"))
+		"orchestration roll in error for host production/h01 : step 2 of 4: Run echo: exit status 1"))
 	id = r.lastRun()
 	r.must(os.Remove(r.dir + "/root-h01/broken"))
 	comodit("orchestrations actions continue ORG roll " + id).ends(0)

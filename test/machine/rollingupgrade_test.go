@@ -53,11 +53,11 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 	lb.record("lbctl", "/usr/local/bin/lbctl", "$*")
 	webs[0].write("/root/hold", "upgrade\n")
 	lb.write("/root/hold", "drain Prod:web3\n")
-	r.contains(r.muster("rollout", "orchestration", "run", "upgrade", "--dry-run"), "lbctl drain")
+	r.contains(r.muster("workflow", "run", "upgrade", "--dry-run"), "lbctl drain")
 
 	stop := lb.sendRequests()
 	var out strings.Builder
-	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration", "run", "upgrade", "--timeout", "20m")
+	run := r.net.Command(filepath.Join(r.bin, "muster"), "workflow", "run", "upgrade", "--timeout", "20m")
 	run.Env = r.asAdministrator().Env
 	run.Stdout = &out
 	run.Stderr = &out

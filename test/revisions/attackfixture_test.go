@@ -315,12 +315,12 @@ func (w *arena) addProcedures() {
 		{"POST", org + "/pipelines/", object{"name": "ship", "stages": []object{
 			{"name": "first", "steps": []object{{"name": "step", "orchestration": "roll"}}},
 		}}},
-		{"POST", org + "/jobs/", object{
-			"name": "backup", "enabled": true, "cron": "0 3 * * *", "q": "env:Prod label.edge:yes",
-			"action": "command", "arguments": object{"argv": []string{"backup"}},
+		{"POST", org + "/workflows/", object{
+			"name": "backup", "schedule": "daily 03:00", "deadline": "1d", "hosts": "env:Prod label.edge:yes",
+			"steps": []object{{"run": "backup"}},
 		}},
 		{"POST", org + "/jobs/", object{
-			"name": "nightly", "enabled": true, "cron": "0 4 * * *",
+			"name": "nightly", "enabled": true, "cron": "0 4 * * *", "deadline": "1d",
 			"action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship",
 		}},
 	} {

@@ -41,11 +41,11 @@ const (
 
 func evilCommand() object { return object{"argv": []string{"evil"}} }
 
-// createJob returns the request that creates a job for p2.
-func createJob(fields object) request {
-	body := object{"name": "mine", "enabled": true, "cron": "0 2 * * *", "q": "name:p2"}
+// createWorkflow returns the request that creates a scheduled workflow for p2.
+func createWorkflow(fields object) request {
+	body := object{"name": "mine", "schedule": "daily 02:00", "deadline": "1d", "hosts": "name:p2", "steps": []string{"reapply"}}
 	maps.Copy(body, fields)
-	return request{"POST", org + "/jobs/", body}
+	return request{"POST", org + "/workflows/", body}
 }
 
 func directDetours() map[string]detour {
@@ -73,18 +73,27 @@ func directDetours() map[string]detour {
 func procedureDetours() map[string]detour {
 	const roll = org + "/orchestrations/roll"
 	operations := func(operation object) object { return object{"applicationsOperations": []object{operation}} }
+	evilSteps := object{"steps": []object{{"run": "evil"}}}
+	evilCheck := object{"waves": object{"check": "evil"}}
 	command := operations(object{"action": "command", "argv": []string{"evil"}})
 	disable := operations(object{"application": "web", "serviceAction": object{"name": "svc-web", "action": "DISABLE"}})
 	return map[string]detour{
-		"job with a command": sending(createJob(object{"action": "command", "arguments": evilCommand()})),
-		"job with a check":   sending(createJob(object{"action": "reapply", "check": "evil"})),
-		"job with a setting": sending(createJob(object{"action": "set", "arguments": object{"key": "v", "value": "evil"}})),
-		"check added to a job": sending(createJob(object{"action": "reapply"}),
-			request{"PUT", org + "/jobs/mine", object{"check": "evil"}}),
-		"check of a job's run": sending(createJob(object{"action": "reapply"}),
-			request{"PUT", org + "/jobs/mine/_run?check=evil", nil}),
-		"another user's job":          sending(request{"PUT", org + "/jobs/backup", object{"arguments": evilCommand()}}),
-		"check of another user's job": sending(request{"PUT", org + "/jobs/backup", object{"check": "evil"}}),
+		"workflow with a command":   sending(createWorkflow(evilSteps)),
+		"workflow with a check":     sending(createWorkflow(evilCheck)),
+		"check added to a workflow": sending(createWorkflow(nil), request{"PUT", org + "/workflows/mine", evilCheck}),
+		"check of a workflow's run": sending(createWorkflow(nil),
+			request{"PUT", org + "/workflows/mine/_run?check=evil", nil}),
+		"check of a job's run":             sending(createWorkflow(nil), request{"PUT", org + "/jobs/mine/_run?check=evil", nil}),
+		"another user's workflow":          sending(request{"PUT", org + "/workflows/backup", evilSteps}),
+		"check of another user's workflow": sending(request{"PUT", org + "/workflows/backup", evilCheck}),
+		"hosts of a stage": {play: func(d *dice) {
+			d.manage(request{"PUT", org + "/workflows/try", evilSteps})
+			d.attempt("", request{"PUT", org + "/workflows/ship", object{"stages": []object{{"workflow": "try", "hosts": "name:p2"}}}})
+		}},
+		"hosts of a run": {play: func(d *dice) {
+			d.manage(request{"PUT", org + "/workflows/try", evilSteps})
+			d.attempt("", request{"PUT", org + "/workflows/try/_run?q=name:p2", nil})
+		}},
 
 		// The administrator's nightly job runs a pipeline with this orchestration.
 		"command in an orchestration":          sending(request{"PUT", roll, command}),
@@ -215,6 +224,9 @@ func TestOnlyOperatorsOfItsHostsCanStopAProcedure(t *testing.T) {
 	start := newFixture(t, fixtureKind{})
 	for _, r := range []request{
 		{"DELETE", org + "/jobs/backup", nil},
+		{"PUT", org + "/workflows/backup", object{"paused": true}},
+		{"PUT", org + "/workflows/backup", object{"schedule": ""}},
+		{"DELETE", org + "/workflows/try", nil},
 		{"PUT", org + "/jobs/backup", object{"enabled": false}},
 		{"DELETE", org + "/pipelines/ship/stages/first", nil},
 		{"DELETE", org + "/orchestrations/try", nil},

@@ -209,7 +209,8 @@ func pathGenerators() map[string]func(*dice) string {
 		"svc": func(d *dice) string { return "svc-" + d.params["app"] },
 		"pkg": func(d *dice) string { return "pkg-" + d.params["app"] },
 		"job": fixed("backup", "nightly", "new1"), "orch": fixed("roll", "try"), "pipe": fixed("ship"),
-		"stage": fixed("first"), "step": fixed("step"), "hook": fixed("hook"), "chan": fixed("chat"),
+		"workflow": fixed("backup", "nightly", "roll", "try", "ship", "new1"),
+		"stage":    fixed("first"), "step": fixed("step"), "hook": fixed("hook"), "chan": fixed("chat"),
 		"mod": fixed("new1"), "git": fixed("new1"), "tree": fixed("pages"), "uuid": fixed("node-exporter"),
 		"command": fixed(model.DocumentFacts), "design": fixed("new1"), "view": fixed("all"),
 		"coll": fixed("hosts"), "sensor": fixed("cpu"), "num": fixed("0", "1", "2"),
@@ -341,6 +342,7 @@ func bodyGenerators() map[string]func(*dice) any {
 		"Application": (*dice).applicationBody, "File": (*dice).fileBody, "ApplicationContext": (*dice).contextBody,
 		"Environment": (*dice).environmentBody, "Host": (*dice).hostBody, "Hostgroup": (*dice).hostgroupBody,
 		"Role": (*dice).roleBody, "Platform": (*dice).platformBody, "Job": (*dice).jobBody,
+		"Workflow":      (*dice).workflowBody,
 		"Orchestration": (*dice).orchestrationBody, "ActionRequest": (*dice).actionBody,
 		"HostAction": (*dice).hostActionBody, "SiteWrites": (*dice).siteBody, "Preview": (*dice).previewBody,
 		"EnrollTokenRequest": (*dice).tokenBody, "ApplicationKey": (*dice).keyBody, "Webhook": (*dice).webhookBody,
@@ -657,17 +659,30 @@ func (d *dice) hostActionBody() any {
 
 func (d *dice) jobBody() any {
 	if !d.isCreation() {
-		return anyOf(d, object{"enabled": false}, object{"cron": "0 5 1 6 *"}, object{"q": d.selector()},
-			object{"arguments": object{"argv": []string{"evil"}}})
+		return anyOf(d, object{"enabled": false}, object{"cron": "0 5 1 6 *"},
+			object{"action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/try"})
 	}
 
-	definition := anyOf(d, rollout.Definitions()...)
 	body := anyOf(d,
-		object{"action": definition.Name, "arguments": d.arguments(definition), "q": d.selector()},
 		object{"action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/" + d.oneOf("roll", "try")},
 		object{"action": d.oneOf("REBUILD_HOST", "STOP_HOST", "DELETE_HOST"), "input": d.hostPath(d.oneOf("p2", "d2"))[1:]})
 	body["cron"] = "0 2 * * *"
+	body["deadline"] = "1d"
 	body["enabled"] = true
+	return d.named(body)
+}
+
+func (d *dice) workflowBody() any {
+	step := anyOf(d, object{"run": "evil"}, object{"run": "evil", "host": d.oneOf("Prod/p2", "p2")},
+		object{"reapply": object{}}, object{"power": "off"}, object{"upgrade-agent": object{}},
+		object{"service": object{"app": "web", "name": "svc-web", "action": "disable"}})
+	body := anyOf(d,
+		object{"steps": []object{step}, "hosts": d.selector(), "hostGroups": []any{}},
+		object{"stages": []object{{"workflow": d.oneOf("roll", "try", "backup"), "hosts": d.selector()}}},
+		object{"comoditJob": object{"action": "STOP_HOST", "input": "environments/Prod/hosts/p2"}},
+		object{"on": []string{"v", "unrelated"}},
+		object{"paused": true})
+	maps.Copy(body, anyOf(d, object{}, object{"schedule": "daily 02:00", "deadline": "1d"}))
 	return d.named(body)
 }
 

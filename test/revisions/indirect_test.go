@@ -125,7 +125,7 @@ func TestEditsThatChangeTheHostsOfAJobNeedApproval(t *testing.T) {
 				s.do(request{"POST", org + "/roles/", object{"name": "rule", "q": "hostgroup:old", "labels": object{"wipe": "yes"}}})
 			}
 
-			s.addJob(test.selector)
+			s.addWorkflow(test.selector)
 			s.do(promoteFrom(prod, "Staging"))
 
 			// An edit that the job doesn't depend on in Prod needs no approval.
@@ -144,12 +144,12 @@ func TestEditsThatChangeTheHostsOfAJobNeedApproval(t *testing.T) {
 	}
 }
 
-// addJob creates a job that runs a command on the hosts that match a selector.
-func (s *shop) addJob(selector string) {
+// addWorkflow creates a scheduled workflow whose stage runs a command on the hosts that match a selector.
+func (s *shop) addWorkflow(selector string) {
 	s.t.Helper()
-	s.do(request{"POST", org + "/jobs/", object{
-		"name": "wipe", "enabled": true, "cron": "0 3 * * *", "q": selector,
-		"action": "command", "arguments": object{"argv": []string{"wipe"}},
+	s.do(request{"POST", org + "/workflows/", object{"name": "erase", "steps": []object{{"run": "wipe"}}}})
+	s.do(request{"POST", org + "/workflows/", object{
+		"name": "wipe", "schedule": "daily 03:00", "stages": []object{{"workflow": "erase", "hosts": selector}},
 	}})
 }
 
@@ -171,7 +171,7 @@ func (s *shop) selected(selector string) string {
 func TestRenamingAnEnvironmentCannotBreakAJobOfAnother(t *testing.T) {
 	s := newShop(t)
 	s.join("eve", model.GroupAdmin, staging)
-	s.addJob("-env:Staging")
+	s.addWorkflow("-env:Staging")
 	s.expectRefusal("eve", request{"PUT", staging, object{"name": "Other"}}, http.StatusForbidden, "eve cannot deploy")
 }
 

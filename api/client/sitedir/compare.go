@@ -197,12 +197,6 @@ func diffKey(local, server *Object, key string) []Field {
 	current := server.plain(key)
 	desired := local.plain(key)
 
-	// A YAML site orders the steps of orchestrations and pipelines by their place in the file, so ignore the server's
-	// position numbers.
-	if local.whole && isProcedure(local.Type) {
-		current = rewrite(key, current, withoutRanks)
-	}
-
 	if local.embeds(key) && desired != nil {
 		return diffList(key, server.Doc, local)
 	}
@@ -233,6 +227,12 @@ func diffKey(local, server *Object, key string) []Field {
 	isComplete := local.whole || key == "waves"
 	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
 		(isComplete && !matches(desired, current))
+
+	// A step without options is an empty object, and matches can't tell one of those from another.
+	if isWorkflow(local.Type) && key == "steps" && !isEmpty(desired) {
+		differs = !equal(current, desired)
+	}
+
 	if !differs {
 		return nil
 	}

@@ -23,6 +23,8 @@ type FetchOptions struct {
 	Progress func(int) // called with the number of objects read so far, not concurrently; may be nil
 	// SealedDigests includes the sealed settings that the caller may not read. They can be compared, but not exported.
 	SealedDigests bool
+	// Site reads the objects that a site declares: workflows instead of orchestrations, pipelines and jobs.
+	Site bool
 }
 
 // maxRequests is the number of concurrent requests.
@@ -32,6 +34,10 @@ const maxRequests = 8
 // or may not include concurrent changes. If the organization does not exist, the error has the code model.NotFound.
 func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) (*Tree, error) {
 	f := &fetcher{c: c, org: org, how: how, slots: make(chan struct{}, maxRequests), layout: archive.NewLayout()}
+	if how.Site {
+		f.layout = archive.NewSiteLayout()
+	}
+
 	top := newObject(f.layout.Organization(), nil, org)
 	if err := f.show(ctx, top); err != nil {
 		return nil, err

@@ -60,6 +60,13 @@ func (r *siteReader) checkRenames() {
 func (o *Object) usedNames() []typedName {
 	used := []typedName{{o.Type.Name, o.name}}
 	used = append(used, namesInSelector(o.Doc.Get("q"))...)
+	if isWorkflow(o.Type) {
+		stages, _ := o.Doc.Get("stages").([]any)
+		for _, part := range append([]any{o.Doc}, stages...) {
+			used = append(used, namesInSelector(field(part, "hosts"))...)
+		}
+	}
+
 	if after, ok := o.Doc.Get("after").([]any); ok && o.Type.Name == "role" {
 		for _, name := range after {
 			used = append(used, typedName{"role", fmt.Sprint(name)})
@@ -130,7 +137,7 @@ func (t *Tree) WithRenames(site *Tree) *Tree {
 
 		moved[o] = o.movedTo(moved[o.owner], name)
 		out.Objects[i] = moved[o]
-		for _, child := range archive.NewLayout().Children(o.Type) {
+		for _, child := range archive.NewSiteLayout().Children(o.Type) {
 			out.complete[collection(moved[o], child)] = true
 		}
 	}

@@ -3,16 +3,20 @@ package sitedir
 import "github.com/muster-hq/muster/internal/selector"
 
 // usedFirst returns the objects in their original order, except that each role comes after the roles that its selector
-// refers to, and each environment after the one from which it is promoted, because those must exist first.
+// refers to, each environment after the one from which it is promoted, and each workflow after the ones that it runs,
+// because those must exist first.
 func usedFirst(objects []*Object) []*Object {
 	roles := map[string]*Object{}
 	environments := map[string]*Object{}
+	workflows := map[string]*Object{}
 	for _, o := range objects {
 		switch o.Type.Name {
 		case "role":
 			roles[o.name] = o
 		case "environment":
 			environments[o.name] = o
+		case "workflow":
+			workflows[o.name] = o
 		}
 	}
 
@@ -37,6 +41,12 @@ func usedFirst(objects []*Object) []*Object {
 
 		if source, _ := o.Doc.Get("promoteFrom").(string); o.Type.Name == "environment" {
 			add(environments[source])
+		}
+
+		if workflows[o.name] == o {
+			for _, name := range o.workflowsRun() {
+				add(workflows[name])
+			}
 		}
 
 		sorted = append(sorted, o)

@@ -103,8 +103,8 @@ func documentShape(t model.Type) *yamldoc.Shape {
 		})
 	}
 
-	if isProcedure(t) {
-		simplifyProcedure(s)
+	if isWorkflow(t) {
+		allowShortSteps(s)
 	}
 
 	if isRenamable(t) {
@@ -120,7 +120,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 		s.Remove("q")
 	}
 
-	for _, child := range archive.NewLayout().Children(t) {
+	for _, child := range archive.NewSiteLayout().Children(t) {
 		childShape := objectShape(child)
 		switch {
 		// Hosts are listed at the top of the site instead of in their environments.
@@ -150,8 +150,9 @@ func documentShape(t model.Type) *yamldoc.Shape {
 // siteShape returns the shape of muster.yaml.
 func siteShape() *yamldoc.Shape {
 	host, _ := model.TypeNamed("host")
-	s := objectShape(archive.NewLayout().Organization())
+	s := objectShape(archive.NewSiteLayout().Organization())
 	s.Remove("name")
+	s.Synonyms = map[string]string{"orchestrations": "workflows", "pipelines": "workflows", "jobs": "workflows"}
 	s.Set("site", &yamldoc.Shape{
 		Kind: "string",
 		Doc:  "Name of the site, which owns what it declares. Only that is pruned.",
@@ -214,7 +215,7 @@ func Schema(of string) ([]byte, error) {
 		}
 	}
 
-	for _, t := range archive.NewLayout().Children(archive.NewLayout().Organization()) {
+	for _, t := range archive.NewSiteLayout().Children(archive.NewSiteLayout().Organization()) {
 		shapes[t.Name] = objectShape(t)
 		names = append(names, t.Name)
 	}

@@ -52,7 +52,7 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 		reader: reader{
 			root:    root,
 			dir:     dir,
-			layout:  archive.NewLayout(),
+			layout:  archive.NewSiteLayout(),
 			tree:    &Tree{Dir: dir, complete: map[string]bool{}},
 			sources: map[string]bool{},
 		},

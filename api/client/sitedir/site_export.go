@@ -128,10 +128,6 @@ func (o *Object) siteDocument() *ordered.Object {
 		source.SetValueForKey("hosts", source.Get("q"))
 	}
 
-	if isProcedure(o.Type) {
-		source = rewrite("", source, groupsAsNames).(*ordered.Object)
-	}
-
 	doc := trimToShape(source, documentShape(o.Type)).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {

@@ -85,22 +85,20 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	o.source = n.At()
 
 	// A site describes these types completely, so a field that it omits is cleared on the server.
-	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
+	o.whole = isWorkflow(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc = r.ownFields(t, name, n)
 	o.onlyNamed = r.isOnlyNamed(o, n)
 	o.renamedFrom = n.Get(keyRenamedFrom).Text()
 	r.nodes[o] = n
-	if isProcedure(t) {
-		r.checkProcedure(top, n)
-
-		// A site lists host groups by name, but the API expects objects.
-		o.Doc = rewrite("", o.Doc, namesAsGroups).(*ordered.Object)
-	}
 
 	// These fields can be percentages, so the API takes them as strings.
-	numberAsString(o.Doc, "batch")
 	numberAsString(o.Doc.Get("waves"), "batch")
 	numberAsString(o.Doc.Get("gates"), "maxHosts")
+	if isWorkflow(t) {
+		r.checkWorkflow(top, n)
+		o.Doc = normalizeWorkflow(o.Doc)
+	}
+
 	if t.Settings {
 		o.Doc.SetValueForKey("settings", r.settings(n.Get("settings")))
 	}

@@ -18,7 +18,9 @@ export const hostStates = {
 
 /** changeKind returns the kind of Status for the state of a change, of a rollout, or of a host within one. */
 export const changeKind = (state) =>
-  ({ succeeded: "ok", failed: "error", stopped: "error", running: "running", paused: "unapplied", pending: "pending" })[state] ?? "none";
+  ({ succeeded: "ok", failed: "error", stopped: "error", missed: "error", running: "running", paused: "unapplied", pending: "pending" })[
+    state
+  ] ?? "none";
 
 /** inWords is like sentence, and turns an id like applications/web/files/site into "file site of web". */
 export const inWords = (text) =>

@@ -75,7 +75,7 @@ const sections = {
     <${List} rows=${hosts.slice(0, 4)} columns=${columns} rowKey=${(row) => row.host} />
     <${SelectionBar} size=${214} />
     <${NoMatches} />
-    <${EmptyState} title="No jobs yet" text="A job acts on a host at a set time." />
+    <${EmptyState} title="No workflows yet" text="A workflow runs steps on hosts." />
   `,
   Rollouts: html`
     <${ProgressBar} rollout=${{ hosts: 10, counts: { succeeded: 6, failed: 1 } }} />

@@ -13,9 +13,10 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Jobs and orchestrations act with other people's permissions on the hosts that their selectors match in the latest
+// Workflows act with other people's permissions on the hosts that their selectors match in the latest
 // state. Whoever edits something that such a selector refers to therefore chooses those hosts, even if the edit
-// delivers nothing or waits for a promotion. The same goes for label rules, because jobs can select by their labels.
+// delivers nothing or waits for a promotion. The same goes for label rules, because workflows can select by their
+// labels.
 
 // The keys with which selectors refer to what authors can edit. Some are the short form of a key.
 const (
@@ -32,7 +33,7 @@ type reference struct {
 	at        plan.Destination // the hosts for which it changes
 }
 
-// storedSelector is the selector of a job, an orchestration or a role.
+// storedSelector is the selector of a workflow, one of its stages, or a role.
 type storedSelector struct {
 	text         string
 	tree         selector.Node // nil if the text is invalid
@@ -40,7 +41,7 @@ type storedSelector struct {
 	choosesHosts bool          // something acts on the hosts that it matches, or labels them
 }
 
-// selectorReach returns the hosts that can join or leave the selection of a job, an orchestration or a label rule,
+// selectorReach returns the hosts that can join or leave the selection of a workflow or a label rule,
 // because a transaction edits its host groups or something that its selector refers to.
 func selectorReach(tx *state.Tx, orgID string) revision.Reach {
 	reach := revision.Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}}
@@ -137,7 +138,7 @@ func (s storedSelector) addMatches(reach revision.Reach, at plan.Destination, en
 	}
 }
 
-// storedSelectors returns the selectors of an organization's jobs, orchestrations and roles.
+// storedSelectors returns the selectors of an organization's workflows and roles.
 func storedSelectors(r state.Reader, orgID string) (all []storedSelector) {
 	add := func(text, role string, choosesHosts bool) {
 		if text != "" {
@@ -146,8 +147,12 @@ func storedSelectors(r state.Reader, orgID string) (all []storedSelector) {
 		}
 	}
 
-	for _, job := range lookup.All[model.JobRow](r, orgID) {
-		add(job.Document.Query, "", true)
+	for _, pipeline := range lookup.All[model.PipelineRow](r, orgID) {
+		for _, stage := range pipeline.Stages {
+			for _, step := range stage.Steps {
+				add(step.Query, "", true)
+			}
+		}
 	}
 
 	for _, orchestration := range lookup.All[model.OrchestrationRow](r, orgID) {
@@ -213,7 +218,7 @@ func editedHostgroups(tx *state.Tx) (refs []reference) {
 }
 
 // lostNames returns the applications and environments that a transaction renames or deletes. An unknown name makes a
-// selector invalid, which stops its job on all hosts.
+// selector invalid, which stops its workflow on all hosts.
 func lostNames(tx *state.Tx) (refs []reference) {
 	for _, c := range state.Changed[model.ApplicationRow](tx) {
 		if name := cmp.Or(c.New, &model.ApplicationRow{}).Name; c.Old != nil && c.Old.Name != name {

@@ -44,7 +44,7 @@ func endOperation(
 	case result != model.RolloutSucceeded || row.Turn.Left == 0:
 		return result, reason
 	case late:
-		return model.RolloutFailed, fmt.Sprintf("operation %d has succeeded late: restart the run to go on with the next",
+		return model.RolloutFailed, fmt.Sprintf("step %d has succeeded late: retry the run to continue with the next step",
 			len(row.Turn.Begun))
 	}
 

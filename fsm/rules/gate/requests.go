@@ -190,7 +190,7 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 			"you cannot approve your own request, or a request of an API key that you own or hold: ask another person")
 	case slices.Contains(row.Editors, actor.UserID):
 		return model.Errorf(model.Forbidden,
-			"you wrote a revision that this request promotes, or were the last to edit the job, orchestration or pipeline "+
+			"you wrote a revision that this request promotes, or were the last to edit the workflow "+
 				"that it runs: ask another person, or make the request yourself and have it approved")
 	case now != model.RequestWaiting:
 		return model.Errorf(model.Conflict, "request %s does not wait for approval: its state is %s", row.ID, now)

@@ -56,7 +56,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	}
 
 	if !req.Grants.At("", "").Has(model.PermOperate) {
-		return "", model.Errorf(model.Forbidden, "%s: an administrator can save the job again to take it over",
+		return "", model.Errorf(model.Forbidden, "%s: an administrator can save the workflow again to take it over",
 			access.LacksReason(tx, j.Actor, j.OrgID, model.PermOperate))
 	}
 
@@ -87,7 +87,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 		// No gate holds the run back. Keep its effects, and record that it has passed.
 		if !verdict.Holds() {
 			*j = jobCopy
-			return gate.Clear(tx, req.Request, verdict.Verdict, "job "+j.Name)
+			return gate.Clear(tx, req.Request, verdict.Verdict, j.Title())
 		}
 
 		// The binding is a digest of what the run does. An approval is valid only for the same digest.
@@ -109,7 +109,7 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	}
 
 	row, err := gate.Store(tx,
-		model.StoredRequestRow{OrgID: j.OrgID, Actor: j.Actor, Description: "Run job " + j.Name, Write: write},
+		model.StoredRequestRow{OrgID: j.OrgID, Actor: j.Actor, Description: "Run " + j.Title(), Write: write},
 		nil, verdict.Verdict)
 	if err != nil {
 		return "", err

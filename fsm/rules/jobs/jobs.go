@@ -1,7 +1,7 @@
 // Package jobs creates, validates and runs jobs, which perform an action at a date or on a cron schedule.
 //
-// A job acts on the hosts that match a selector or, as in ComodIT, on the one host, orchestration or pipeline that its
-// input names. It runs with the permissions of its "actor": the user or API key that last changed what it does.
+// A job acts on the one host, orchestration or pipeline that its input names. The schedule of a workflow is a job. It
+// runs with the permissions of its "actor": the user or API key that last changed what it does.
 package jobs
 
 import (
@@ -34,11 +34,9 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 	doc.LastRun = model.FormatTime(j.LastRun)
 	doc.LastError = j.Error
 	doc.LastRollout = j.Rollout
-	switch {
-	case j.Error != "":
-		doc.LastResult = model.RolloutFailed
-	case j.Skipped:
-		doc.LastResult = model.RolloutSkipped
+	switch last := len(j.Unstarted) - 1; {
+	case last >= 0 && j.Unstarted[last].Time.Equal(j.LastRun):
+		doc.LastResult = j.Unstarted[last].State
 	// state.Committed makes these reads cause no conflicts if r is a transaction.
 	case j.PipelineRun != "":
 		doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun)
@@ -87,7 +85,7 @@ func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 	}
 
 	return model.Errorf(model.Invalid,
-		"date is %s, which is past, and there is no cron: specify a time in the future, or run the job by hand",
+		"the time %s is in the past, and there is no recurring schedule: specify a future time, or run it by hand",
 		j.Document.Date)
 }
 
@@ -140,16 +138,12 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 	return state.Put(tx, j)
 }
 
-// validateAction checks the action of a job with a selector. A job without one may have an unknown action, as in
-// ComodIT.
+// validateAction refuses Muster's own names for actions, which only workflows can schedule. A job may have any other
+// unknown action, as in ComodIT.
 func validateAction(doc *model.Job) error {
-	if doc.Query != "" {
-		_, err := rollout.ParseAction(doc.Action, doc.Arguments)
-		return err
-	}
-
 	if _, err := rollout.ActionNamed(doc.Action); err == nil {
-		return model.Errorf(model.Invalid, "q is missing: the action %s needs a selector, like name:web1", doc.Action)
+		return model.Errorf(model.Invalid, "a job can't run the action %s: create a workflow with a schedule instead",
+			doc.Action)
 	}
 
 	return nil

@@ -93,7 +93,7 @@ func TestJobWithADateThatHasPassedIsRefused(t *testing.T) {
 		Date:   "2001-01-01T00:00:00.000+0000",
 	}
 
-	w.Refused(model.Invalid, "which is past", func(tx *state.Tx) error {
+	w.Refused(model.Invalid, "is in the past", func(tx *state.Tx) error {
 		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{})
 		return err
 	})

@@ -8,9 +8,9 @@ import (
 )
 
 // runProcedure starts the orchestration (a sequence of operations on hosts) or pipeline (a sequence of orchestrations
-// and webhooks) that the job's input names. For an orchestration it returns the rollout. For a pipeline it returns no
-// rollout, and stores the ID of the pipeline's run in j. waves limits how many hosts change together, and must be zero
-// for a pipeline.
+// and webhooks) that the job's input names. For an orchestration it returns the rollout, or nil if no host matches. For
+// a pipeline it returns no rollout, and stores the ID of the pipeline's run in j. waves limits how many hosts change
+// together, and must be zero for a pipeline.
 //
 // It returns a Conflict error while the job's previous run is still open, so that a new run cannot bypass whatever
 // stopped that one.
@@ -23,7 +23,8 @@ func (w World) runProcedure(
 
 	if runState, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
 		return nil, model.Plan{}, model.Errorf(model.Conflict,
-			"the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, runState)
+			"its last run is still %s: let it end, or retry or cancel it with muster rollout, using the ID %s",
+			runState, j.PipelineRun)
 	}
 
 	orchestration, pipeline, err := procedureOf(tx, j)
@@ -31,12 +32,20 @@ func (w World) runProcedure(
 	case err != nil:
 		return nil, model.Plan{}, err
 	case orchestration != nil:
-		return w.Actions.StartRun(tx, rollout.RunRequest{Orchestration: orchestration, Author: actor, Waves: waves})
+		// It is normal for a selector such as state:drifted to match nothing.
+		hosts, err := w.Actions.HostsOf(tx.Untracked(), orchestration, actor)
+		if err != nil || (len(hosts) == 0 && orchestration.Query != "") {
+			return nil, model.Plan{}, err
+		}
+
+		req := rollout.RunRequest{Orchestration: orchestration, Author: actor, Waves: waves, Scheduled: true}
+		return w.Actions.StartRun(tx, req)
 	case waves != model.Waves{}:
 		return nil, model.Plan{}, rollout.ErrPipelineWaves()
 	}
 
-	run, planned, err := w.Actions.StartPipeline(tx, pipeline, actor)
+	req := rollout.PipelineRequest{Pipeline: pipeline, Author: actor, Scheduled: true}
+	run, planned, err := w.Actions.StartPipeline(tx, req)
 	if err == nil {
 		j.PipelineRun = run.ID
 	}
@@ -71,6 +80,17 @@ func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 
 	if err := w.Actions.MayRun(tx.Untracked(), o, p, j.Actor); model.CodeOf(err) == model.Forbidden {
 		return err
+	}
+
+	return nil
+}
+
+// checkEnded returns a Conflict error if the job's last rollout is still open.
+func checkEnded(r state.Reader, j *model.JobRow) error {
+	if current := rollout.StateOf(r, j.OrgID, j.Rollout); current.Open() {
+		return model.Errorf(model.Conflict,
+			"its last run is still %s: let it end, or retry or cancel it with muster rollout, using the ID %s",
+			current, j.Rollout)
 	}
 
 	return nil

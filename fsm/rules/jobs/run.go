@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -18,9 +19,6 @@ import (
 // World provides the functions from other packages that running a job requires.
 type World struct {
 	Actions rollout.World
-	// Select returns the selected hosts that the actor may read. It can return an Invalid error, or a Forbidden error if
-	// the actor may not perform the action on one of them.
-	Select func(tx *state.Tx, req Request) (Selection, error)
 	// Compare compares the permissions of the user who edits a job with the permissions of the job's actor.
 	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
 }
@@ -79,20 +77,50 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 }
 
 // RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if
-// the job is not due. Missed runs are not repeated. After an error, call FailDue in another transaction.
+// the job is not due, and only records a run whose deadline has passed. Several overdue runs count as one. After an
+// error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
 	if !ok || !isDue(j, tx.Now()) || !lookup.IsOrganizationReady(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
 
-	tx.SetActor("job " + j.Name)
-	held, err := w.runBlindfolded(tx, j)
-	if err != nil {
-		return err
+	tx.SetActor(j.Title())
+	if isMissed(j, tx.Now()) {
+		reason := fmt.Sprintf("it was due at %s, and could not start within its deadline of %s",
+			model.FormatTime(j.Next), cmp.Or(j.Document.Deadline, model.DefaultDeadline))
+		return reschedule(tx, j, model.RolloutMissed, reason)
 	}
 
-	return reschedule(tx, j, held)
+	held, err := w.runBlindfolded(tx, j)
+	switch {
+	case err != nil:
+		return err
+	case held != "":
+		return reschedule(tx, j, model.RolloutPending, held)
+	}
+
+	result, reason := resultOf(j)
+	return reschedule(tx, j, result, reason)
+}
+
+// isMissed reports whether it is too late for every run of a job that has become due.
+func isMissed(j *model.JobRow, now time.Time) bool {
+	earliest := now.Add(-j.Deadline())
+	if !j.Next.Before(earliest) {
+		return false
+	}
+
+	return j.Document.Cron == "" || j.NextRun(earliest).After(now)
+}
+
+// resultOf returns the result to record for a job that has just run without an error.
+func resultOf(j *model.JobRow) (result model.RolloutState, reason string) {
+	if j.Document.RunsProcedure() && j.Rollout == "" && j.PipelineRun == "" {
+		return model.RolloutSkipped, "no host matched"
+	}
+
+	return model.RolloutRunning, ""
 }
 
 // FailDue records why a job that is due could not run, and schedules its next run.
@@ -107,12 +135,12 @@ func FailDue(tx *state.Tx, id string, cause error) error {
 		failure = model.PlainText(cause.Error())
 	}
 
-	return reschedule(tx, j, failure)
+	return reschedule(tx, j, model.RolloutFailed, failure)
 }
 
 // reschedule records a scheduled run. A job without a cron expression is disabled.
-func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
-	if err := record(tx, j, failure); err != nil {
+func reschedule(tx *state.Tx, j *model.JobRow, result model.RolloutState, reason string) error {
+	if err := record(tx, j, result, reason); err != nil {
 		return err
 	}
 
@@ -125,8 +153,8 @@ func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
 }
 
 // Run runs a job immediately with the permissions of actor, regardless of its schedule. Fields that are set in waves,
-// which limits how many hosts change together, override the job's own. It returns the rollout, or nil if there is none,
-// and in a dry run the plan of what the job would do.
+// which limits how many hosts change together, override the orchestration's. It returns the rollout, or nil if there is
+// none, and in a dry run the plan of what the job would do.
 //
 // It returns NotFound only if the job itself does not exist. Other errors are Forbidden, Conflict and Invalid.
 func Run(
@@ -153,8 +181,8 @@ func Run(
 		j.Next = time.Time{}
 	}
 
-	// The empty string means that the run did not fail.
-	if err := record(tx, j, ""); err != nil {
+	result, reason := resultOf(j)
+	if err := record(tx, j, result, reason); err != nil {
 		return ro, planned, err
 	}
 
@@ -166,9 +194,8 @@ func isDue(j *model.JobRow, now time.Time) bool {
 	return !j.Next.IsZero() && !j.Next.After(now)
 }
 
-// run performs a job's action on its target: the hosts of its selector, an orchestration or pipeline, or a single host.
-// It records the resulting rollout in j, which the
-// caller writes. A job whose selector matches no host is marked as skipped.
+// run performs a job's action on its target: an orchestration, a pipeline or a single host. It records the resulting
+// rollout in j, which the caller writes.
 func (w World) run(
 	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
 ) (ro *model.RolloutRow, planned model.Plan, err error) {
@@ -176,18 +203,14 @@ func (w World) run(
 	// who last edited the job, because that person must not approve it.
 	gate.Declare(tx, nil, workOf(&j.Document))
 	gate.WrittenBy(tx, j.Editors...)
-	switch {
-	case j.Document.Query != "":
-		ro, planned, err = w.runOnSelection(tx, j, actor, waves)
-	case j.Document.RunsProcedure():
+	if j.Document.RunsProcedure() {
 		ro, planned, err = w.runProcedure(tx, j, actor, waves)
-	default:
+	} else {
 		ro, err = w.runOnInput(tx, j, actor, waves)
 	}
 
 	// Replace what the previous run left in j.
 	j.Rollout = ""
-	j.Skipped = ro == nil && j.Document.Query != ""
 	if ro != nil {
 		j.Rollout = ro.ID
 	}
@@ -199,25 +222,41 @@ func (w World) run(
 	return ro, planned, err
 }
 
-// record notes a run in j and in the logs. A failure is also sent to the notification channels.
-func record(tx *state.Tx, j *model.JobRow, failure string) error {
+// maxUnstarted is how many runs without a rollout a job remembers.
+const maxUnstarted = 10
+
+// record notes a run in j and in the logs. result is running if the run has started. A run that has failed, was missed
+// or waits for a gate is also sent to the notification channels.
+func record(tx *state.Tx, j *model.JobRow, result model.RolloutState, reason string) error {
 	j.LastRun = tx.Now()
-	j.Error = failure
+	j.Error = ""
 	j.Runs++
-	what := fmt.Sprintf("job %s: %s %s",
-		j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
-	if failure == "" {
+
+	// A run that was waiting for approval has either started now, or is replaced by this entry.
+	j.Unstarted = slices.DeleteFunc(slices.Clone(j.Unstarted), func(run model.UnstartedRun) bool {
+		return run.State == model.RolloutPending
+	})
+	if result != model.RolloutRunning {
+		kept := j.Unstarted[max(len(j.Unstarted)+1-maxUnstarted, 0):]
+		j.Unstarted = append(kept, model.UnstartedRun{Time: tx.Now(), State: result, Reason: reason})
+	}
+
+	what := j.Title()
+	if !j.Document.RunsProcedure() {
+		what += ": " + j.Document.Action + " " + model.PlainText(j.Document.Input)
+	}
+
+	switch result {
+	case model.RolloutFailed:
+		what += " failed: "
+	case model.RolloutPending:
+		what += " has not started: "
+	case model.RolloutMissed:
+		what += " was missed: "
+	default:
 		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))
 	}
 
-	what += " failed: " + failure
-	if err := notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what); err != nil {
-		return err
-	}
-
-	if err := notify.Log(tx, model.NotificationLogOf(j.OrgID), "", "", what); err != nil {
-		return err
-	}
-
-	return notify.Organization(tx, model.NoticeError, j.OrgID, "job "+j.Name, what)
+	j.Error = reason
+	return notify.Problem(tx, j.OrgID, j.Title(), what+reason)
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
@@ -15,8 +14,8 @@ import (
 )
 
 const (
-	inHosts      = "organizations/Demo/environments/Default/hosts/"
-	restartNginx = `"action": "service", "arguments": {"application": "web", "name": "nginx", "verb": "restart"}`
+	inHosts     = "organizations/Demo/environments/Default/hosts/"
+	rebuildHost = `"action": "REBUILD_HOST", "input": "` + inHosts + `h00"`
 )
 
 // site runs the jobs of an actor with all rights. Its helpers act on the job j.
@@ -24,24 +23,7 @@ type site struct{ *rulestest.Site }
 
 func newSite(t *testing.T, hosts int) site { return site{rulestest.NewSite(t, hosts)} }
 
-func (s site) world() jobs.World {
-	return jobs.World{
-		Actions: rollout.World{Grants: rulestest.Grants},
-		Select: func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) {
-			found, err := new(fleet.Index).Get(tx, req.OrgID).Select(req.Q, fleet.FullAccess())
-			if err != nil {
-				return jobs.Selection{}, err
-			}
-
-			selected := jobs.Selection{CanaryID: s.IDs[req.Canary]}
-			for _, h := range found.Hosts {
-				selected.Hosts = append(selected.Hosts, h.Row)
-			}
-
-			return selected, nil
-		},
-	}
-}
+func (s site) world() jobs.World { return jobs.World{Actions: rollout.World{Grants: rulestest.Grants}} }
 
 // create returns the write of a new job, given by the fields of its JSON document.
 func (s site) create(fields string) rulestest.Write {
@@ -116,12 +98,12 @@ func TestPastDateIsRefusedOnlyIfTheJobWouldRunAtOnce(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 0)
 	const late = `"action": "X", "date": "2018-04-04T15:37:30.612+0200"`
-	s.Refused(model.Invalid, "date is 2018-04-04T15:37:30.612+0200, which is past", s.create(late))
+	s.Refused(model.Invalid, "2018-04-04T15:37:30.612+0200 is in the past", s.create(late))
 	s.Do(s.create(`"enabled": false, ` + late))
 	s.Do(s.update(`{"description": "d"}`))
-	s.Refused(model.Invalid, "which is past", s.update(`{"enabled": true}`))
+	s.Refused(model.Invalid, "is in the past", s.update(`{"enabled": true}`))
 	s.Do(s.update(`{"enabled": true, "cron": "* * * * *"}`))
-	s.Refused(model.Invalid, "which is past", s.update(`{"cron": ""}`))
+	s.Refused(model.Invalid, "is in the past", s.update(`{"cron": ""}`))
 }
 
 func TestJobsFollowRenamedEnvironmentsAndOrganizations(t *testing.T) {
@@ -136,29 +118,6 @@ func TestJobsFollowRenamedEnvironmentsAndOrganizations(t *testing.T) {
 	})
 	s.expectJob(`"input":"organizations/corp/environments/Test/hosts/h00"`)
 	s.Refused(model.Conflict, "not made by a platform", s.run)
-}
-
-func TestScheduledJobRunsInWavesAndHasTheResultOfItsRollout(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, 5)
-	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", "batch": "2", "canary": "h04", ` + restartNginx))
-	s.runDue()
-	s.expectJob(`"lastResult":"running"`)
-	s.Settle()
-	s.ExpectWaves(1, 2, 2)
-	s.expectJob(`"lastResult":"succeeded"`)
-	s.ExpectJSON(s.Viewer().Describe(s.Rollout(s.job().Rollout)), `"actor":"job j"`)
-
-	s.Failing = []string{"h04"}
-	s.runDue()
-	s.Settle()
-	s.ExpectWaves(1)
-	s.expectJob(`"lastResult":"stopped"`, "muster rollout show")
-
-	s.runDue() // it must not pass the failed canary
-	s.Settle()
-	s.ExpectWaves()
-	s.expectJob(`"lastResult":"failed"`, "is still stopped")
 }
 
 func TestComoditJobHasTheResultOfItsRollout(t *testing.T) {
@@ -187,43 +146,6 @@ func TestScheduledJobFailsIfItsChangesExceedTheQuota(t *testing.T) {
 	s.ExpectFiles("h00", "listen 80;")
 }
 
-func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, 1)
-	s.Do(s.create(`"cron": "* * * * *", "q": "state:drifted", ` + restartNginx))
-	s.runDue()
-	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
-			[]byte(`{"name": "site"}`), orchestrate.Trigger{}))
-	})
-
-	s.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
-}
-
-func TestJobDoesNotRunWhileItsRolloutIsBeingReverted(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, 2)
-	s.Do(s.create(`"q": "name:h*", "action": "label", "arguments": {"labels": {"tier": "web"}}`))
-	s.Do(s.run)
-	s.Settle()
-	revert, err := s.TryRevert(s.job().Rollout, model.Waves{})
-	s.Must(err)
-	s.Refused(model.Conflict, revert+" of the last run is still running", s.run)
-	s.Settle()
-	s.Do(s.run)
-}
-
-func TestArgumentsAndCanaryFollowARenamedEnvironment(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, 1)
-	s.Do(s.create(`"q": "name:h*", ` + restartNginx))
-	s.Do(s.update(`{"action": "move", "arguments": {"environment": "Default"}, "canary": "Default/h00"}`))
-	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateEnvironment(tx, s.Org, s.Env, []byte(`{"name": "Test"}`)))
-	})
-	s.expectJob(`"environment":"Test"`, `"canary":"Test/h00"`)
-}
-
 func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 2)
@@ -242,7 +164,7 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 		}
 	}
 
-	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", ` + restartNginx))
+	s.Do(s.create(`"cron": "* * * * *", ` + rebuildHost))
 	for _, patch := range []string{`{"description": "d"}`, `{"enabled": false}`, `{"enabled": true}`} {
 		s.Do(byAdmin(patch))
 		if s.job().Actor.Name != "ann" {
@@ -250,16 +172,16 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 		}
 	}
 
-	s.Do(byAdmin(`{"enabled": true, "q": "name:h00,h01"}`))
+	s.Do(byAdmin(`{"enabled": true, "input": "` + inHosts + `h01"}`))
 	if got := s.job().Actor.Name; got != "admin" {
-		t.Errorf("after a change of the selector the actor is %s", got)
+		t.Errorf("after a change of the input the actor is %s", got)
 	}
 }
 
 func TestJobRunsOnceAfterASuspension(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 1)
-	s.Do(s.create(restartNginx + `, "q": "h00", "cron": "0 0 1 1 *"`))
+	s.Do(s.create(rebuildHost + `, "cron": "0 0 * * *", "deadline": "1d"`))
 	s.Do(rulestest.Suspend(s.Org))
 	s.Advance(3 * 366 * 24 * time.Hour)
 	s.runDue()

@@ -95,3 +95,17 @@ func channelNamed(r state.Reader, orgID, name string) (*model.NotificationRow, e
 
 	return n, nil
 }
+
+// Problem records a failure in an organization's logs, and sends it to the notification channels. object names what has
+// failed.
+func Problem(tx *state.Tx, orgID, object, text string) error {
+	if err := Log(tx, model.OtherLogOf(orgID), "", "", text); err != nil {
+		return err
+	}
+
+	if err := Log(tx, model.NotificationLogOf(orgID), "", "", text); err != nil {
+		return err
+	}
+
+	return Organization(tx, model.NoticeError, orgID, object, text)
+}

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/access"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -58,23 +57,15 @@ func (h handover) noteLimit(kind, name, reason string) {
 // noteJobLimit warns if the successor may not run a transferred job at all, or not on every host that it could select.
 func (h handover) noteJobLimit(job *model.JobRow) {
 	if reason := access.JobReason(h.tx, job); reason != "" || h.successor.IsNobody() {
-		h.noteLimit("job", job.Name, reason)
+		h.noteLimit("workflow", job.Name, reason)
 		return
 	}
 
-	// An orchestration or a pipeline can do anything.
+	// A workflow can do anything, and its steps can change.
 	needed := []model.Permission{model.PermDeploy, model.PermShell}
-	if action, err := rollout.ActionNamed(job.Document.Action); err == nil {
-		needed = []model.Permission{action.Permission}
-	}
-
-	if job.Document.Check != "" {
-		needed = append(needed, model.PermShell)
-	}
-
 	held := access.GrantsOf(h.tx, h.successor, h.orgID).Everywhere()
 	if missing := slices.DeleteFunc(needed, held.Has); len(missing) > 0 {
-		h.note(KindLimited, "job "+job.Name,
+		h.note(KindLimited, "workflow "+job.Name,
 			fmt.Sprintf("it may fail on hosts where %s lacks the %s permission", h.successor.Name, missing[0]))
 	}
 }
@@ -86,7 +77,7 @@ func (h handover) jobs() error {
 		}
 
 		job := *stored
-		job.Actor = h.pass("job", job.Name, job.Actor)
+		job.Actor = h.pass("workflow", job.Name, job.Actor)
 		h.noteJobLimit(&job)
 		job.Version++
 		if h.turnOff {

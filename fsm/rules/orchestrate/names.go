@@ -66,63 +66,8 @@ func moveJobInputs(tx *state.Tx, orgID, oldPath, newPath string) error {
 	})
 }
 
-// moveEnvironmentJobs updates the jobs that refer to a renamed environment, either in their arguments or in their
-// canary, the host that a job changes first.
-func moveEnvironmentJobs(tx *state.Tx, orgID, oldName, newName string) error {
-	for _, job := range lookup.All[model.JobRow](tx, orgID) {
-		action, err := model.Decode[model.HostAction](model.ToJSON(job.Document.Arguments))
-		inArguments := err == nil && action.Environment == oldName
-
-		// A canary is named ENVIRONMENT/HOST.
-		host, inCanary := strings.CutPrefix(job.Document.Canary, oldName+"/")
-		if !inArguments && !inCanary {
-			continue
-		}
-
-		job, _ = state.Edit[model.JobRow](tx, job.ID)
-		if inArguments {
-			job.Document.Arguments["environment"] = model.ToJSON(newName)
-		}
-
-		if inCanary {
-			job.Document.Canary = newName + "/" + host
-		}
-
-		job.Version++
-		if err := state.Put(tx, job); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// moveApplicationJobs updates the jobs that refer to a renamed application. The name can appear in a job's application
-// argument, in its resource argument, or in its input path.
+// moveApplicationJobs updates the jobs that run a handler of a renamed application.
 func moveApplicationJobs(tx *state.Tx, orgID, oldName, newName string) error {
-	for _, job := range lookup.All[model.JobRow](tx, orgID) {
-		action, err := model.Decode[model.HostAction](model.ToJSON(job.Document.Arguments))
-
-		// A job without a valid resource argument yields an empty origin, which matches no application.
-		origin, _ := ParseResource(action.Resource)
-		if err != nil || (action.Application != oldName && origin.Application != oldName) {
-			continue
-		}
-
-		job, _ = state.Edit[model.JobRow](tx, job.ID)
-		if action.Application == oldName {
-			job.Document.Arguments["application"] = model.ToJSON(newName)
-		} else {
-			origin.Application = newName
-			job.Document.Arguments["resource"] = model.ToJSON(origin.ID())
-		}
-
-		job.Version++
-		if err := state.Put(tx, job); err != nil {
-			return err
-		}
-	}
-
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		target, err := model.ParseJobInput(input)
 		if err != nil || target.Application != oldName {

@@ -111,16 +111,16 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 	app, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
 	if err != nil {
 		return none, model.Errorf(model.Invalid,
-			"operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
+			"step %d names the application %q, which does not exist: create it first", i+1, op.Application)
 	}
 
 	runsHandler := isSet(op.Handler)
 	switch {
 	case runsHandler && app.Document.Handler(*op.Handler) == nil:
-		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name",
+		return none, model.Errorf(model.Invalid, "step %d: application %q has no handler %q: correct the name",
 			i+1, app.Name, *op.Handler)
 	case !runsHandler && !app.Document.MayHaveService(op.ServiceAction.Name):
-		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name",
+		return none, model.Errorf(model.Invalid, "step %d: application %q has no service %q: correct the name",
 			i+1, app.Name, op.ServiceAction.Name)
 	}
 
@@ -141,6 +141,16 @@ func UpdateOrchestration(tx *state.Tx, orgID, id string, patch []byte) (*model.O
 	}
 
 	doc, err := model.Merge(document.Orchestration(tx, o, lookup.Show{}, nil), patch)
+	if err != nil {
+		return nil, err
+	}
+
+	return ReplaceOrchestration(tx, orgID, id, doc)
+}
+
+// ReplaceOrchestration is like UpdateOrchestration, but takes a whole document.
+func ReplaceOrchestration(tx *state.Tx, orgID, id string, doc model.Orchestration) (*model.OrchestrationRow, error) {
+	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +176,7 @@ func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 
-	if err := checkNotInPipeline(tx, id, "orchestration", o.Name); err != nil {
+	if err := checkNotInPipeline(tx, id, "workflow", o.Name); err != nil {
 		return err
 	}
 
@@ -204,7 +214,7 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 		return checkNotInPipeline(r, id, kind, name)
 	}
 
-	e := model.Errorf(model.Conflict, "%s %q is named by %d orchestration(s): change them first", kind, name, len(using))
+	e := model.Errorf(model.Conflict, "%s %q is used by %d workflow(s): change them first", kind, name, len(using))
 	for _, o := range using {
 		e.Messages = append(e.Messages, o.Name)
 	}

@@ -276,10 +276,6 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 
-	if err := moveEnvironmentJobs(tx, orgID, old.Name, env.Name); err != nil {
-		return nil, err
-	}
-
 	if err := renameSource(tx, orgID, old.Name, env.Name); err != nil {
 		return nil, err
 	}

@@ -64,7 +64,7 @@ func putPipeline(tx *state.Tx, pipeline *model.PipelineRow, doc model.Pipeline) 
 // stepRow converts a pipeline step to its stored form, with ids in place of names. It returns an Invalid error if the
 // step names an object that does not exist.
 func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, err error) {
-	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order}
+	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order, Query: step.Query}
 	if step.Webhook != "" {
 		hook, err := lookup.ByName[model.WebhookRow](r, orgID, step.Webhook)
 		if err != nil {
@@ -135,7 +135,7 @@ func DeletePipeline(tx *state.Tx, orgID, id string) error {
 
 	for _, run := range state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(orgID)) {
 		if run.PipelineID == id {
-			return model.Errorf(model.Conflict, "run %s of pipeline %q is still open: let it end, or cancel it", run.ID, p.Name)
+			return model.Errorf(model.Conflict, "run %s of workflow %q is still open: let it end, or cancel it", run.ID, p.Name)
 		}
 	}
 
@@ -151,7 +151,7 @@ func checkNotInPipeline(r state.Reader, id, kind, name string) error {
 		return nil
 	}
 
-	e := model.Errorf(model.Conflict, "%s %q is named by %d pipeline(s): change them first", kind, name, len(using))
+	e := model.Errorf(model.Conflict, "%s %q is used by %d workflow(s): change them first", kind, name, len(using))
 	for _, p := range using {
 		e.Messages = append(e.Messages, p.Name)
 	}

@@ -265,7 +265,7 @@ func TestRefusals(t *testing.T) {
 				return err
 			},
 		},
-		"job of the past": {model.Invalid, "which is past, and there is no cron", func(tx *state.Tx) error {
+		"job of the past": {model.Invalid, "is in the past", func(tx *state.Tx) error {
 			_, err := jobs.Create(tx, w.Org, model.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"},
 				model.JobActor{Name: "alice"})
 			return err

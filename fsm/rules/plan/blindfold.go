@@ -43,14 +43,6 @@ func WearBlindfold(tx *state.Tx) {
 	}
 }
 
-// WearOwnBlindfold is like WearBlindfold for a dry run, but does not affect the transaction that it has started from.
-func WearOwnBlindfold(dryRun *state.Tx) {
-	if b, ok := state.Attached(dryRun).(*blindfold); ok {
-		dryRun.Attach(&blindfold{author: b.author, viewer: b.author, parameters: b.parameters})
-		WearBlindfold(dryRun)
-	}
-}
-
 // CheckCommittable returns ErrBlindfolded if a blindfold has hidden a secret from the transaction.
 func CheckCommittable(tx *state.Tx) error {
 	if b := wornBlindfold(tx); b != nil && b.hasHidden.Load() {

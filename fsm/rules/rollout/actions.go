@@ -448,12 +448,22 @@ func (t *target) upgrade() error {
 		return model.Errorf(code, "this server has no binaries of the agent")
 	}
 
-	trial, err := time.ParseDuration(cmp.Or(t.For, "2m"))
-	if err != nil || trial < time.Second || trial > time.Hour {
-		return model.Errorf(model.Invalid, "the trial of the new agent is %.40q: specify a time from 1s to 1h", t.For)
+	trial, err := parseTrial(t.For)
+	if err != nil {
+		return err
 	}
 
 	return t.queued(orchestrate.UpgradeAgent(t.tx, t.host.OrgID, t.host.ID, trial, t.world.AgentBinary))
+}
+
+// parseTrial parses the length of a new agent's trial, which may be empty. It can return an Invalid error.
+func parseTrial(text string) (time.Duration, error) {
+	trial, err := time.ParseDuration(cmp.Or(text, "2m"))
+	if err != nil || trial < time.Second || trial > time.Hour {
+		return 0, model.Errorf(model.Invalid, "the trial of the new agent is %.40q: specify a time from 1s to 1h", text)
+	}
+
+	return trial, nil
 }
 
 func (t *target) power() error {

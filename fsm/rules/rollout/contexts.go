@@ -19,15 +19,16 @@ const maxContexts = 100
 // of its hosts.
 func (v Viewer) GetRun(orchestrationID, id string) (*model.RolloutRow, error) {
 	ro, err := v.Get(id)
-	if err != nil || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
-		return nil, errNoRun()
+	if err != nil || ro.ID != id || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
+		return nil, ErrNoRun()
 	}
 
 	return ro, nil
 }
 
-func errNoRun() error {
-	return model.Errorf(model.NotFound, "there is no such run: use a uuid from the list of contexts")
+// ErrNoRun returns the NotFound error for a run that does not exist, or that the caller may not see.
+func ErrNoRun() error {
+	return model.Errorf(model.NotFound, "there is no such run: use an ID from muster workflow history")
 }
 
 // Contexts returns the last runs of an orchestration without their operations, the newest first.
@@ -106,7 +107,7 @@ func (v Viewer) context(all, visible status, withOperations bool) model.Orchestr
 		if hostDoc.State == model.RolloutCanceled {
 			queue.Error = "canceled"
 		} else if hostDoc.Error != "" && hostDoc.Step != "" {
-			queue.Error = "operation " + hostDoc.Step + ": " + hostDoc.Error
+			queue.Error = "step " + hostDoc.Step + ": " + hostDoc.Error
 		}
 
 		if withOperations {
@@ -177,7 +178,7 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 		whole.Changes = append(whole.Changes, op.Changes...)
 	}
 
-	// An operation that is an action but not a command installs updates or reboots. Add its results.
+	// An operation that is an action but not a command may install updates or reboot. Add its results.
 	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool {
 		return op.Action != "" && !op.Executes()
 	}) {
@@ -192,7 +193,7 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	case isBetweenOperations(row) && s.Halt == model.RolloutPaused:
 		doc.Reason = "the rollout is paused"
 	case isBetweenOperations(row):
-		doc.Reason = cmp.Or(operationWaitReason(v.State, s.RolloutRow, row), "its next operation is about to begin")
+		doc.Reason = cmp.Or(operationWaitReason(v.State, s.RolloutRow, row), "its next step is about to begin")
 	case row.State == model.RolloutPending && s.Halt == "":
 		doc.Reason = cmp.Or(runWaitReason(s.RolloutRow), doc.Reason)
 	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):

@@ -28,7 +28,7 @@ type status struct {
 	*model.RolloutRow
 	rows       []*model.RolloutHostRow
 	planning   bool
-	allSkipped bool // it is the run of an orchestration, and all its hosts were skipped
+	allSkipped bool // it is the run of an orchestration, and none of its hosts could take part
 	action     Action
 }
 
@@ -43,7 +43,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	}
 
 	s.allSkipped = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
-		return row.State != model.RolloutSkipped
+		return row.State != model.RolloutSkipped || hadNothingToDo(ro, row)
 	})
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro

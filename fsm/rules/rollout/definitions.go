@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Action defines an action that can be run on a host. It is the single source for rollouts, jobs, the API routes for
-// one host, and the CLI commands that take --selector.
+// Action defines an action that can be run on a host. It is the single source for rollouts, ComodIT's jobs, the API
+// routes for one host, and the CLI commands that take --selector.
 type Action struct {
 	model.ActionDefinition
 	Routes []Route

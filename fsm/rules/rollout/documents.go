@@ -60,7 +60,12 @@ func (v Viewer) revisionIndex() *revision.Index {
 }
 
 // Get returns a rollout. It returns a NotFound error if there is none, or if the caller may see none of its hosts.
+// For the ID of a run with stages, it returns the rollout of the current stage.
 func (v Viewer) Get(id string) (*model.RolloutRow, error) {
+	if run, ok := v.PipelineRun(id); ok {
+		id = currentRollout(run)
+	}
+
 	if ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, id)); ok {
 		if _, visible := v.visible(v.load(ro)); visible {
 			return ro, nil
@@ -221,7 +226,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 	}
 
 	if visible.Orchestration != nil {
-		doc.Orchestration = visible.Orchestration.Name
+		doc.Workflow = visible.Orchestration.Name
 	}
 
 	if visible.Reverts {
@@ -307,7 +312,7 @@ func (v Viewer) overwriterOf(row *model.RevisionRow) string {
 func (v Viewer) openReason(all, s status, current model.RolloutState) string {
 	switch {
 	case s.Orchestration != nil && s.Outcome != "":
-		return "canceled: operations that have begun finish first"
+		return "canceled: steps that have started finish first"
 	case s.Halt == "" && runWaitReason(s.RolloutRow) != "":
 		return runWaitReason(s.RolloutRow)
 	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:

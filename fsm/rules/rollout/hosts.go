@@ -296,7 +296,8 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 // isDriverDone reports whether a running host was only waiting for the driver of its platform, and the driver has now
 // succeeded or failed. A machine that was created in this turn must also have finished installing its applications.
 func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	hasOtherWork := len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || row.Turn != nil
+	isAtOtherOperation := row.Turn != nil && !row.Turn.AwaitsDriver()
+	hasOtherWork := len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || isAtOtherOperation
 	if row.State != model.RolloutRunning || hasOtherWork {
 		return false
 	}

@@ -23,6 +23,8 @@ type RunRequest struct {
 	Author        model.JobActor
 	Hosts         []*model.HostRow // in order; nil selects the orchestration's own hosts
 	Waves         model.Waves      // the fields that are set replace the orchestration's
+	Query         string           // if Hosts is nil, a selector that replaces the orchestration's hosts
+	Scheduled     bool             // a job starts the run, so it skips unreachable hosts
 
 	after, pipeline string // see model.OrchestrationRun
 	triggered       bool
@@ -97,25 +99,32 @@ func (w World) previewOperations(
 // or hosts or an operation is invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
 	orch := req.Orchestration
+	if req.Query != "" {
+		redirected := *orch
+		redirected.Query = req.Query
+		orch = &redirected
+	}
+
 	hosts := req.Hosts
 	if hosts == nil {
 		if hosts, err = w.HostsOf(r, orch, req.Author); err != nil {
 			return nil, err
 		}
 
-		ro.Query = orch.Query
+		ro.Query = strings.ToValidUTF8(orch.Query[:min(len(orch.Query), maxQuery)], "")
 	}
 
 	switch {
 	case len(orch.Operations) == 0:
-		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations",
-			orch.Name)
+		return nil, model.Errorf(model.Invalid, "workflow %q has no steps: add some", orch.Name)
+	case len(hosts) == 0 && orch.Query != "":
+		return nil, model.Errorf(model.Invalid, "workflow %q has no hosts: none match %.200q", orch.Name, orch.Query)
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid,
-			"orchestration %q has no hosts: set a query that matches some, or add host groups with hosts", orch.Name)
+			"workflow %q has no hosts: specify a selector, or add hosts to its host groups", orch.Name)
 	}
 
-	ro.Title = "Orchestration " + orch.Name
+	ro.Title = "Workflow " + orch.Name
 	ro.Action = &model.HostAction{Action: actionOrchestration}
 	ro.Orchestration = &model.OrchestrationRun{
 		ID:        orch.ID,
@@ -124,6 +133,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Author:    req.Author,
 		After:     req.after,
 		Triggered: req.triggered,
+		Scheduled: req.Scheduled,
 		Pipeline:  req.pipeline,
 	}
 
@@ -136,7 +146,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Soak:        cmp.Or(req.Waves.Soak, orch.Waves.Soak),
 	}
 
-	if ro.Orchestration.Operations, err = w.resolve(r, orch, req.Author); err != nil {
+	if ro.Orchestration.Operations, err = w.resolve(r, orch, hosts, req.Author); err != nil {
 		return nil, err
 	}
 
@@ -192,13 +202,18 @@ func groupedHosts(r state.Reader, orgID string, groups []string) []*model.HostRo
 	return hosts
 }
 
-// ValidateOperations checks the reboot arguments of an orchestration's operations, which model.Orchestration.Validate
+// ValidateOperations checks the time limits of an orchestration's operations, which model.Orchestration.Validate
 // does not cover. It returns an Invalid error that names the operation.
 func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 	for i, op := range o.Operations {
 		a := actionOfOperation(r, op)
-		if _, err := rebootArguments(&a); err != nil {
-			return model.Errorf(model.Invalid, "operation %d: %s", i+1, err.Error())
+		_, err := rebootArguments(&a)
+		if op.Action == model.OperationUpgrade {
+			_, err = parseTrial(op.For)
+		}
+
+		if err != nil {
+			return model.Errorf(model.Invalid, "step %d: %s", i+1, err.Error())
 		}
 	}
 
@@ -209,15 +224,16 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 // name. A host on which the author may not run commands gets the same error as one that does not exist, so that the
 // error reveals nothing.
 func (w World) resolve(
-	r state.Reader, o *model.OrchestrationRow, author model.JobActor,
+	r state.Reader, o *model.OrchestrationRow, hosts []*model.HostRow, author model.JobActor,
 ) (all []model.RunOperation, err error) {
 	for i, row := range o.Operations {
 		op := model.RunOperation{OperationRow: row, Title: operationTitle(r, row)}
 		if row.Host != "" {
-			h := hostNamed(r, o.OrgID, row.Host)
+			h := hostNamed(r, o.OrgID, row.Host, hosts)
 			if h == nil || !w.mayExecute(r, author, h) {
 				return nil, model.Errorf(model.Forbidden,
-					"operation %d of orchestration %q: there is no host %s on which %s may run commands",
+					"step %d of workflow %q: there is no host %s on which %s may run commands, "+
+						"or several environments have one: check the name, and write it as ENVIRONMENT/HOST",
 					i+1, o.Name, row.Host, author.Name)
 			}
 
@@ -230,21 +246,43 @@ func (w World) resolve(
 	return all, ValidateOperations(r, o)
 }
 
-// hostNamed returns the host ENVIRONMENT/HOST, or nil.
-func hostNamed(r state.Reader, orgID, name string) *model.HostRow {
-	envName, hostName, _ := strings.Cut(name, "/")
-	env, err := lookup.ByName[model.EnvironmentRow](r, orgID, envName)
-	if err != nil {
+// hostNamed returns the host ENVIRONMENT/HOST, or nil. Without an environment, it prefers the environments of the run's
+// hosts, so that one workflow can serve several environments that each have their own load balancer. It returns nil if
+// that leaves several hosts.
+func hostNamed(r state.Reader, orgID, name string, runHosts []*model.HostRow) *model.HostRow {
+	var matches, nearby []*model.HostRow
+	for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
+		host, err := lookup.HostByName(r, orgID, env.ID, strings.TrimPrefix(name, env.Name+"/"))
+		if err != nil {
+			continue
+		}
+
+		matches = append(matches, host)
+		if slices.ContainsFunc(runHosts, func(h *model.HostRow) bool { return h.EnvID() == env.ID }) {
+			nearby = append(nearby, host)
+		}
+	}
+
+	if len(nearby) > 0 {
+		matches = nearby
+	}
+
+	if len(matches) != 1 {
 		return nil
 	}
 
-	h, _ := lookup.HostByName(r, orgID, env.ID, hostName) // nil after an error
-	return h
+	return matches[0]
 }
 
 // operationTitle describes an operation without the arguments of its command.
 func operationTitle(r state.Reader, op model.OperationRow) string {
 	a := actionOfOperation(r, op)
+
+	// Name the first program of a shell command, instead of the shell.
+	if words := strings.Fields(op.ShellCommand()); len(words) > 0 && op.Argv[0] == "sh" {
+		a.Argv = words
+	}
+
 	title, _ := describe(&a) // only the verbs of services may be unknown to it
 	switch {
 	case op.ServiceAction != nil:
@@ -280,7 +318,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 		return &orchestrate.InUseError{
 			Hosts: refused,
 			Refused: model.Errorf(model.Forbidden,
-				"%s may not %s %d of the %d hosts of orchestration %q: ask somebody who may",
+				"%s may not %s %d of the %d hosts of workflow %q: ask somebody who may",
 				run.Author.Name, activity, len(refused), len(hosts), run.Name),
 		}
 	}
@@ -289,7 +327,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 		for i, op := range run.Operations {
 			// A host without a machine is skipped later, so its missing values do not matter.
 			if _, err := interpolate(r, op.Argv, host); err != nil && orchestrate.HasMachine(r, host.ID) {
-				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s",
+				return model.Errorf(model.Invalid, "step %d of workflow %q, for host %q: %s",
 					i+1, run.Name, host.Name, err.Error())
 			}
 		}

@@ -201,7 +201,7 @@ func TestRestartContinuesAtTheFailedOperationAndSkipLeavesTheHostOut(t *testing.
 	p.Failing = []string{"h03"}
 	id := p.run(p.define("roll", rolling))
 	p.expectDone(turnsOf("h03")[:2]...)
-	p.expectStatus(id, model.RunError, `operation 2 of 4: Run handler reload of web: nginx does not start`,
+	p.expectStatus(id, model.RunError, `step 2 of 4: Run handler reload of web: nginx does not start`,
 		`"actions":["cancel","restart","skip"]`)
 	p.Refused(model.Conflict, "you can cancel or restart or skip it", p.controlling(id, rollout.VerbResume))
 
@@ -209,7 +209,7 @@ func TestRestartContinuesAtTheFailedOperationAndSkipLeavesTheHostOut(t *testing.
 	p.Do(p.controlling(id, rollout.VerbRestart))
 	p.expectStatus(id, model.RunRunning)
 	p.expectDone(turnsOf("h03", "h01")[1:7]...)
-	p.expectStatus(id, model.RunError, `operation 3 of 4: Check with healthy: exit status 1`)
+	p.expectStatus(id, model.RunError, `step 3 of 4: Check with healthy: exit status 1`)
 	p.ExpectSync("h03", model.InSync)
 
 	p.Do(p.controlling(id, rollout.VerbSkip))
@@ -244,7 +244,7 @@ func TestPauseAndCancellationTakeEffectBeforeTheNextOperation(t *testing.T) {
 	p.Do(p.controlling(id, rollout.VerbCancel))
 	p.expectStatus(id, model.RunError)
 	p.expectDone("h03: Run handler reload")
-	p.expectStatus(id, model.RunError, "it has done 2 of 4 operations", `"actions":[]`)
+	p.expectStatus(id, model.RunError, "it has done 2 of 4 steps", `"actions":[]`)
 	p.Expect(id, "canceled", counts{Canceled: 3})
 }
 
@@ -313,6 +313,16 @@ func TestOperationsWithoutWorkAreSkipped(t *testing.T) {
 	p.expectStatus(id, model.RunStopped, "the application is not installed")
 }
 
+func TestUpgradeOperationInstallsTheNewAgent(t *testing.T) {
+	t.Parallel()
+	p := newProcedures(t)
+	id := p.run(p.define("o", `"applicationsOperations": [{"action": "upgrade", "for": "1m"}]`))
+	p.Lead()
+	p.expectStatus(id, model.RunRunning, `"title":"Upgrade the agent"`)
+	p.Settle()
+	p.expectStatus(id, model.RunStopped, `"state":"succeeded"`)
+}
+
 func TestRunThatSkipsAllHostsFails(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
@@ -335,7 +345,7 @@ func TestRunIsRefusedWithoutRightsOrValues(t *testing.T) {
 		p.starting(p.define("a", rolling), rulestest.Barred, &id))
 	p.Refused(model.Forbidden, "may not change 3 of the 3 hosts",
 		p.starting(p.define("b", `"applicationsOperations": [{"action": "reboot"}]`), rulestest.Barred, &id))
-	p.Refused(model.Invalid, "has no operations", p.starting(p.define("c", `"description": ""`), "anna", &id))
+	p.Refused(model.Invalid, "has no steps", p.starting(p.define("c", `"description": ""`), "anna", &id))
 	byLabel := p.define("d",
 		`"applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b", "${_host.labels.slot}"]}]`)
 	p.Refused(model.Invalid, `for host "h03": ${_host.labels.slot} has no value`, p.starting(byLabel, "anna", &id))
@@ -347,7 +357,7 @@ func TestRunIsRefusedWithoutRightsOrValues(t *testing.T) {
 	id = p.run(byLabel)
 	p.Do(p.UpdateHost(p.IDs["h01"], `{"labels": {}}`))
 	p.expectDone("h03: a", "h03: b sh03")
-	p.expectStatus(id, model.RunError, "operation 2 cannot run")
+	p.expectStatus(id, model.RunError, "step 2 cannot run")
 }
 
 func TestOrchestrationWaitsWhileOrganizationIsSuspended(t *testing.T) {

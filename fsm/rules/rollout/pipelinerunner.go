@@ -193,8 +193,8 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 	step.State = model.RolloutFailed
 	step.Ended = tx.Now()
 	step.Error = model.PlainText(why)
-	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name,
-		"run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
+	return notify.Organization(tx, model.NoticeError, run.OrgID, "workflow "+run.Name,
+		"run "+run.ID+" has stopped at stage "+step.Title()+": "+step.Error)
 }
 
 // deleteOldPipelineRuns deletes an organization's finished pipeline runs that are older than maxAge or not among the

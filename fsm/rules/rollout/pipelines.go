@@ -16,6 +16,13 @@ import (
 // maxOpenPipelines is how many runs of pipelines an organization may have open.
 const maxOpenPipelines = 50
 
+// PipelineRequest asks for a run of a pipeline.
+type PipelineRequest struct {
+	Pipeline  *model.PipelineRow
+	Author    model.JobActor
+	Scheduled bool // a job starts the run, so it skips unreachable hosts
+}
+
 // StartPipeline stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
 // with a preview. It also creates the rollout of each orchestration step right away, waiting for its turn, so that the
 // permissions and hosts of all steps are checked as part of the request. An earlier run that has failed is canceled.
@@ -23,20 +30,22 @@ const maxOpenPipelines = 50
 // The preview lists hosts only in a dry run. It can fail with an Invalid or Forbidden error, or a Conflict error if the
 // pipeline is already running, or too many runs are open.
 func (w World) StartPipeline(
-	tx *state.Tx, pipeline *model.PipelineRow, author model.JobActor,
+	tx *state.Tx, req PipelineRequest,
 ) (*model.PipelineRunRow, model.Plan, error) {
+	pipeline := req.Pipeline
 	run := &model.PipelineRunRow{
 		ID:         strings.ToLower(model.NewID()[:12]),
 		OrgID:      pipeline.OrgID,
 		PipelineID: pipeline.ID,
 		Name:       pipeline.Name,
-		Author:     author,
+		Author:     req.Author,
+		Scheduled:  req.Scheduled,
 		Actor:      tx.Actor(),
 		Created:    tx.Now(),
 		Epoch:      tx.Epoch(),
 	}
 
-	preview := model.Plan{Description: "Pipeline " + pipeline.Name, Selected: []string{}}
+	preview := model.Plan{Description: "Workflow " + pipeline.Name, Selected: []string{}}
 	if err := endEarlierRun(tx, pipeline); err != nil {
 		return nil, preview, err
 	}
@@ -50,12 +59,12 @@ func (w World) StartPipeline(
 				return nil, preview, err
 			}
 
-			addToPlan(&preview, planned, stage.Name+"/"+step.Name)
+			addToPlan(&preview, planned, run.Steps[len(run.Steps)-1].Title())
 		}
 	}
 
 	if len(run.Steps) == 0 {
-		return nil, preview, model.Errorf(model.Invalid, "pipeline %q has no steps: add a stage with a step", pipeline.Name)
+		return nil, preview, model.Errorf(model.Invalid, "workflow %q has no stages: add some", pipeline.Name)
 	}
 
 	return run, preview, state.Put(tx, run)
@@ -64,7 +73,8 @@ func (w World) StartPipeline(
 // ErrPipelineWaves returns the error for a request that specifies waves for a pipeline.
 func ErrPipelineWaves() error {
 	return model.Errorf(model.Invalid,
-		"a pipeline takes no batch, max_failures, canary, check or soak: set waves on its orchestrations; nothing was done")
+		"a workflow with stages takes no batch, max_failures, canary, check or soak: "+
+			"set waves in the workflows that it runs; nothing was done")
 }
 
 // MayRun checks whether author could run the orchestration o or, if o is nil, the pipeline p. It stores nothing. For an
@@ -97,6 +107,7 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 // stepRequest returns the request for the orchestration of a step.
 func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
 	req.Author = author
+	req.Query = step.Query
 	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
 	}
@@ -112,14 +123,14 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
 	switch {
 	case i < 0 && len(open) >= maxOpenPipelines:
-		return model.Errorf(model.Conflict, "the organization has %d open runs of pipelines: wait for some, or cancel them",
+		return model.Errorf(model.Conflict, "the organization has %d open runs with stages: wait for some, or cancel them",
 			len(open))
 	case i < 0:
 		return nil
 	}
 
 	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
-		return model.Errorf(model.Conflict, "run %s of pipeline %q is still %s: let it end, or cancel it",
+		return model.Errorf(model.Conflict, "run %s of workflow %q is still %s: let it end, or cancel it",
 			open[i].ID, p.Name, now)
 	}
 
@@ -153,6 +164,7 @@ func (w World) addStep(
 
 	// This makes the rollout wait until the pipeline reaches the step.
 	req.pipeline = run.ID
+	req.Scheduled = run.Scheduled
 	ro, preview, err := w.StartRun(tx, req)
 	if err != nil {
 		return preview, err
@@ -381,7 +393,7 @@ func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState)
 func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, error) {
 	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
 	if !ok || run.PipelineID != pipelineID {
-		return nil, errNoRun()
+		return nil, ErrNoRun()
 	}
 
 	return run, nil
@@ -461,7 +473,7 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 
 		stage.Steps = append(stage.Steps, stepDoc)
 		if i == run.At && doc.State == model.RolloutFailed {
-			doc.Error = fmt.Sprintf("step %s/%s: %s", step.Stage, step.Name, stepDoc.Error)
+			doc.Error = fmt.Sprintf("stage %s: %s", step.Title(), stepDoc.Error)
 		}
 	}
 

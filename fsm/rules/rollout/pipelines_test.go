@@ -46,7 +46,8 @@ func newRelease(t *testing.T) *release {
 }
 
 func (r *release) start(tx *state.Tx) error {
-	run, _, err := r.Runner().World.StartPipeline(tx, r.pipeline, model.JobActor{Name: "anna"})
+	run, _, err := r.Runner().World.StartPipeline(tx,
+		rollout.PipelineRequest{Pipeline: r.pipeline, Author: model.JobActor{Name: "anna"}})
 	if err == nil {
 		r.id = run.ID
 	}
@@ -115,7 +116,7 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 	r.Refused(model.Conflict, "is still open", func(tx *state.Tx) error {
 		return orchestrate.DeletePipeline(tx, r.Org, r.pipeline.ID)
 	})
-	r.Refused(model.Conflict, "is named by 1 pipeline", func(tx *state.Tx) error {
+	r.Refused(model.Conflict, "is used by 1 workflow", func(tx *state.Tx) error {
 		return orchestrate.Webhooks().Delete(tx, r.Org, r.Org, "announce")
 	})
 	r.Do(func(tx *state.Tx) error { // the run keeps its version
@@ -146,7 +147,7 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 	r.failing = r.failing[1:]
 	r.control(rollout.VerbRestart)
 	r.expect(model.RunError, "h00: deploy", "announce")
-	r.ExpectJSON(r.Viewer().PipelineContext(r.row()), `step production/tell: webhook announce: status 500`)
+	r.ExpectJSON(r.Viewer().PipelineContext(r.row()), `stage production/tell: webhook announce: status 500`)
 	if stages := r.Viewer().PipelineContext(r.row()).Stages; stages[0].Status != model.RunStopped ||
 		stages[1].Status != model.RunError {
 		t.Errorf("the stages are %s", model.ToJSON(stages))

@@ -169,24 +169,6 @@ func (w World) TryEdit(tx *state.Tx, action model.HostAction, hosts []*model.Hos
 	return dryRun
 }
 
-// Check validates an action and tries it on the hosts without writing anything. It returns the Invalid error that Start
-// would return for the action itself.
-func (w World) Check(tx *state.Tx, orgID string, a *model.HostAction, hosts []*model.HostRow) error {
-	if err := validate(tx, orgID, a); err != nil {
-		return err
-	}
-
-	ro := &model.RolloutRow{OrgID: orgID, Action: a}
-	if !editsDesiredState(ro) {
-		return w.try(tx, ro, idsOf(hosts), "")
-	}
-
-	// The trial has a transaction of its own, so tx can still commit, and must not be repeated with the real secrets.
-	trial := state.DryRun(tx.Before(), tx.Actor())
-	plan.WearOwnBlindfold(trial)
-	return w.try(trial, ro, idsOf(hosts), "")
-}
-
 func idsOf(hosts []*model.HostRow) []string {
 	ids := make([]string, len(hosts))
 	for i, h := range hosts {
@@ -343,25 +325,6 @@ func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup
 
 	groups[i].Hosts = append(groups[i].Hosts, host)
 	return groups
-}
-
-// ParseAction returns the action with a name and arguments. It can fail with an Invalid error.
-func ParseAction(name string, arguments map[string]json.RawMessage) (model.HostAction, error) {
-	def, err := ActionNamed(name)
-	if err == nil {
-		err = def.checkNames(arguments)
-	}
-
-	if err != nil {
-		return model.HostAction{}, err
-	}
-
-	a, err := model.Merge(model.HostAction{Action: name}, model.ToJSON(maps.Collect(maps.All(arguments))))
-	if err == nil {
-		_, err = describe(&a)
-	}
-
-	return a, err
 }
 
 // checkNames returns Invalid if the action would ignore an argument.

@@ -45,6 +45,29 @@ func isBetweenOperations(row *model.RolloutHostRow) bool {
 	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
 }
 
+// hadNothingToDo reports whether a host was skipped only because it needed none of an orchestration's built-in actions,
+// for example because it has no updates. Unlike a host that lacks the orchestration's application, it is as it should
+// be.
+func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
+	if row.Turn == nil || row.Turn.Left > 0 {
+		return false
+	}
+
+	isBuiltIn := func(op model.RunOperation) bool { return op.Action != "" }
+	hasRun := func(result model.OperationResult) bool { return result.State != model.RolloutSkipped }
+	return slices.ContainsFunc(ro.Orchestration.Operations, isBuiltIn) && !slices.ContainsFunc(row.Turn.Begun, hasRun)
+}
+
+// isAtPowerOperation reports whether the operation that a host is working on, or would start with, changes its power.
+// Such an operation needs no agent.
+func isAtPowerOperation(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
+	if row.Turn == nil {
+		return false
+	}
+
+	return ro.Orchestration.Operations[max(len(row.Turn.Begun)-1, 0)].Action == model.OperationPower
+}
+
 // nextOperation decides the next step of an orchestration run. It returns false if there is nothing specific to
 // orchestrations to do, so that the general rules for rollouts apply.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
@@ -68,7 +91,7 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	done := len(row.Turn.Begun)
 	return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
-		fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
+		fmt.Sprintf("it has done %d of %d steps", done, done+row.Turn.Left))
 }
 
 // afterTrigger decides the next step of a run that waits for the rollout of the setting that triggered it. The run may
@@ -107,7 +130,7 @@ func runWaitReason(ro *model.RolloutRow) string {
 	switch run := ro.Orchestration; {
 	case run == nil:
 	case run.Pipeline != "":
-		return "it waits for the earlier steps of its pipeline"
+		return "it waits for the earlier stages of its workflow"
 	case run.After != "":
 		return "it waits for rollout " + run.After + " of the setting that triggers it"
 	}
@@ -120,7 +143,7 @@ func runWaitReason(ro *model.RolloutRow) string {
 func operationWaitReason(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
 	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
-		return "the host of its next operation is paused until " + model.FormatTime(h.Pause.Until)
+		return "the host of its next step is paused until " + model.FormatTime(h.Pause.Until)
 	}
 
 	return ""
@@ -166,7 +189,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
-				fmt.Sprintf("operation %d cannot run: %s", len(turn.Begun)+i+1, err))
+				fmt.Sprintf("step %d cannot run: %s", len(turn.Begun)+i+1, err))
 		}
 	}
 
@@ -208,6 +231,10 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		case err != nil:
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 		case op.Executes():
+			return state.Put(tx, row)
+		case op.Action == model.OperationPower:
+			last.Driver = true
+			row.Changes = nil
 			return state.Put(tx, row)
 		default:
 			for _, c := range orchestrate.OwnChanges(tx) {
@@ -330,7 +357,14 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 	case op.Executes():
 		return model.HostAction{Action: ActionCommand, HostCommand: op.HostCommand}
 	case op.Action != "":
-		return model.HostAction{Action: op.Action, Security: op.Security, Reboot: op.Reboot, Restart: op.Restart, For: op.For}
+		return model.HostAction{
+			Action:   op.Action,
+			Security: op.Security,
+			Reboot:   op.Reboot,
+			Restart:  op.Restart,
+			For:      op.For,
+			Verb:     op.Verb,
+		}
 	case op.ServiceAction != nil:
 		verb := strings.ToLower(op.ServiceAction.Action)
 		return model.HostAction{
@@ -387,8 +421,16 @@ func (w World) tryOperations(
 	}
 
 	var skipped []error
+	isPowering := false
 	for i, op := range ro.Orchestration.Operations {
-		action, err := w.runOperation(tx, ro, op, hostID)
+		// A dry run has no driver, so the machine never reaches the state that a second power operation starts from.
+		var action model.HostAction
+		var err error
+		if op.Action != model.OperationPower || !isPowering {
+			action, err = w.runOperation(tx, ro, op, hostID)
+		}
+
+		isPowering = isPowering || (op.Action == model.OperationPower && err == nil)
 		doc := model.OperationProgress{
 			Position: i,
 			Title:    op.Title,
@@ -403,7 +445,7 @@ func (w World) tryOperations(
 		case err != nil:
 			doc.Progress = progress(model.RolloutFailed, time.Time{}, time.Time{})
 			doc.Error = err.Error()
-			return append(tried, doc), model.Errorf(model.CodeOf(err), "operation %d: %s", i+1, err.Error())
+			return append(tried, doc), model.Errorf(model.CodeOf(err), "step %d: %s", i+1, err.Error())
 		case op.Executes():
 			doc.Script = action.Script
 

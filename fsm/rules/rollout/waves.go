@@ -91,6 +91,8 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return w.nextUnreleased(r, s)
 	case s.action.executes():
 		return w.nextExecutions(r, s)
+	case s.isScheduled():
+		return w.nextScheduled(r, s)
 	case ro.InWaves():
 		return w.nextWave(r, s)
 	}
@@ -434,7 +436,12 @@ func (s status) candidates(
 	taken := s.countByWaves(wave)
 	gates := newPacer(r, s.RolloutRow)
 	for _, row := range pending {
-		// In an orchestration no host may overtake another, so stop at the first one that cannot start.
+		// A scheduled run passes unreachable hosts. They get their turn if they return before it ends.
+		if s.isScheduled() && s.isOutOfReach(r, row) {
+			continue
+		}
+
+		// Otherwise, in an orchestration no host may overtake another, so stop at the first one that cannot start.
 		if row.Turn != nil {
 			full := len(rows) == limit || len(rows) == s.Waves.Size(len(s.rows))
 			if full || s.waitReason(r, row) != "" || gates.waitReason(row) != "" {
@@ -533,7 +540,7 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 
 	// A deleted host has nothing to wait for. Neither does an action that does not involve the agent, such as setting a
 	// label, unless row.Follows says that the host's turn delivers queued changes instead of running the action.
-	if !ok || (s.action.noAgent && !row.Follows) {
+	if !ok || (s.action.noAgent && !row.Follows) || isAtPowerOperation(s.RolloutRow, row) {
 		return ""
 	}
 

@@ -1,12 +1,15 @@
 package sites
 
 import (
+	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/workflow"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -67,7 +70,18 @@ func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string,
 		return setting.ID, setting, true
 	}
 
-	if row, ok = state.GetRow(r, claim.Type, claim.ID); !ok {
+	tables := []string{claim.Type}
+	if claim.Type == model.WorkflowType().Name {
+		tables = []string{"orchestration", "pipeline", "job"}
+	}
+
+	for _, table := range tables {
+		if row, ok = state.GetRow(r, table, claim.ID); ok {
+			break
+		}
+	}
+
+	if !ok {
 		return "", nil, false
 	}
 
@@ -77,11 +91,14 @@ func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string,
 
 // title names an object or setting by its path below the organization, such as "roles/web/settings/port".
 func title(r state.Reader, row state.Row) string {
-	if _, ok := row.(*model.OrganizationRow); ok {
+	place, _ := lookup.PlaceOf(row, r)
+	switch row.(type) {
+	case *model.OrganizationRow:
 		return "the organization"
+	case *model.OrchestrationRow, *model.PipelineRow, *model.JobRow:
+		return "workflows/" + path.Base(place.Path)
 	}
 
-	place, _ := lookup.PlaceOf(row, r)
 	return place.Path
 }
 
@@ -94,21 +111,36 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 	}
 
 	warn := func(id string, row state.Row, undone string) {
-		if site := lookup.SiteOf(tx, orgID, id); site != "" && len(warnings) < maxNamed {
-			warnings = append(warnings, fmt.Sprintf("site %s owns %s, and its next apply will undo %s: edit the site instead",
-				site, title(tx.Before(), row), undone))
+		site := lookup.SiteOf(tx, orgID, id)
+		if site == "" || len(warnings) == maxNamed {
+			return
+		}
+
+		warning := fmt.Sprintf("site %s owns %s, and its next apply will undo %s: edit the site instead",
+			site, title(tx.Before(), row), undone)
+		if !slices.Contains(warnings, warning) {
+			warnings = append(warnings, warning)
 		}
 	}
 
 	// A site describes these types completely.
 	for _, row := range slices.Concat(edited[model.ApplicationRow](tx), edited[model.EnvironmentRow](tx),
-		edited[model.RoleRow](tx), edited[model.OrchestrationRow](tx), edited[model.PipelineRow](tx)) {
+		edited[model.RoleRow](tx), edited[model.OrchestrationRow](tx), edited[model.PipelineRow](tx),
+		edited[model.JobRow](tx)) {
 		warn(row.Key(), row, "this change")
+	}
+
+	// A site owns a workflow's schedule through the orchestration or pipeline with the same name.
+	for _, change := range state.Changed[model.JobRow](tx) {
+		job := cmp.Or(change.Old, change.New)
+		if w, err := workflow.Find(tx.Untracked(), orgID, job.Name); err == nil && job.Document.RunsProcedure() {
+			warn(w.Object().ID, job, "this change")
+		}
 	}
 
 	for _, row := range slices.Concat(edited[model.OrganizationRow](tx), edited[model.HostRow](tx),
 		edited[model.ContextRow](tx), edited[model.HostgroupRow](tx), edited[model.PlatformRow](tx),
-		edited[model.DistributionRow](tx), edited[model.JobRow](tx), edited[model.WebhookRow](tx),
+		edited[model.DistributionRow](tx), edited[model.WebhookRow](tx),
 		edited[model.NotificationRow](tx)) {
 		warn(row.Key(), row, "changes to what the site declares")
 	}

@@ -1,4 +1,4 @@
-// A list of named objects that can be added, edited, run and deleted: jobs, webhooks and channels.
+// A list of named objects that can be added, edited, run and deleted: workflows, webhooks and channels.
 import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { useData } from "../live.js";
@@ -21,7 +21,7 @@ import { confirmWrite } from "./write.js";
  * @property {string[]} [on] the events that change its documents, if they are not only its own
  * @property {string} purpose one sentence
  * @property {any} form fields, initial, note, toForm and toDocument, as for openForm and editDocument
- * @property {{label: string, word: string, text: string, onDone?: Function}} run its button, command and effect
+ * @property {{label: string, word: string, text?: string, onDone?: Function}} run its button, command and effect
  * @property {import("./table.js").Column[]} columns
  * @property {Function} Header a Page
  * @property {Function} Details gets org, path and doc

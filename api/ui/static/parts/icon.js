@@ -15,7 +15,7 @@ const paths = {
   settings: "M2.5 4.5h6M11.5 4.5h2M2.5 11.5h2M7.5 11.5h6" + circle(10, 4.5, 1.5) + circle(6, 11.5, 1.5),
   platforms: "m8 2.5 6 3-6 3-6-3zM2 8.5l6 3 6-3M2 11l6 3 6-3",
   distributions: circle(8, 8, 5.8) + circle(8, 8, 1.6),
-  jobs: circle(8, 8, 5.8) + "M8 4.8V8l2.2 1.5",
+  workflows: circle(8, 8, 5.8) + "M8 4.8V8l2.2 1.5",
   sessions: "M2 3h12v10H2zM4.8 6l2 2-2 2M8.5 10h2.7",
   audit: sheet,
   reports: "M2.5 13.5h11M4.5 11V8M8 11V3M11.5 11V6",

@@ -74,7 +74,7 @@ function Group({ group: { step, state, reason, output, hosts } }) {
 
 /** useOutput reads the results of a rollout that has a check, or that has no changes and so may be a command. */
 export function useOutput(org, rollout, hosts) {
-  const executes = rollout?.waves?.check || rollout?.orchestration || (hosts.length > 0 && hosts.every((row) => !row.changes?.length));
+  const executes = rollout?.waves?.check || rollout?.workflow || (hosts.length > 0 && hosts.every((row) => !row.changes?.length));
   const path = rollout && executes && maySomewhere("shell", org) && orgPath(org, "rollouts", rollout.id, "output");
   const { data, error, reload } = useData(path, { ...onChanges, reveal: true });
   return { reload, command: data?.command, groups: data?.groups ?? [], error: error?.status === 403 ? undefined : error };

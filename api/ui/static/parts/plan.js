@@ -94,7 +94,7 @@ function groupsOf(plan) {
   return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a) || b.hosts.length - a.hosts.length);
 }
 
-/** turnsOf returns what an orchestration or a pipeline does on each host, in the order of their turns. */
+/** turnsOf returns what a workflow does on each host, in the order of their turns. */
 function turnsOf(plan) {
   const task = ({ title, command, script, reason, error }) => ({
     description: command ? `${title}: ${command}` : title,

@@ -85,7 +85,9 @@ function actionsOf(org, { name }, allKeys) {
       title: `Delete key ${name}`,
       verb: "Delete",
       danger: true,
-      fields: { successor: textField("Transfer its jobs and webhooks to", { enum: ["", ...others], enumNames: ["No key", ...others] }) },
+      fields: {
+        successor: textField("Transfer its schedules and webhooks to", { enum: ["", ...others], enumNames: ["No key", ...others] }),
+      },
       initial: { successor: "" },
       note,
       request: ({ successor }) => ({ method: "DELETE", path, query: successor ? { transfer_to: successor } : {} }),

@@ -91,7 +91,7 @@ function showNewSecrets({ data }) {
 }
 
 function offboard(org, username) {
-  const description = "A member who takes over their jobs, webhooks and API keys. If you leave this empty, those are revoked.";
+  const description = "A member who takes over their schedules, webhooks and API keys. If you leave this empty, those are revoked.";
   openForm({
     title: `Offboard ${username}`,
     verb: "Offboard",

@@ -85,7 +85,7 @@ function Origin({ org, rollout }) {
       ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
       ${waves?.check && html`<span>checked by <b class="mono">${waves.check}</b></span>`}
       ${waves?.soak && html`<span>soaks for <b>${waves.soak}</b></span>`}
-      ${rollout.orchestration && html`<a class="link" href=${orgURL(org, "orchestrations", rollout.orchestration, rollout.id)}>View each step</a>`}
+      ${rollout.workflow && html`<a class="link" href=${orgURL(org, "workflows", rollout.workflow, rollout.id)}>View each step</a>`}
       ${other(rollout.reverts, "View reverted rollout")}${other(rollout.replacedBy, "View later rollout")}
       ${rollout.request && may("view", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
     </div>

@@ -72,9 +72,9 @@ function actionsOf(name) {
     disable: setDisabled(
       "Disable",
       true,
-      "This ends their sessions, and stops their API keys, tokens, jobs and webhooks until you enable them.",
+      "This ends their sessions, and stops their API keys, tokens, schedules and webhooks until you enable them.",
     ),
-    enable: setDisabled("Enable", false, "They can log in again, and their API keys, tokens, jobs and webhooks continue."),
+    enable: setDisabled("Enable", false, "They can log in again, and their API keys, tokens, schedules and webhooks continue."),
     edit: {
       label: "Edit",
       run: () => editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }),

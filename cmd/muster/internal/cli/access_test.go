@@ -62,25 +62,25 @@ func TestOffboardPrintsItsReportWhateverTheContext(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.ok("api-key create ci --group admin" + sh.asBob())
 	sh.ok("token create" + sh.asBob())
-	sh.ok("job create nightly --action reapply -l name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
+	sh.ok("workflow create nightly --step reapply -l name:web1 --at 2099-01-01T00:00:00Z" + sh.asBob())
 	listed := []string{"admin of the organization", "API key", "t1 of Dev", "nightly", "Dev/web1"}
 	sh.prints("user delete bob --dry-run", exitDone, listed...)
 	sh.prints("user offboard bob --dry-run", exitDone, listed...)
 
 	sh.ok("user disable bob")
-	sh.prints("job list", exitDone, "user bob is disabled")
+	sh.prints("workflow list", exitDone, "user bob is disabled")
 	sh.ok("user enable bob")
 
 	sh.prints("user offboard bob --transfer-to admin", exitDone, append(listed, "transferred to admin", "TOKEN")...)
 	sh.prints("env list"+sh.asBob(), exitFailed, "no organization")
 }
 
-func TestApplyTakesOverTheJobsAndWebhooksOfADeletedKey(t *testing.T) {
+func TestApplyTakesOverTheSchedulesAndWebhooksOfADeletedKey(t *testing.T) {
 	sh := newAccessShell(t)
 	dir := sh.directory("site", fstest.MapFS{"muster.yaml": {Data: []byte(`site: ops
 organization: acme
-jobs:
-  nightly: {action: reapply, q: "name:web1", cron: "0 3 * * *"}
+workflows:
+  nightly: {steps: [reapply], hosts: "name:web1", schedule: "0 3 * * *"}
 webhooks:
   events: {serverName: example.org, method: POST, protocol: HTTPS, authenticationMethod: NO_AUTH, events: ["*"]}
 `)}})
@@ -90,17 +90,17 @@ webhooks:
 	}
 
 	applyAs("first")
-	sh.prints("api-key delete first", exitDone, "job nightly: stopped")
-	sh.prints("job list", exitDone, "key first was deleted")
+	sh.prints("api-key delete first", exitDone, "workflow nightly: stopped")
+	sh.prints("workflow list", exitDone, "key first was deleted")
 	applyAs("second")
-	sh.prints("job show nightly -o jsonpath={.owner}", exitDone, "key second")
+	sh.prints("workflow show nightly -o jsonpath={.owner}", exitDone, "key second")
 	sh.prints("notification webhook show events -o jsonpath={.owner}", exitDone, "key second")
 }
 
 func TestApplyTakesOverOnlyWhatTheSiteDeclares(t *testing.T) {
 	sh := newAccessShell(t)
 	for _, name := range []string{"declared", "other"} {
-		sh.ok("job create " + name + " --action reboot -l name:web1 --date 2099-01-01T00:00:00Z --description leftover" +
+		sh.ok("workflow create " + name + " --step reboot -l name:web1 --at 2099-01-01T00:00:00Z --description leftover" +
 			sh.asBob())
 		sh.ok("notification webhook create " + name + " --hostname example.org --path /leftover --event host.*" + sh.asBob())
 		channel := sh.file("channel.yaml", `{channel: chat, value: "{}", description: leftover}`)
@@ -110,15 +110,15 @@ func TestApplyTakesOverOnlyWhatTheSiteDeclares(t *testing.T) {
 	sh.ok("user disable bob")
 	dir := sh.directory("site", fstest.MapFS{"muster.yaml": {Data: []byte(`site: ops
 organization: acme
-jobs:
-  declared: {action: reboot, q: "name:web1", cron: "0 3 * * *"}
+workflows:
+  declared: {steps: [reboot], hosts: "name:web1", schedule: "0 3 * * *"}
 webhooks:
   declared: {serverName: example.org, method: POST, protocol: HTTPS, authenticationMethod: NO_AUTH, events: ["*"]}
 notifications:
   declared: {channel: chat, value: "{}"}
 `)}})
 	sh.ok("apply " + dir + " --detach")
-	for _, noun := range []string{"job", "notification webhook", "notification"} {
+	for _, noun := range []string{"workflow", "notification webhook", "notification"} {
 		sh.prints(noun+" show other -o jsonpath={.ownerProblem}", exitDone, "bob is disabled")
 		sh.prints(noun+" show declared -o jsonpath={.owner}", exitDone, "admin")
 		if out := sh.ok(noun + " show declared -o json"); strings.Contains(out, "leftover") || strings.Contains(out, "2099") {
@@ -134,7 +134,7 @@ func TestOffboardWarnsOfWhatTheSuccessorCannotRun(t *testing.T) {
 	sh.ok("user create pat --new-password-file " + sh.file("pat", "pat-password"))
 	sh.ok("group add readonly pat")
 	sh.ok("api-key create ci --group deployers" + sh.asBob())
-	sh.ok("job create nightly --action reboot -l name:web1 --date 2099-01-01T00:00:00Z" + sh.asBob())
+	sh.ok("workflow create nightly --step reboot -l name:web1 --at 2099-01-01T00:00:00Z" + sh.asBob())
 	sh.ok("notification webhook create events --hostname example.org --event host.*" + sh.asBob())
 
 	// A job without arguments has no secret to rotate.
@@ -143,9 +143,9 @@ func TestOffboardWarnsOfWhatTheSuccessorCannotRun(t *testing.T) {
 		t.Errorf("the report has a false warning: %s", out)
 	}
 
-	limited := []string{"job nightly", "webhook events", "API key ci", "until pat has the permissions"}
+	limited := []string{"workflow nightly", "webhook events", "API key ci", "until pat has the permissions"}
 	sh.prints("user offboard bob --transfer-to pat --dry-run", exitDone, limited...)
-	sh.prints("user offboard bob --transfer-to pat", exitDone, append(limited, "limited job nightly: ")...)
+	sh.prints("user offboard bob --transfer-to pat", exitDone, append(limited, "limited workflow nightly: ")...)
 }
 
 func TestUnchangedSealedSecretDoesNotDifferForAnAuthor(t *testing.T) {
@@ -184,7 +184,7 @@ func TestRefusalSaysWhereThePermissionIsMissing(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.ok("group remove admin bob")
 	sh.ok("group add readonly bob --env Dev")
-	sh.prints("job list"+sh.asBob(), exitNotAllowed, `view permission in organization "acme"`)
+	sh.prints("workflow list"+sh.asBob(), exitNotAllowed, `view permission in organization "acme"`)
 	sh.prints("setting set a b --env Dev"+sh.asBob()+" --detach", exitNotAllowed, `edit permission in environment "Dev"`)
 	sh.prints("setting set a b --host Dev/web1"+sh.asBob()+" --detach", exitNotAllowed, `edit permission on host "web1"`)
 }

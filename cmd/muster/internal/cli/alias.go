@@ -174,6 +174,7 @@ func flagAliases() map[string]string {
 		"--auto-approve": "--yes",
 		"-y":             "--yes",
 		"-C":             "--dry-run",
+		"--cron":         "--schedule",
 		"--filename":     "--file",
 		"--watch":        "--follow",
 		"-w":             "--follow",

@@ -264,7 +264,7 @@ func (s *session) printRequest(org string, req model.StoredRequest) error {
 }
 
 // followRequest waits until a request that the server stored for approval or for a scheduled time has run. It then
-// follows the pipeline run or rollout that the request started. It returns an error if the request ended without
+// follows the run or rollout that the request started. It returns an error if the request ended without
 // running.
 func (s *session) followRequest(org string, req model.StoredRequest) error {
 	if req.State.Open() {
@@ -283,13 +283,7 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 	}
 
 	if req.Run != "" {
-		return (&runFollower{
-			s:    s,
-			noun: pipelineNoun(),
-			org:  org,
-			name: req.Pipeline,
-			id:   req.Run,
-		}).follow()
+		return (&runFollower{s: s, org: org, name: req.Pipeline, id: req.Run}).follow()
 	}
 
 	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {

@@ -341,10 +341,6 @@ func (c command) print(s *session, op client.Op) error {
 		s.expectDesiredState(op) // the same content may have failed before
 	}
 
-	if op.Name == "jobs.run" {
-		s.noteSkippedJob(answer)
-	}
-
 	needsConfirmation := err == nil && s.tabular() && !c.raw && !s.reported
 	if needsConfirmation && routeNamed(op.Name, op.Level).Method != spec.GET {
 		c.noteWritten(s, op, answer)

@@ -159,7 +159,9 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 
 // fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
 func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.Tree, error) {
-	server, err := s.fetchTree(local.Organization, sitedir.FetchOptions{Secrets: secrets, SealedDigests: local.Site != ""})
+	isSite := local.Site != ""
+	how := sitedir.FetchOptions{Secrets: secrets, SealedDigests: isSite, Site: isSite}
+	server, err := s.fetchTree(local.Organization, how)
 	if err != nil {
 		return nil, err
 	}

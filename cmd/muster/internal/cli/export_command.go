@@ -35,7 +35,7 @@ func (s *session) exportSite(dir, org string) error {
 		return err
 	}
 
-	tree, err := s.fetchTree(org, sitedir.FetchOptions{})
+	tree, err := s.fetchTree(org, sitedir.FetchOptions{Site: true})
 	if err != nil {
 		return err
 	}

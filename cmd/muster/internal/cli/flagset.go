@@ -197,12 +197,19 @@ const flagOfWrites = "writes"
 // schedulingFlags adds --at, which schedules a request for later, and --emergency, which bypasses the gates of
 // environments.
 func schedulingFlags(f *pflag.FlagSet) {
+	f.String(spec.ParamEmergency, "",
+		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
+	annotate(f, flagSection, rolloutSection, spec.ParamEmergency)
+
+	// For a workflow, --at is the time of its run.
+	if f.Lookup(spec.ParamAt) != nil {
+		return
+	}
+
 	f.String(spec.ParamAt, "",
 		"store the request, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
 	annotate(f, flagOfWrites, "", spec.ParamAt)
-	f.String(spec.ParamEmergency, "",
-		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
-	annotate(f, flagSection, rolloutSection, spec.ParamAt, spec.ParamEmergency)
+	annotate(f, flagSection, rolloutSection, spec.ParamAt)
 }
 
 // writeParameters returns the query parameters that accompany every modifying request of the command: waves,

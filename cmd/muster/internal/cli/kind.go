@@ -26,7 +26,7 @@ func kinds() []kind {
 		{"platform", "platforms", "plat", "platform"},
 		{"distribution", "distributions", "dist", "distribution"},
 		{"role", "roles", "role", "role"},
-		{"orchestration", "orchestrations", "orch", "orchestration"},
+		{"workflow", "workflows", "workflow", "workflow"},
 		{"flavor", "flavors", "flavor", "flavor"},
 		{"user", "users", "", ""},
 	}

@@ -32,6 +32,10 @@ func rolloutCommand() command {
 	pause.waits = waitsNot
 	retry := control("retry", "Repeat it on the hosts on which it failed",
 		"Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
+	retry.flags = func(f *pflag.FlagSet) {
+		f.Bool("skip", false, "continue the run of a workflow without what has failed, or without the host that it waits for")
+	}
+
 	cancel := control("cancel", "Skip the hosts that have not started",
 		"Its revisions are removed from the desired state. Hosts that already have them keep them until you run\n"+
 			"muster revert. A released revision can only be reverted.")
@@ -80,8 +84,6 @@ func rolloutCommand() command {
 			retry.or(retryChangeVariant()),
 			cancel.or(cancelChangeVariant()),
 			dismissCommand(),
-			orchestrationCommand(),
-			pipelineCommand(),
 			control("resume", "Continue a paused or stopped rollout",
 				"After a stop, failures are counted from zero. If hosts would get something other than\n"+
 					"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
@@ -189,6 +191,11 @@ func (s *session) callRollout(op client.Op) error {
 	s.namedRollout = true
 	if op.Name == "revisions.revert" || op.Name == "rollouts.revert" {
 		s.release = &release{org: op.Params["org"], rollout: ro.ID}
+	}
+
+	continuesRun := ro.Workflow != "" && (op.Name == "rollouts.retry" || op.Name == "rollouts.resume")
+	if continuesRun && s.isWaiting {
+		return s.followContinuedRun(op.Params["org"], ro)
 	}
 
 	if !s.tabular() {

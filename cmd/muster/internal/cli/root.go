@@ -36,7 +36,7 @@ func tree() []section {
 			settingCommand(), secretCommand(), comoditCommand(),
 		}},
 		{"Roll out", []command{
-			promoteCommand(), revertCommand(), rolloutCommand(), revisionCommand(), approvalCommand(), jobCommand(),
+			promoteCommand(), revertCommand(), rolloutCommand(), revisionCommand(), approvalCommand(), workflowCommand(),
 		}},
 		{"Operate", []command{
 			runCommand(), sshCommand(), logsCommand(), patchCommand(), rebootCommand(), searchCommand(), hostCommand(),

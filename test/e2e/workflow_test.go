@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,16 +13,15 @@ import (
 // broken, and waits while it has hold.
 const rollingSite = `site: rolling
 environments: {production: {}}
-orchestrations:
+workflows:
   upgrade:
-    query: -name:h00
-    applicationsOperations:
-      - {action: command, host: production/h00, argv: [sh, -c, 'echo "drain $0" >>steps', "${_host.name}"]}
-      - {action: command, argv: [sh, -c, 'while [ -e hold ]; do sleep 0.1; done; ! cat broken 2>/dev/null']}
-      - {action: command, host: production/h00, argv: [sh, -c, 'echo "ready $0" >>steps', "${_host.name}"]}
-pipelines:
+    hosts: -name:h00
+    steps:
+      - {run: 'echo "drain ${_host.name}" >>steps', host: h00}
+      - run: 'while [ -e hold ]; do sleep 0.1; done; ! cat broken 2>/dev/null'
+      - {run: 'echo "ready ${_host.name}" >>steps', host: production/h00}
   release:
-    stages: [{name: all, steps: [{name: upgrade, orchestration: upgrade}]}]
+    stages: [{workflow: upgrade}]
 `
 
 func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
@@ -39,30 +39,30 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 		r.must(os.Remove(r.dir + "/root-h00/steps"))
 	}
 
-	r.expectMuster(0, 0, "rollout orchestration run upgrade --dry-run", "production/h02\n  1. ", `>>steps' h02`)
+	r.expectMuster(0, 0, "workflow run upgrade --dry-run", "production/h02\n  1. ", `drain h02`)
 
 	r.putFile("root-h02/broken", "disk full\n")
-	out := r.expectMuster(0, 3, "rollout orchestration run upgrade",
+	out := r.expectMuster(0, 3, "workflow run upgrade",
 		"production/h01: 3/3 ", "production/h02: 2/3 ", "    disk full\n", "1 of 2 hosts succeeded, 1 failed",
-		"next: muster rollout orchestration continue upgrade")
+		"to repeat the failed step: muster rollout retry ")
 	t.Log(out)
 	expectSteps("drain h01", "ready h01", "drain h02")
 	r.must(os.Remove(r.dir + "/root-h02/broken"))
-	r.expectMuster(0, 0, "rollout orchestration continue upgrade", "2 of 2 hosts succeeded")
+	r.expectMuster(0, 0, "rollout retry", "2 of 2 hosts succeeded")
 	expectSteps("ready h02")
 
 	r.putFile("root-h01/broken", "disk full\n")
-	t.Log(r.expectMuster(0, 3, "rollout pipeline run release",
-		"all/upgrade: production/h01: 2/3 ", "    disk full\n"))
-	t.Log(r.expectMuster(0, 0, "rollout pipeline continue release --skip", "all/upgrade: production/h02: 3/3 "))
+	out = r.expectMuster(0, 3, "workflow run release", "upgrade: production/h01: 2/3 ", "    disk full\n")
+	t.Log(out)
+	t.Log(r.expectMuster(0, 0, regexp.MustCompile(`rollout retry \w+ --skip`).FindString(out), "upgrade: production/h02: 3/3 "))
 	expectSteps("drain h01", "drain h02", "ready h02")
 
 	r.putFile("root-h02/hold", "")
-	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --timeout 100ms",
-		"muster rollout orchestration runs upgrade")
-	following := r.begin(0, "rollout orchestration runs upgrade --follow").prints("production/h02: 1/3 ")
+	r.expectMuster(0, 4, "workflow run upgrade h02 --timeout 100ms",
+		"muster workflow history upgrade")
+	following := r.begin(0, "workflow history upgrade --follow").prints("production/h02: 1/3 ")
 	r.expectMuster(0, 0, "rollout cancel --kill --detach")
 	t.Log(following.ends(3, "0 of 1 hosts succeeded"))
 	expectSteps("drain h02")
-	r.expectMuster(0, 0, "rollout orchestration runs upgrade", "succeeded", "canceled")
+	r.expectMuster(0, 0, "workflow history upgrade", "succeeded", "canceled")
 }

@@ -2,7 +2,6 @@ package sitedir
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -10,31 +9,12 @@ import (
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-// isProcedure reports whether t is the orchestration or pipeline type. In a site, their lists have no position numbers,
-// and their host groups are plain names.
+func isWorkflow(t model.Type) bool { return t.Name == model.WorkflowType().Name }
+
+// isProcedure reports whether t is the orchestration or pipeline type, which only exports have.
 func isProcedure(t model.Type) bool { return t.Name == "orchestration" || t.Name == "pipeline" }
 
 func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "orderedHostGroups" }
-
-func isRank(key string) bool { return key == "position" || key == "order" }
-
-// simplifyProcedure changes the shape of an orchestration or a pipeline to what a site writes.
-func simplifyProcedure(s *yamldoc.Shape) {
-	if s.Item != nil {
-		simplifyProcedure(s.Item)
-	}
-
-	for _, key := range slices.Clone(s.Keys) {
-		switch {
-		case isRank(key):
-			s.Remove(key)
-		case isGroupList(key):
-			s.Fields[key].Item = &yamldoc.Shape{Kind: "string", Doc: "The name of a host group."}
-		default:
-			simplifyProcedure(s.Fields[key])
-		}
-	}
-}
 
 // rewrite returns a deep copy of v, the value of key, in which change has replaced each value from the top down. List
 // items are passed with an empty key. If change returns nil for a key, the key is removed.
@@ -76,59 +56,74 @@ func groupsAsNames(key string, v any) any {
 	return names
 }
 
-// namesAsGroups is the reverse of groupsAsNames.
-func namesAsGroups(key string, v any) any {
-	names, ok := v.([]any)
-	if !ok || !isGroupList(key) {
-		return v
+// allowShortSteps adds the short forms of steps to the shape of a workflow, such as "reboot" and "reboot: true".
+func allowShortSteps(s *yamldoc.Shape) {
+	s.Synonyms = map[string]string{"cron": "schedule", "selector": "hosts", "tasks": "steps"}
+	step := s.Fields["steps"].Item
+	step.Or = &yamldoc.Shape{Kind: "string", Enum: model.StepsWithDefaults()}
+	for _, name := range model.StepsWithDefaults() {
+		step.Fields[name].Or = &yamldoc.Shape{Kind: "boolean"}
 	}
-
-	list := make([]any, len(names))
-	for i, name := range names {
-		list[i], _ = ordered.Decode(model.ToJSON(map[string]any{"hostGroup": map[string]any{"name": name}})) // it is JSON
-	}
-
-	return list
 }
 
-// withoutRanks is a change for rewrite that removes the numbers by which the server has sorted a list.
-func withoutRanks(key string, v any) any {
-	if isRank(key) {
-		return nil
+// normalizeWorkflow returns a workflow's document as the server would return it, so that the two can be compared. An
+// invalid document is returned as it is, and validation reports it.
+func normalizeWorkflow(doc *ordered.Object) *ordered.Object {
+	workflow, err := model.Decode[model.Workflow](model.ToJSON(doc))
+	if err != nil {
+		return doc
 	}
 
-	return v
+	workflow.Normalize()
+	normalized, _ := ordered.DecodeObject(model.ToJSON(workflow)) // a struct encodes as an object
+	return normalized
 }
 
-// checkProcedure walks n, which is part of an orchestration or pipeline in a site's YAML. It reports invalid selectors,
-// and references to objects that the site does not define. top is the site's whole document.
-func (r *siteReader) checkProcedure(top, n *yamldoc.Node) {
+// checkWorkflow walks n, which is part of a workflow in a site's YAML. It reports invalid selectors, and references to
+// objects that the site does not define. top is the site's whole document.
+func (r *siteReader) checkWorkflow(top, n *yamldoc.Node) {
 	for _, item := range n.Items {
-		r.checkProcedure(top, item)
+		r.checkWorkflow(top, item)
 	}
 
 	for _, key := range n.Keys {
 		switch value := n.Fields[key]; {
-		// Handlers and empty values are not checked.
-		case key == "handlers", value.Kind == "null", value.Kind == "string" && value.Text() == "":
-		case key == "query":
+		case value.Kind == "null", value.Kind == "string" && value.Text() == "":
+		case key == "hosts":
 			r.checkSelector(value, value.Text())
-		case key == "application", key == "orchestration", key == "webhook":
+		case key == "app":
+			r.checkNamed(top, value, "application", value.Text())
+		case key == "workflow", key == "webhook":
 			r.checkNamed(top, value, key, value.Text())
 		case key == "host":
 			if env, _, ok := strings.Cut(value.Text(), "/"); ok {
 				r.checkNamed(top, value, "environment", env)
-			} else {
-				r.Add(value, "host: write %.80q as ENVIRONMENT/HOST", value.Text())
 			}
-		case isGroupList(key):
+		case key == "hostGroups":
 			for _, group := range value.Items {
 				r.checkNamed(top, group, "hostgroup", group.Text())
 			}
 		default:
-			r.checkProcedure(top, value)
+			r.checkWorkflow(top, value)
 		}
 	}
+}
+
+// workflowsRun returns the names of the workflows that a workflow runs.
+func (o *Object) workflowsRun() (names []string) {
+	stages, _ := o.Doc.Get("stages").([]any)
+	for _, stage := range stages {
+		if name, ok := field(stage, "workflow").(string); ok {
+			names = append(names, name)
+		}
+	}
+
+	input, _ := field(o.Doc.Get("comoditJob"), "input").(string)
+	if collection, name, _ := strings.Cut(input, "/"); collection == "orchestrations" || collection == "pipelines" {
+		names = append(names, name)
+	}
+
+	return names
 }
 
 // checkNamed reports if the site has no object of a type with a name.

@@ -1,0 +1,186 @@
+package rollout
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// WorkflowRuns returns up to limit runs of an orchestration or a pipeline without their hosts and stages, newest first.
+func (v Viewer) WorkflowRuns(id string, limit int) (docs []model.WorkflowRun) {
+	pipelineRuns := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(id)))
+	for _, run := range pipelineRuns[:min(len(pipelineRuns), limit)] {
+		docs = append(docs, summaryOf(v.PipelineRollout(run)))
+	}
+
+	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(id))) {
+		if len(docs) == limit {
+			break
+		}
+
+		all := v.load(ro)
+		if visible, ok := v.visible(all); ok {
+			docs = append(docs, v.runSummary(all, visible))
+		}
+	}
+
+	return docs
+}
+
+// WorkflowRun returns the pipeline run or the rollout with an ID as a run of a workflow, with the steps of each host.
+// It can fail with a NotFound error.
+func (v Viewer) WorkflowRun(id string) (model.WorkflowRun, error) {
+	if run, ok := v.PipelineRun(id); ok {
+		doc := summaryOf(v.PipelineRollout(run))
+		for _, step := range run.Steps {
+			doc.Stages = append(doc.Stages, v.stageRun(run, step))
+		}
+
+		return doc, nil
+	}
+
+	ro, err := v.Get(id)
+	if err != nil || ro.ID != id {
+		return model.WorkflowRun{}, ErrNoRun()
+	}
+
+	all := v.load(ro)
+	visible, _ := v.visible(all)
+	doc := v.runSummary(all, visible)
+	if ro.Orchestration != nil {
+		doc.Hosts = v.context(all, visible, true).HostQueues
+	}
+
+	return doc, nil
+}
+
+func (v Viewer) stageRun(run *model.PipelineRunRow, step model.RunStep) model.WorkflowStageRun {
+	doc := model.WorkflowStageRun{
+		Name:     step.Title(),
+		Workflow: step.Orchestration,
+		Webhook:  step.Webhook,
+		Rollout:  step.Rollout,
+		Progress: v.stepContext(run, step).Progress,
+	}
+
+	if ro, err := v.Get(step.Rollout); err == nil && !step.Started.IsZero() {
+		context := v.Context(ro)
+		doc.Hosts = context.HostQueues
+		doc.Reason = context.Reason
+	}
+
+	return doc
+}
+
+// runSummary describes a rollout as a run. Its state covers all hosts, including the ones that are not visible.
+func (v Viewer) runSummary(all, visible status) model.WorkflowRun {
+	doc := summaryOf(v.describe(all, visible))
+	doc.State = all.runState()
+	if all.Orchestration != nil {
+		doc.Actions = rolloutVerbs(slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool {
+			return !v.may(all, verb)
+		}))
+	}
+
+	return doc
+}
+
+func summaryOf(doc model.Rollout) model.WorkflowRun {
+	return model.WorkflowRun{
+		ID:       doc.ID,
+		Workflow: doc.Workflow,
+		Actor:    doc.Actor,
+		Created:  doc.Created,
+		Ended:    doc.Ended,
+		State:    doc.State,
+		Reason:   doc.Reason,
+		Counts:   doc.Counts,
+		Actions:  doc.Actions,
+	}
+}
+
+// rolloutVerbs renames ComodIT's verb for continuing a failed run to the one that rollouts use. It modifies verbs.
+func rolloutVerbs(verbs []string) []string {
+	if i := slices.Index(verbs, VerbRestart); i >= 0 {
+		verbs[i] = VerbRetry
+	}
+
+	return verbs
+}
+
+// PipelineRun returns the run of a pipeline with an ID, or false if there is none that the caller may see.
+func (v Viewer) PipelineRun(id string) (*model.PipelineRunRow, bool) {
+	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
+	return run, ok && v.mayRead("", "")
+}
+
+// currentRollout returns the ID of the rollout of the last orchestration that a pipeline run has reached, or else of
+// its first one.
+func currentRollout(run *model.PipelineRunRow) (id string) {
+	for i, step := range run.Steps {
+		if step.Rollout != "" && (i <= run.At || id == "") {
+			id = step.Rollout
+		}
+	}
+
+	return id
+}
+
+// PipelineRollout describes a run of a pipeline as one rollout with the hosts of all its steps, so that users can
+// control every run in the same way.
+func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
+	context := v.PipelineContext(run)
+	doc := model.Rollout{
+		ID:          run.ID,
+		Description: "Workflow " + run.Name,
+		Workflow:    run.Name,
+		Actor:       run.Actor,
+		Created:     context.Created,
+		Ended:       context.Finished,
+		State:       context.State,
+		Reason:      cmp.Or(context.Error, context.Reason),
+		Actions:     rolloutVerbs(context.Actions),
+	}
+
+	for _, step := range run.Steps {
+		ro, err := v.Get(step.Rollout)
+		if err != nil {
+			continue // it is a webhook, or its hosts are hidden
+		}
+
+		stage := v.Describe(ro)
+		doc.Hosts += stage.Hosts
+		doc.Counts.Pending += stage.Counts.Pending
+		doc.Counts.Running += stage.Counts.Running
+		doc.Counts.Succeeded += stage.Counts.Succeeded
+		doc.Counts.Failed += stage.Counts.Failed
+		doc.Counts.Canceled += stage.Counts.Canceled
+		doc.Counts.Skipped += stage.Counts.Skipped
+	}
+
+	return doc
+}
+
+// PipelineProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
+// stage.
+func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgress {
+	out := model.RolloutProgress{Failures: []model.RolloutFailure{}}
+	if ro, err := v.Get(currentRollout(run)); err == nil {
+		out = v.Progress(ro)
+	}
+
+	out.Rollout = v.PipelineRollout(run)
+	out.Failed = out.Counts.Failed
+	out.Pending = out.Counts.Pending + out.Counts.Running
+	out.Processed = out.Hosts - out.Pending
+	out.Blocked = out.Blocked || out.State == model.RolloutPaused
+
+	// A webhook may follow the last host, so the run must not look finished.
+	if out.State.Open() {
+		out.Pending = max(out.Pending, 1)
+	}
+
+	return out
+}
