@@ -346,8 +346,9 @@ func bodyGenerators() map[string]func(*dice) any {
 		"Orchestration": (*dice).orchestrationBody, "ActionRequest": (*dice).actionBody,
 		"HostAction": (*dice).hostActionBody, "SiteWrites": (*dice).siteBody, "Preview": (*dice).previewBody,
 		"EnrollTokenRequest": (*dice).tokenBody, "ApplicationKey": (*dice).keyBody, "Webhook": (*dice).webhookBody,
-		"Share":      (*dice).shareBody,
-		"RunRequest": func(d *dice) any { return object{"command": "ps", "q": d.selector()} },
+		"Share":           (*dice).shareBody,
+		"ApplicationYAML": func(*dice) any { return object{"name": "new1", "yaml": "packages: [evil]"} },
+		"RunRequest":      func(d *dice) any { return object{"command": "ps", "q": d.selector()} },
 	}
 
 	// These bodies create or update an object with a name.
