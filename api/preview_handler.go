@@ -65,6 +65,10 @@ func expandYAML(request spec.ApplicationYAML) (any, error) {
 		return nil, err
 	}
 
+	if app.Document.Get("name") == nil {
+		return nil, model.Errorf(model.Invalid, "name is missing: specify it in the request or in the YAML")
+	}
+
 	doc, err := model.Decode[model.Application](model.ToJSON(app.Document))
 	return spec.ApplicationYAML{Document: &doc, Lines: app.Lines()}, err
 }

@@ -353,7 +353,7 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 	if r.Name == "host.preview" {
 		body = `{"template": "${pw} ${orgpw}"}`
 	} else if r.Name == "applications.convert" {
-		body = `{"yaml": "packages: [cron]"}`
+		body = `{"name": "a", "yaml": "packages: [cron]"}`
 	} else if !ok {
 		body = described
 	}
