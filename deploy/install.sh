@@ -11,7 +11,7 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
   --token-file FILE   the enrollment token (- reads standard input); default: the file in MUSTER_ENROLL_TOKEN_FILE,
                       the value of MUSTER_ENROLL_TOKEN, or a question. An enrolled machine needs none.
   --discover ORG/ENV  instead of a token: ask to join this environment, and wait there to be accepted
-  --trust FINGERPRINT with --discover: what muster agent discovery or --env prints, first-use
+  --trust FINGERPRINT with --discover: what muster agent discovery prints, or first-use
   --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
@@ -97,7 +97,7 @@ parse_options() {
 	[ -n "$discover$trust" ] || return 0
 	[ -z "$token$token_file" ] || fail "give a token or --discover, not both" 64
 	case $discover in */*/* | *[[:cntrl:]]*) false ;; ?*/?*) ;; *) false ;; esac || fail "--discover: give ORGANIZATION/ENVIRONMENT" 64
-	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: give the fingerprint that muster agent discovery or --env prints, first-use" 64 ;; esac
+	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: give the fingerprint that muster agent discovery prints, or first-use" 64 ;; esac
 }
 
 # Runs this script again through sudo, which is possible if it is a file.

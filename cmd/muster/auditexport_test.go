@@ -33,7 +33,7 @@ func auditFiles(t *testing.T, dir string) (text string) {
 func expectIntactAudit(n *node, pw, dir string) {
 	t := n.t
 	t.Helper()
-	verify := []string{"audit", "verify", dir, "--key", textFile(t, "audit.pem", n.do(pw, "log", "audit", "key"))}
+	verify := []string{"audit", "verify", dir, "--key", textFile(t, "audit.pem", n.do(pw, "audit", "key"))}
 	if out, notes, code := muster(t, verify...); code != exitDone || !strings.Contains(notes, "intact") {
 		t.Fatalf("status %d: %s%s", code, out, notes)
 	}
@@ -81,7 +81,7 @@ func TestAuditExportHasNoGapWhenTheLeaderIsKilledDuringAnUpload(t *testing.T) {
 
 	all := threeProcesses(t, "--audit-url", endpoint.URL, "--audit-token-file", textFile(t, "token", "t0ken\n"))
 	pw := all[0].passwordFile()
-	all[0].do(pw, "organization", "create", "acme")
+	all[0].do(pw, "org", "create", "acme")
 	all[0].do(pw, "env", "create", "Prod", "--org", "acme")
 	poll.Until(t, "the first batch", func() bool { return auditFiles(t, dir) != "" })
 

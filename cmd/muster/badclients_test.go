@@ -228,7 +228,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	started := time.Now()
 	nodes[1].start().waitLogin(pw)
 	t.Logf("n3 was back after %s", time.Since(started))
-	nodes[1].do(pw, "cluster", "token") // a write, through the leader
+	nodes[1].do(pw, "cluster", "token", "create") // a write, through the leader
 	slowest := time.Duration(0)
 	for i := range 20 {
 		at := time.Now()

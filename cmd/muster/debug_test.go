@@ -42,8 +42,8 @@ func TestDebug(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, "n1", "--raft-store", storage.Bolt) // testDebugDamaged can write a damaged entry there
 	pw := n.passwordFile()
-	n.do(pw, "organization", "create", "acme")
-	n.do(pw, "cluster", "token")
+	n.do(pw, "org", "create", "acme")
+	n.do(pw, "cluster", "token", "create")
 	if _, errs, code := muster(t, "cluster", "debug", "state", n.data); code == exitDone ||
 		!strings.Contains(errs, "a server runs") {
 		t.Errorf("of a running node: status %d, %s", code, errs)

@@ -234,7 +234,7 @@ func TestDevKeepsStateAfterRestart(t *testing.T) {
 	startAgent(t, p.stdout.String(), bin, "web1")
 	waitHost(t, before.at(t, 0), before, "web1")
 	last := len(before.Nodes) - 1
-	before.at(t, last).do(before.Admin.PasswordFile, "organization", "create", "acme")
+	before.at(t, last).do(before.Admin.PasswordFile, "org", "create", "acme")
 	if code := p.stop(); code != 0 {
 		t.Errorf("it stopped with %d: %s", code, p.stderr.String())
 	}

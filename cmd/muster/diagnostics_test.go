@@ -72,7 +72,7 @@ func (n *node) levels(pw string) (all []string) {
 // plantSecrets gives a cluster secrets through its API, and returns those that the cluster has made.
 func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 	t.Helper()
-	p.do(pw, "organization", "create", "acme")
+	p.do(pw, "org", "create", "acme")
 	p.do(pw, "env", "create", "Prod", "--org", "acme")
 	p.do(pw, "setting", "set", "db", marker+"-setting", "--org", "acme", "--detach")
 	guest, err := client.New(client.Config{URL: p.api()})

@@ -140,8 +140,7 @@ func (d *disaster) startAgent(name string, n *node) (kill func()) {
 	return kill
 }
 
-const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORG=acme " +
-	"MUSTER_ENVIRONMENT=Prod\n"
+const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORG=acme\n"
 
 // describe creates an application with a secret, and a token for machines that are to have it.
 func (d *disaster) describe(first *node) {

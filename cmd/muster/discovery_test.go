@@ -28,7 +28,7 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	n.args = append(n.args, "--join", leader.cluster, "--token-file", leader.joinToken(pw))
 	n.start().waitLogin(pw)
 	do := func(line string) string { return n.do(pw, append(strings.Fields(line), "--org", "acme")...) }
-	n.do(pw, "organization", "create", "acme")
+	n.do(pw, "org", "create", "acme")
 	do("env create Prod")
 	do("host create db1 --env Prod")
 	var settings spec.Discovery

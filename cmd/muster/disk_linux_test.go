@@ -59,7 +59,7 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n.do(pw, "organization", "create", "deleted")
+	n.do(pw, "org", "create", "deleted")
 	ballast := fillDisk(t, disk, 3<<20)
 	poll.Until(t, "the refusal of new data", func() bool {
 		if err = describe("organizations.update", acked+100); err == nil {
@@ -78,7 +78,7 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 		t.Errorf("the status of a cluster that refuses new data is %+v: %v", status, err)
 	}
 
-	n.do(pw, "organization", "delete", "deleted")
+	n.do(pw, "org", "delete", "deleted")
 
 	rest := fillDisk(t, disk, 0)
 	for err = nil; err == nil && acked > 64<<10; { // writes that add nothing still fill the log

@@ -56,7 +56,7 @@ func TestPublishedClientFolders(t *testing.T) {
 
 	same := func(folder, org string) {
 		t.Helper()
-		out, errs, code := muster(t, n.as(password, "plan", folder, "--org", org, "--detailed-exitcode")...)
+		out, errs, code := muster(t, n.as(password, "comodit", "import", folder, "--org", org, "--dry-run")...)
 		if code != exitDone || out != "" {
 			t.Errorf("%s and %s differ: %d %s%s", folder, org, code, out, errs)
 		}
@@ -83,22 +83,18 @@ func TestPublishedClientFolders(t *testing.T) {
 	same(ours, "acme")
 	sameFolders(t, theirs, filepath.Join(c.home, "again"))
 
-	// Theirs into the server by ours: as a copy, and over what was changed since.
+	// Theirs into the server by ours: as a copy, and again after a host was deleted.
 	n.do(password, "comodit", "import", theirs, "--org", "copy")
-	if out, _, _ := muster(t, n.as(password, "plan", theirs, "--org", "copy")...); strings.Join(strings.Fields(out),
-		" ") != "~ job night enabled: false -> true" {
-		t.Errorf("the copy must differ only by its paused job: %s", out)
+	if out := n.do(password, "job", "show", "night", "--org", "copy", "-o", "jsonpath={.enabled}"); out != "false\n" {
+		t.Errorf("the job of the copy is enabled: %s", out)
 	}
 
 	c.play(once([][2]string{
 		{`hosts|applications|render-file|copy|Dev|web 1|web|site.conf`, "listen 81 of web 1;\n"},
-		{`environments|settings|update|copy|Dev|port|-j|{"key": "port", "value": "99"}`, " Value: 99\n"},
 		{`hosts|delete|copy|Dev|bare|--force`, ""},
-		{`environments|add|copy|-j|{"name": "More"}`, " Name: More\n"},
 	}...))
-
-	if out := n.do(password, "apply", theirs, "--org", "copy", "--prune", "--detach"); !strings.Contains(out, "bare") {
-		t.Errorf("apply says %s", out)
+	if out := n.do(password, "comodit", "import", theirs, "--org", "copy"); !strings.Contains(out, "bare") {
+		t.Errorf("the second import says %s", out)
 	}
 
 	same(theirs, "copy")

@@ -17,8 +17,8 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 	info, password := devProcess(t)
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)
-	n.do(password, "organization", "create", "first")
-	n.do(password, "organization", "create", "second")
+	n.do(password, "org", "create", "first")
+	n.do(password, "org", "create", "second")
 	for name, field := range map[string]string{"nginx": "worker_processes ${workers}", "postgresql": `"generate"`} {
 		n.do(password, "app", "create", "--org", "first", "-f", filepath.Join("testdata", "format2", name+".yaml"))
 		shown := func(org string) any {

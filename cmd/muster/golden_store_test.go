@@ -41,6 +41,6 @@ func goldenStore() []golden {
 func TestPublishedClientPurchasesFromTheStore(t *testing.T) {
 	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
-	info.at(t, 0).do(password, "organization", "create", "acme")
+	info.at(t, 0).do(password, "org", "create", "acme")
 	newComodit(t, dir, info.API, password).play(goldenStore())
 }

@@ -17,7 +17,7 @@ func TestRunningServerJoins(t *testing.T) {
 	pw := first.passwordFile()
 	token := first.joinToken(first.passwordFile())
 	old := textFile(t, "old-password", mustRead(t, second.passwordFile()))
-	first.do(pw, "organization", "create", "acme")
+	first.do(pw, "org", "create", "acme")
 
 	second.do(second.passwordFile(), "cluster", "join", first.cluster, "--token-file", token)
 	second.waitLogin(pw) // on the same port
@@ -60,7 +60,7 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 	second := startNode(t, "n2")
 	token := first.joinToken(first.passwordFile())
 	pw := second.passwordFile()
-	second.do(pw, "organization", "create", "acme")
+	second.do(pw, "org", "create", "acme")
 	_, errs, code := muster(t, second.as(pw, "cluster", "join", first.cluster, "--token-file", token)...)
 	if code != exitConflict || !strings.Contains(errs, "holds 1 organization") ||
 		!strings.Contains(errs, "empty its data directory") {
@@ -121,7 +121,7 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 		t.Errorf("the other cluster has members %+v", st.Members)
 	}
 
-	second.do(pw, "organization", "create", "acme")
+	second.do(pw, "org", "create", "acme")
 	if code := second.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}

@@ -28,7 +28,7 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	}
 	build := func() {
 		n.start().waitLogin(n.passwordFile())
-		n.do(n.passwordFile(), "organization", "create", "acme")
+		n.do(n.passwordFile(), "org", "create", "acme")
 		n.do(n.passwordFile(), "env", "create", "Prod", "--org", "acme")
 	}
 

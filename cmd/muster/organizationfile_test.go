@@ -130,7 +130,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		t.Errorf("import of it: status %d, %s%s", code, out, errs)
 	}
 
-	if _, errs, code := muster(t, fresh.as(first, "organization", "import", one)...); code != exitConflict ||
+	if _, errs, code := muster(t, fresh.as(first, "org", "import", one)...); code != exitConflict ||
 		!strings.Contains(errs, "taken") {
 		t.Errorf("under a name that is taken: status %d, %s", code, errs)
 	}
@@ -146,7 +146,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		t.Errorf("a damaged file: status %d, %s", code, errs)
 	}
 
-	if _, errs, code := muster(t, old.as(pw, "organization", "export", "acme")...); code != exitUsage ||
+	if _, errs, code := muster(t, old.as(pw, "org", "export", "acme")...); code != exitUsage ||
 		!strings.Contains(errs, "--file") {
 		t.Errorf("without a file: status %d, %s", code, errs)
 	}

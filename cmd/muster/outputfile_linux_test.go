@@ -13,17 +13,12 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, "n1")
 	pw := n.passwordFile()
-	n.do(pw, "organization", "create", "acme")
-	n.do(pw, "distribution", "create", "os", "--flavor", "debian", "--org", "acme")
-	n.do(pw, "distribution", "thumb", "upload", "os", textFile(t, "picture", "a picture"), "--org", "acme")
+	n.do(pw, "org", "create", "acme")
 	for name, line := range map[string]func(path string) []string{
-		"snapshot":     func(path string) []string { return n.as(pw, "cluster", "snapshot", "save", path) },
+		"snapshot":     func(path string) []string { return n.as(pw, "backup", "save", path) },
 		"organization": func(path string) []string { return n.as(pw, "org", "export", "acme", "--file", path) },
 		"keys": func(path string) []string {
 			return []string{"cluster", "key", "export", path, "--data", n.data, "--clear"}
-		},
-		"picture": func(path string) []string {
-			return n.as(pw, "distribution", "thumb", "download", "os", path, "--org", "acme")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

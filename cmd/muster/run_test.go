@@ -245,7 +245,7 @@ func (n *node) waitLogin(passwordFile string) {
 
 // as adds the flags for the node and the administrator to a client command.
 func (n *node) as(passwordFile string, args ...string) []string {
-	return append(args, "--api", n.api(), "--user", adminName, "--password-file", passwordFile)
+	return append(args, "--server", n.api(), "--user", adminName, "--password-file", passwordFile)
 }
 
 // do runs a client command as the administrator. It must succeed.

@@ -119,7 +119,7 @@ func (s s3Server) exportAudit() {
 	options := []string{"--audit-url", s.url + "/audit", "--audit-credentials-file", textFile(t, "s3", s3Credentials(s3Secret))}
 	n := startNode(t, "n1", options...)
 	pw := n.passwordFile()
-	n.do(pw, "organization", "create", "acme")
+	n.do(pw, "org", "create", "acme")
 
 	dir := t.TempDir()
 	download := func() string {

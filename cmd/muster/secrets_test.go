@@ -127,7 +127,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	}
 
 	saved := filepath.Join(t.TempDir(), "saved.snapshot")
-	n.do(pw, "cluster", "snapshot", "save", saved)
+	n.do(pw, "backup", "save", saved)
 	var audit, ofSite []byte
 	err = errors.Join(c.Call(t.Context(), client.Op{Name: "audit.export", Params: org}, &audit),
 		c.Call(t.Context(), client.Op{Name: "site.audit.export"}, &ofSite))

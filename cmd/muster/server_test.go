@@ -62,7 +62,7 @@ func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 		t.Errorf("the first server: %v", err)
 	}
 
-	n.do(n.passwordFile(), "organization", "create", "acme")
+	n.do(n.passwordFile(), "org", "create", "acme")
 	if code := n.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}
@@ -119,7 +119,7 @@ func TestThreeNodesJoin(t *testing.T) {
 		t.Errorf("the status on n3 is %+v", st)
 	}
 
-	nodes[1].do(pw, "organization", "create", "acme")
+	nodes[1].do(pw, "org", "create", "acme")
 	if out := nodes[2].do(pw, "org", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("n3 has the organizations %q", out)
 	}

@@ -17,7 +17,7 @@ func TestSnapshotCommands(t *testing.T) {
 	t.Parallel()
 	old := startNode(t, "n1")
 	pw := old.passwordFile()
-	old.do(pw, "organization", "create", "acme")
+	old.do(pw, "org", "create", "acme")
 	file := filepath.Join(t.TempDir(), "muster.snapshot")
 	var saved, seen struct {
 		SHA256 string
@@ -85,8 +85,8 @@ func TestSnapshotCommands(t *testing.T) {
 
 	fresh := startNode(t, "m1")
 	first := fresh.passwordFile()
-	fresh.do(first, "organization", "create", "rival")
-	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file)...); code != exitUsage ||
+	fresh.do(first, "org", "create", "rival")
+	if _, errs, code := muster(t, fresh.as(first, "backup", "restore", file)...); code != exitUsage ||
 		!strings.Contains(errs, "nothing was changed") {
 		t.Errorf("without confirmation: status %d, %s", code, errs)
 	}
@@ -159,7 +159,7 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Errorf("it has the organizations %q", out)
 	}
 
-	if _, _, code := muster(t, fresh.as(first, "organization", "list")...); code != exitNotAllowed {
+	if _, _, code := muster(t, fresh.as(first, "org", "list")...); code != exitNotAllowed {
 		t.Errorf("the old password: status %d", code)
 	}
 
@@ -206,7 +206,7 @@ func TestKeyCommands(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, "n1")
 	pw := n.passwordFile()
-	n.do(pw, "organization", "create", "acme")
+	n.do(pw, "org", "create", "acme")
 	old := n.status(pw).Key.ID
 	n.do(pw, "cluster", "key", "rotate")
 	if now := n.status(pw).Key; now.ID == old || now.Rotating || now.Keys == 0 {
@@ -218,7 +218,7 @@ func TestKeyCommands(t *testing.T) {
 		t.Errorf("the key of the organization is still %s", after)
 	}
 
-	if out := n.do(pw, "organization", "show", "acme"); !strings.Contains(out, "acme") {
+	if out := n.do(pw, "org", "show", "acme"); !strings.Contains(out, "acme") {
 		t.Error(out)
 	}
 }
@@ -229,11 +229,11 @@ func TestRestoreAsksForConfirmation(t *testing.T) {
 	n := startNode(t, "n1")
 	pw := n.passwordFile()
 	file := filepath.Join(t.TempDir(), "s")
-	n.do(pw, "cluster", "snapshot", "save", file)
+	n.do(pw, "backup", "save", file)
 	id := n.status(pw).Cluster
 	for word, want := range map[string]int{id[:8] + "\n": exitDone, "yes\n": exitUsage, "": exitUsage} {
 		var out, errs bytes.Buffer
-		code := execute(t.Context(), n.as(pw, "cluster", "snapshot", "restore", file), strings.NewReader(word), &out, &errs)
+		code := execute(t.Context(), n.as(pw, "backup", "restore", file), strings.NewReader(word), &out, &errs)
 		if code != want || !strings.Contains(errs.String(), id[:8]) {
 			t.Errorf("%q: status %d, %s", word, code, errs.String())
 		}

@@ -159,9 +159,8 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 
 	dev, info := startDev(t, filepath.Join(dir, "muster-dev"), append(flags, "--http", testPorts(t, 1)[0])...)
 	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir,
-		"MUSTER_SERVER="+info.API, "MUSTER_USER="+info.Admin.Username,
-		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORG="+info.Organization,
-		"MUSTER_ENVIRONMENT="+info.Environment)
+		"MUSTER_SERVER="+strings.TrimSuffix(info.API, "/api"), "MUSTER_USER="+info.Admin.Username,
+		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORG="+info.Organization)
 	return func(commands string) string {
 		t.Helper()
 		shell := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", commands)

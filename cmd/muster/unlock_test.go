@@ -77,7 +77,7 @@ func TestCopyOfALockedDataDirectoryYieldsNothing(t *testing.T) {
 	first := startNode(t, "n1")
 	password := strings.TrimSpace(mustRead(t, first.passwordFile()))
 	pw := textFile(t, "password", password)
-	first.do(pw, "organization", "create", "acme")
+	first.do(pw, "org", "create", "acme")
 	c, err := first.client(pw)
 	if err == nil {
 		setting := map[string]any{"key": "token", "value": "hunter2", "schema": map[string]any{"secret": true}}

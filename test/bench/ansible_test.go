@@ -90,8 +90,8 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	l.must(err)
 	b.Cleanup(func() { _ = l.site.Stop() })
 	l.run("muster", "login", "--user", "admin", "--password-file", l.site.AdminPasswordFile())
-	l.run("muster", "organization", "create", l.site.Org)
-	l.run("muster", "environment", "create", l.site.Env)
+	l.run("muster", "org", "create", l.site.Org)
+	l.run("muster", "env", "create", l.site.Env)
 	l.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(l.dir, "key"))
 	token, err := l.site.EnrollToken(b.Context(), *guestCount)
 	l.must(err)
@@ -107,7 +107,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 
 	var ours, theirs []float64
 	for range 6 {
-		out, took := l.run("muster", "run", "-q", "name:g*", "--", "uname")
+		out, took := l.run("muster", "run", "-l", "name:g*", "--", "uname")
 		other, tookOther := l.run("ansible", "all", "-i", addresses, "-u", "root",
 			"--private-key", filepath.Join(l.dir, "key"),
 			"-f", strconv.Itoa(*guestCount), "-e", "ansible_python_interpreter=/usr/bin/python3", "-m", "command", "-a", "uname")

@@ -167,7 +167,7 @@ func (d *demo) restartNodes(ctx context.Context) error {
 func (d *demo) login() []string {
 	return []string{
 		"MUSTER_SERVER=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
-		"MUSTER_ORG=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env,
+		"MUSTER_ORG=" + d.site.Org,
 	}
 }
 

@@ -18,7 +18,7 @@ func (r *rig) wantReadyWithoutAgent() {
 		"muster host timeline web1; muster machine console web1 2>&1 | tail -n 30 || :; muster host show web1 -o wide",
 		"reports: done", "READY", "no-agent"))
 	r.until(idle)
-	r.sh(`echo '{"name": "web"}' | muster app create -f -; ! muster app install web1 web`, "it has no agent")
+	r.sh(`echo '{"name": "web"}' | muster app create -f -; ! muster app install web web1`, "it has no agent")
 	r.sh("muster machine stop web1 --force; muster host show web1", "its machine is STOPPED")
 	r.sh("muster machine start web1; muster machine show web1", "RUNNING")
 	r.sh("muster machine destroy web1")
@@ -94,7 +94,7 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 	powershell := filepath.Join(testenv.Conda(t, "powershell"), "pwsh")
 
 	r := newRig(t, 1)
-	run := `curl -fsS "$(muster host distribution link win1 user-data | grep -o "http[^ ]*")" >user-data
+	run := `curl -fsS "$(muster api GET organizations/{org}/environments/Dev/hosts/win1/distribution/files/user-data/link -o jsonpath={.url})" >user-data
 		[ "$(head -n 1 user-data)$(tail -n 1 user-data)" = '<powershell></powershell>' ]
 		sed '1d; $d' user-data >script.ps1
 		` + powershell + ` -NonInteractive -File script.ps1`

@@ -87,7 +87,7 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 func (r *rig) install(f answerFile) {
 	host := f.flavor
 	download := func() {
-		text := r.sh(fmt.Sprintf(`curl -fsS "$(muster host distribution link %s %s | grep -o "http[^ ]*")"`, host, f.name))
+		text := r.sh(fmt.Sprintf(`curl -fsS "$(muster api GET organizations/{org}/environments/Dev/hosts/%s/distribution/files/%s/link -o jsonpath={.url})"`, host, f.name))
 		r.inContainer("echo " + base64.StdEncoding.EncodeToString([]byte(text)) + " | base64 -d >/answers\n" +
 			f.check + "\n{ " + f.commands + "; } >/commands")
 	}

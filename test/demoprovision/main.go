@@ -165,7 +165,7 @@ func (l *lab) shell(ctx context.Context, script string, args ...string) *exec.Cm
 	cmd.Env = []string{
 		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LANG=C.UTF-8",
 		"MUSTER_SERVER=" + l.node.API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORG=acme", "MUSTER_ENVIRONMENT=Dev",
+		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORG=acme",
 	}
 
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -104,7 +104,7 @@ func (r *toolRig) sh(script string, wanted ...string) string {
 	cmd.Env = append(os.Environ(),
 		"PATH="+testenv.Programs(r.t)+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+r.dir, "LC_ALL=C.UTF-8",
 		"ANSIBLE_HOME="+r.dir, "ANSIBLE_INVENTORY_UNPARSED_FAILED=true",
-		"MUSTER_SERVER="+r.site.Nodes[0].API(), "MUSTER_ORG=acme",
+		"MUSTER_SERVER="+strings.TrimSuffix(r.site.Nodes[0].API(), "/api"), "MUSTER_ORG=acme",
 		"MUSTER_API_KEY_FILE="+filepath.Join(r.dir, "muster-key"))
 	out, err := cmd.CombinedOutput()
 	if err != nil {

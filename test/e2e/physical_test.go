@@ -283,7 +283,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 
 	for _, verb := range []string{"stop", "start"} {
 		f.Update(func(m *bmctest.Machine) { m.CutAfter = 4 }) // the first query after the action
-		r.run("machine " + verb + " web1 --wait")
+		r.run("machine " + verb + " web1")
 		if f.Machine().CutAfter != 0 {
 			t.Errorf("no query of %s has failed", verb)
 		}

@@ -87,8 +87,8 @@ func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
 	r.run("distribution create os --setting image=missing.qcow2 --setting image.checksum=sha256:12 --setting " +
 		"provision.timeout=soon")
 	r.addHost("web1", "lab", "os")
-	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.refused("machine provision web1 "+flag+" --detach", "is full", "libvirt.network",
+	for _, flag := range []string{"--dry-run", "--detach"} {
+		r.refused("machine provision web1 "+flag, "is full", "libvirt.network",
 			"missing.qcow2 does not exist", "image.checksum", "provision.timeout")
 	}
 

@@ -76,7 +76,7 @@ func (r *platformRig) try(line string, more ...string) (string, error) {
 		slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_SERVER="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(),
-		"MUSTER_ORG="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
+		"MUSTER_ORG="+r.site.Org)
 	cmd.Env = append(cmd.Env, r.login...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err

@@ -17,7 +17,8 @@ import (
 // muster runs the command-line client against the first node, as the administrator.
 func (r *rig) muster(args ...string) string {
 	r.t.Helper()
-	args = append(args, "--api", r.site.Nodes[0].API(), "--user", "admin", "--password-file", r.site.AdminPasswordFile())
+	args = append(args, "--server", r.site.Nodes[0].API(), "--user", "admin", "--password-file",
+		r.site.AdminPasswordFile())
 	out, err := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), args...).CombinedOutput()
 	if err != nil {
 		r.t.Fatalf("muster %s: %v\n%s", strings.Join(args, " "), err, out)

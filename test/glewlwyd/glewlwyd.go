@@ -116,8 +116,7 @@ path="%s/db"
 	g.addGroupsProperty()
 	g.send(admin, "POST", "/mod/plugin/", g.plugin())
 	g.send(admin, "POST", "/client/", map[string]any{
-		"client_id":                  "muster",
-		"name":                       "Muster",
+		"client_id": "muster", "name": "Muster",
 		"enabled":                    true,
 		"confidential":               true,
 		"password":                   ClientSecret,

@@ -26,7 +26,7 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	r.contains(r.muster("drift", "adopt", host, "services/shop", "--yes"), "on host web1 only")
 	review := r.muster("drift", "adopt", host, "/etc/shop.conf", "--detach")
 	r.contains(review, "+port: 81", "+<#noparse>home ${HOME}</#noparse>", "Nothing was done")
-	accept := regexp.MustCompile(`drift adopt .* --detach`).FindString(strings.ReplaceAll(review, "'", ""))
+	accept := regexp.MustCompile(`drift adopt .*`).FindString(strings.ReplaceAll(review, "'", ""))
 	r.muster(strings.Fields(accept)...)
 	for _, resource := range []string{"clerk", "links/current", "note", "t/page"} {
 		r.muster("drift", "adopt", host, resource, "--yes")

@@ -24,7 +24,7 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 	}
 
 	r.local("org/applications/many/definition.json", `{"name":"many","files":[`+strings.Join(files, ",")+`]}`)
-	r.muster("apply", "org", "--detach") // uploads them one by one
+	r.muster("comodit", "import", "org") // uploads them one by one
 	r.muster("app", "install", "many", host)
 	r.expect("ls /srv/many | wc -l; cat /srv/many/* | sort -u | grep -c 'on web1'", "1100\n140")
 

@@ -181,7 +181,7 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 func (r *rig) useDebianPackages() {
 	const (
 		login = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password " +
-			"MUSTER_ORG=acme MUSTER_ENVIRONMENT=Prod\n"
+			"MUSTER_ORG=acme\n"
 		connected = "systemctl show -P StatusText muster-agent | grep ^Connected"
 	)
 	r.paste("apt-get -qqy install /root/old/*.deb", 0, "To enroll this machine", "To run a node here")

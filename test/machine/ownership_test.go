@@ -24,7 +24,7 @@ func (r *rig) predicted(verb string, args ...string) string {
 	r.t.Helper()
 	var out string
 	r.wait("the agent's response", func() error { // a busy machine may miss the deadline
-		out = r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...)
+		out = r.muster(append([]string{"app", verb, "--host", host, "--dry-run"}, args...)...)
 		if strings.Contains(out, "warning:") {
 			return errors.New(out)
 		}
@@ -39,7 +39,7 @@ func (r *rig) predicted(verb string, args ...string) string {
 func (r *rig) uninstallAsPredicted(args string, lines ...string) {
 	r.t.Helper()
 	r.contains(r.predicted("uninstall", strings.Fields(args)...), lines...)
-	r.muster(append([]string{"app", "uninstall", host}, strings.Fields(args)...)...)
+	r.muster(append([]string{"app", "uninstall", "--host", host}, strings.Fields(args)...)...)
 }
 
 func TestUninstallOfFilesAndAccounts(t *testing.T) {
@@ -116,6 +116,7 @@ func restoresOldPath(r *rig) {
 	for _, path := range []string{"/srv/m/sub/second", "/srv/m/sub/second/third"} {
 		r.muster("api", "PUT", "organizations/{org}/applications/renamed/files/f", "-f",
 			r.local("edit.json", `{"path":"`+path+`"}`))
+		r.muster("rollout", "show", "--host", host, "--follow")
 		r.expect("cat /srv/m/first "+path, "originalours")
 	}
 

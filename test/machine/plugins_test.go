@@ -135,15 +135,15 @@ func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
 	// A new version is unpacked, and a risky one is undone.
 	r.install(`{"name":"next","directories":[{"name":"d","path":"/srv/next"},{"name":"e","path":"/srv/now"}],
 		"files":[{"name":"a","path":"/srv/next.tgz"}],"resources":[`+nextArchive+`]}`, "a", archive)
-	upload := func(content string, flag string) []string {
-		return []string{"app", "edit", "next", "--upload", "a=" + r.local("next.tgz", content), flag, "--detach"}
+	upload := func(content string, flags ...string) []string {
+		return append([]string{"app", "edit", "next", "--upload", "a=" + r.local("next.tgz", content)}, flags...)
 	}
 	second := r.guest.MustRun(t, "tar", "cz", "-C", "/", "etc/shells")
 	r.contains(r.muster(upload(second, "--dry-run")...), "depends on /srv/next.tgz")
-	r.muster(upload(second, "--wait")...)
+	r.muster(upload(second)...)
 	r.muster("app", "edit", "next", "-f",
 		r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`))
-	r.contains(r.musterFails(upload(archive, "--wait")...), "undone:")
+	r.contains(r.musterFails(upload(archive)...), "undone:")
 	r.expect("ls /srv/next/etc", "shells")
 
 	// A link takes the place of a directory.

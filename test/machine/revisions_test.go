@@ -66,7 +66,7 @@ func startWeek(t *testing.T) *week {
 func (w *week) enroll(name string) {
 	on := *w.rig
 	on.guest = guest.Boot(w.t, guest.Options{Network: w.net, Hostname: name})
-	token, err := w.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "tier=web").Output()
+	token, err := w.asAdministrator("muster", "token", "create", "--token-only", "--label", "tier=web").Output()
 	w.must(err)
 	on.startAgent(w.local("token", string(token)))
 
@@ -86,7 +86,7 @@ func (w *week) enroll(name string) {
 // apply writes muster.yaml and applies the site.
 func (w *week) apply(settings, role string, flags ...string) (string, error) {
 	w.local("week/muster.yaml", fmt.Sprintf(weekSite, settings, role))
-	return w.tryMuster(append([]string{"apply", "week", "--prune", "--yes", "--detach"}, flags...)...)
+	return w.tryMuster(append([]string{"apply", "week", "--prune", "--yes"}, flags...)...)
 }
 
 func (w *week) mustApply(settings, role string, flags ...string) {
@@ -108,10 +108,10 @@ func TestHeldAndCanceledValuesNeverReachOtherMachines(t *testing.T) {
 	w := startWeek(t)
 	w.enroll("p1")
 	w.enroll("p2")
-	w.mustApply("v: v1", web, "--wait")
+	w.mustApply("v: v1", web)
 
 	// A value fails on the canary. An edit of another application passes it, and a new host gets the released value.
-	out, err := w.apply("v: bad", web, "--canary", "p1", "--wait")
+	out, err := w.apply("v: bad", web, "--canary", "p1")
 	if err == nil || !strings.Contains(out, "the canary failed") {
 		t.Fatalf("the bad value did not stop at the canary: %v\n%s", err, out)
 	}
@@ -128,11 +128,11 @@ func TestHeldAndCanceledValuesNeverReachOtherMachines(t *testing.T) {
 	w.muster("rollout", "cancel", rollout, "--detach")
 	w.muster("setting", "set", "w", "w1", "--host", "p2")
 	w.expectHost("p2", "T1 v1 w1", "news", 1)
-	if out, err = w.apply("v: bad", web, "--wait"); err == nil || !strings.Contains(out, "--override "+revision) {
+	if out, err = w.apply("v: bad", web); err == nil || !strings.Contains(out, "--override "+revision) {
 		t.Fatalf("the canceled value was not refused: %v\n%s", err, out)
 	}
 
-	if out, err = w.apply("v: bad", web, "--override", revision, "--wait"); err == nil {
+	if out, err = w.apply("v: bad", web, "--override", revision); err == nil {
 		t.Fatalf("the canceled value did not fail again:\n%s", out)
 	}
 
@@ -142,22 +142,22 @@ func TestHeldAndCanceledValuesNeverReachOtherMachines(t *testing.T) {
 	// The correction is released without a host that is offline, which then catches up in one step.
 	w.hosts["p3"].sh("systemctl stop muster-agent")
 	w.waitMuster([]string{"host", "show", "p3", "-o", "wide"}, "offline")
-	if out, err = w.apply("v: v2", web, "--wait"); err == nil || !strings.Contains(out, "p3") {
+	if out, err = w.apply("v: v2", web); err == nil || !strings.Contains(out, "p3") {
 		t.Fatalf("the wait did not report the offline host: %v\n%s", err, out)
 	}
 
 	w.expectHost("p1", "T1 v2 w0", "news", 4)
-	w.mustApply("v: v3", web)
+	w.mustApply("v: v3", web, "--detach")
 	w.hosts["p3"].sh("systemctl start muster-agent")
 	w.hosts["p3"].waitSh("grep -q v3 /etc/web.conf")
-	w.mustApply("v: v3", web, "--wait")
+	w.mustApply("v: v3", web)
 	w.expectHost("p3", "T1 v3 w0", "news", 2)
 }
 
 func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 	w := startWeek(t)
 	w.enroll("p1")
-	w.mustApply("v: v1", `web: {hosts: "label.tier:web", applications: [web]}`, "--wait")
+	w.mustApply("v: v1", `web: {hosts: "label.tier:web", applications: [web]}`)
 	w.muster("setting", "set", "token", "s3cret", "--host", "p1", "--app", "web")
 	expectUntouched := func() {
 		t.Helper()
@@ -167,9 +167,9 @@ func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 	}
 
 	// The application moves to another role, which is then renamed.
-	w.mustApply("v: v1", `zall: {hosts: "label.tier:web", applications: [web]}`, "--wait")
+	w.mustApply("v: v1", `zall: {hosts: "label.tier:web", applications: [web]}`)
 	expectUntouched()
-	w.mustApply("v: v1", `front: {renamedFrom: zall, hosts: "label.tier:web", applications: [web]}`, "--wait")
+	w.mustApply("v: v1", `front: {renamedFrom: zall, hosts: "label.tier:web", applications: [web]}`)
 	expectUntouched()
 
 	// A typo in the selector is corrected before the window opens.

@@ -136,7 +136,6 @@ func (r *rig) asAdministrator(args ...string) *exec.Cmd {
 		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir,
 		"MUSTER_SERVER=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORG=" + r.site.Org,
-		"MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
 
 	return cmd

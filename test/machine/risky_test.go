@@ -16,7 +16,7 @@ func (r *rig) setRisky(app, mark string) {
 
 // uploadArgs returns the command that uploads new content for an application's file "conf".
 func (r *rig) uploadArgs(app, content string, flags ...string) []string {
-	return append([]string{"app", "edit", app, "--upload", "conf=" + r.local("content", content), "--detach"}, flags...)
+	return append([]string{"app", "edit", app, "--upload", "conf=" + r.local("content", content)}, flags...)
 }
 
 // waitUnguarded waits until nothing is left of the last risky change.
@@ -40,7 +40,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...),
 		"risky: undone unless the agent reaches the bus again within 5 s")
 	const why = "undone: the agent did not reach the bus again within 5 s"
-	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
+	out := r.musterFails(r.uploadArgs("net", wrong)...)
 	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
 	r.contains(r.sh("cat /etc/addresses"), moved)
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "ERROR", why, "not applied: content changed")
@@ -88,7 +88,7 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 		"services":[{"name":"muster-agent","enabled":true}]}`, "conf", good)
 
 	r.setRisky("agent", `{"timeout":5}`)
-	r.contains(r.musterFails(r.uploadArgs("agent", "nonsense: 1", "--wait")...),
+	r.contains(r.musterFails(r.uploadArgs("agent", "nonsense: 1")...),
 		"undone: the agent stopped, and was not back within 5 s")
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
 	r.waitUnguarded()
@@ -98,9 +98,9 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 	r.contains(r.musterFails("app", "install", app, host), "undone: the agent stopped")
 	r.waitUnguarded()
 
-	r.muster(r.uploadArgs("agent", good, "--wait")...) // any other edit would try the undone content again
+	r.muster(r.uploadArgs("agent", good)...) // any other edit would try the undone content again
 	r.setRisky("agent", `{"timeout":3600}`)
-	r.muster(r.uploadArgs("agent", "worse: 1")...)
+	r.muster(r.uploadArgs("agent", "worse: 1", "--detach")...)
 	r.waitSh("journalctl -u muster-agent | grep -q worse")
 	r.contains(r.muster("rollout", "list", "--host", host, "-o", "json", "--state", "open"), "it is risky",
 		"within 3600 s")

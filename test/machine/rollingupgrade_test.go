@@ -95,7 +95,7 @@ func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 		on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})
 		repo.Use(r.t, on.guest)
 		on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; apt-get update; apt-get -y install shop")
-		token, err := r.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "role="+role).Output()
+		token, err := r.asAdministrator("muster", "token", "create", "--token-only", "--label", "role="+role).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
 		r.waitMuster([]string{"host", "list", "state:in-sync role:web,balancer", "-o", "name"}, name)

@@ -53,7 +53,7 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	}
 
 	for _, name := range names {
-		h.change(name, 1, "host", "install", host, name)
+		h.change(name, 1, "app", "install", name, host, "--detach")
 	}
 
 	installed := h.checkFiles()

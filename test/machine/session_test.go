@@ -194,7 +194,7 @@ ssh -F ssh_config -o KnownHostsCommand=none -o UserKnownHostsFile=wrong root@HOS
 	r.sh("test ! -e /reached")
 
 	r.contains(r.muster("logs", host, "-u", "muster-agent"), "opened a session")
-	logs := r.background("muster", "host", "logs", host, "-f", "-n", "1")
+	logs := r.background("muster", "logs", host, "-f", "-n", "1")
 	r.waitSh("pgrep -x journalctl")
 	r.sh("echo a new line | systemd-cat")
 	logs.expect("a new line")
@@ -338,5 +338,5 @@ func (r *sessionRig) recordReboot() {
 		r.t.Errorf("the recording has the password:\n%s", out)
 	}
 
-	r.client("MUSTER_ENVIRONMENT= muster audit list --secrets -o json", 0, "sessions/"+s.ID+"/recording")
+	r.client("muster audit list --secrets -o json", 0, "sessions/"+s.ID+"/recording")
 }

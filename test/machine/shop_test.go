@@ -33,7 +33,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 		on.guest = guest.Boot(t, guest.Options{Network: r.net, Hostname: name})
 		repo.Use(t, on.guest)
 		on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
-		token, err := r.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "role="+role).Output()
+		token, err := r.asAdministrator("muster", "token", "create", "--token-only", "--label", "role="+role).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
 		r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")

@@ -98,7 +98,7 @@ func (r *rig) enrollIn(repo *guest.Repo, env, name, role string) *rig {
 	on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})
 	repo.Use(r.t, on.guest)
 	on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
-	create := r.asAdministrator("muster", "enroll-token", "create", "--env", env, "--token-only", "--label", "role="+role)
+	create := r.asAdministrator("muster", "token", "create", "--env", env, "--token-only", "--label", "role="+role)
 	token, err := create.Output()
 	r.must(err)
 	on.startAgent(r.local("token", string(token)))

@@ -68,7 +68,7 @@ func (s *siteRig) try(script string) (string, error) {
 	cmd.Env = []string{
 		"PATH=" + s.bin + ":" + os.Getenv("PATH"), "HOME=" + s.dir,
 		"MUSTER_SERVER=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORG=acme", "MUSTER_ENVIRONMENT=Dev",
+		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORG=acme",
 	}
 
 	out, err := cmd.CombinedOutput()
@@ -177,7 +177,7 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s.until("muster machine show web1", "RUNNING")
 	for _, step := range []struct{ action, instance, domain string }{
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
-		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"off", "STOPPED", "shut off"},
+		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"stop --force", "STOPPED", "shut off"},
 	} {
 		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))

@@ -11,7 +11,6 @@ func newAccessShell(t *testing.T) *shell {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("user create bob --new-password-file " + sh.file("bob", "bob-password"))
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.prints("group add admin bob", exitDone)
 	return sh
 }
@@ -20,18 +19,18 @@ func (sh *shell) asBob() string {
 	return " --user bob --password-file " + sh.file("bob", "bob-password")
 }
 
-func TestAccessCommandsIgnoreTheDefaultEnvironment(t *testing.T) {
+func TestAccessCommandsActOnTheLevelInTheFlags(t *testing.T) {
 	sh := newAccessShell(t)
 	sh.prints("group list admin -o jsonpath={.users[*].username}", exitDone, "bob")
-	sh.prints("group tree"+sh.asBob(), exitDone, "bob")
-	sh.prints("group add users bob --host web1", exitUsage, "specify the environment")
-	sh.prints("api-key create single --group users --host web1", exitFailed, "environment is missing")
+	sh.prints("group list --all"+sh.asBob(), exitDone, "bob")
+	sh.prints("group add users bob --host web1", exitDone, "host web1 of environment Dev")
 	if out := sh.ok("api-key create whole --group users -o json"); strings.Contains(out, "Dev") ||
 		!strings.Contains(out, "expirationDate") {
 		t.Errorf("the key is limited to an environment, or never expires: %s", out)
 	}
 
-	sh.prints("api-key create single --group users --host Dev/web1 -o jsonpath={.environment}", exitDone, "Dev")
+	sh.prints("api-key create single --group users --host web1 -o jsonpath={.environment}", exitDone, "Dev")
+	sh.ok("group remove users bob --host web1")
 	sh.ok("group remove admin bob")
 	sh.prints("env list"+sh.asBob(), exitFailed, "no organization")
 }

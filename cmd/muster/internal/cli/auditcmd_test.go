@@ -11,7 +11,6 @@ import (
 func TestAuditCommand(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("env create Audited")
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev" // an environment that no flag names does not narrow the log
 	if out := sh.ok("audit"); !strings.Contains(out, "MESSAGE") ||
 		!strings.Contains(out, "created environments/Audited") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)

@@ -11,7 +11,6 @@ import (
 func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	stop := sh.agent("")
 	sh.ok("app install web web1")
 	sh.ok("setting set greeting hello")

@@ -46,12 +46,12 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 
 	login := "login --user admin --password-file " + password
 	sh.ok(login)
-	if err := typed("not the password\n", "account", "codes", "begin"); exitStatus(err) != exitNotAllowed {
+	if err := typed("not the password\n", "account", "mfa", "begin"); exitStatus(err) != exitNotAllowed {
 		t.Errorf("begin with a wrong password: %v", err)
 	}
 
 	secret := strings.TrimSpace(sh.ok("account mfa begin --password-file " + password + " -o jsonpath={.secret}"))
-	if err := typed(oneTimeCode(t, secret, now, -1)+"\n", "account", "codes", "confirm"); err != nil {
+	if err := typed(oneTimeCode(t, secret, now, -1)+"\n", "account", "mfa", "confirm"); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
 
@@ -60,7 +60,7 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 	}
 
 	sh.ok(login + " --code " + oneTimeCode(t, secret, now, 0))
-	if err := typed("", "account", "codes", "off"); exitStatus(err) != exitUsage {
+	if err := typed("", "account", "mfa", "off"); exitStatus(err) != exitUsage {
 		t.Errorf("off without a code: %v", err)
 	}
 

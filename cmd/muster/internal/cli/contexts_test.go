@@ -43,7 +43,7 @@ func TestLoginAndLogout(t *testing.T) {
 		t.Errorf("sessions: %s", out)
 	}
 
-	if out := sh.ok("context list"); !strings.Contains(out, "default  true     admin  "+api) {
+	if out := sh.ok("context list"); !strings.Contains(out, "default  true     admin  "+serverOf(api)) {
 		t.Errorf("contexts: %s", out)
 	}
 
@@ -66,69 +66,104 @@ func TestLoginAndLogout(t *testing.T) {
 	}
 }
 
-// The organization and environment of a login are defaults for commands at the same server with the same user.
-func TestContextDefaults(t *testing.T) {
-	sh := newShell(t)
-	api := sh.env["MUSTER_SERVER"]
+// loggedIn replaces the shell's variables with a stored login of the administrator, and returns the login command.
+func (sh *shell) loggedIn() string {
+	login := "login --server " + serverOf(sh.env["MUSTER_SERVER"]) + " --user admin --password-file " +
+		filepath.Join(sh.dir, "pw")
 	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config")}
-	if _, errs, code := sh.run("context list"); code != exitUsage || !strings.Contains(errs, "muster login") {
-		t.Errorf("without a login: %d %s", code, errs)
-	}
-
-	login := "login --server " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw")
 	sh.ok(login)
-	for _, org := range []string{"acme", "corp"} {
+	return login
+}
+
+// outputs checks the standard output of a command.
+func (sh *shell) outputs(line, want string) {
+	sh.t.Helper()
+	if got := strings.Join(strings.Fields(sh.ok(line)), " "); got != want {
+		sh.t.Errorf("muster %s prints %q, want %q", line, got, want)
+	}
+}
+
+func TestOrganizationComesFromFlagSiteVariableOrContext(t *testing.T) {
+	sh := newShell(t)
+	login := sh.loggedIn()
+	const which = "whoami -o jsonpath={.organization}"
+	sh.expect("host list", exitUsage, "muster org create")
+	sh.ok("org create only")
+	sh.outputs(which, "only")
+	for _, org := range []string{"flag", "site", "variable", "context"} {
 		sh.ok("org create " + org)
-		sh.ok("env create Prod --org " + org)
-		sh.ok("host create " + org + "1 --org " + org + " --env Prod")
 	}
 
-	refused := func(line, want string) {
-		t.Helper()
-		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {
-			t.Errorf("%s: %d %s", line, code, errs)
-		}
-	}
-
-	hosts := func(line, want string) {
-		t.Helper()
-		if out := strings.TrimSpace(sh.ok("host list -o name" + line)); out != want {
-			t.Errorf("host list%s: %q, want %q", line, out, want)
-		}
-	}
-
-	refused("host list", "muster context set")
-	refused("context set", "set what?")
-	refused("context set --env Prod", "of which organization?")
-	refused("context set nowhere --org acme", "there is no context")
-	sh.ok("context set --org acme --env Prod")
-	hosts("", "acme1")
-	if out := sh.ok("context list"); !strings.Contains(out, "acme") ||
-		!strings.Contains(out, "Prod") || strings.Contains(out, "token") {
-		t.Errorf("shown: %s", out)
-	}
-
-	// Flags and variables win, and the environment of another organization is not used.
-	hosts(" --org corp --env Prod", "corp1")
-	refused("host show corp1 --org corp", "which environment?")
-	sh.env["MUSTER_ORG"] = "corp"
-	refused("host show corp1", "which environment?")
-	delete(sh.env, "MUSTER_ORG")
-
-	// Completion uses the same defaults.
-	if out := sh.ok("__complete host show ac"); !strings.Contains(out, "acme1") {
-		t.Errorf("completed: %s", out)
-	}
-
+	sh.expect("host list", exitUsage, "several organizations (context, flag, only, site, variable): pass --org")
+	sh.expect("context set", exitUsage, "pass --org")
+	sh.expect("context set nowhere --org acme", exitUsage, "there is no context")
+	sh.ok("context set --org context")
 	sh.ok(login) // again, at the same server
-	hosts("", "acme1")
-	refused("host list --user admin --password-file "+filepath.Join(sh.dir, "pw")+" --server "+api, "which organization?")
-	sh.ok("context set --org corp")
-	refused("host show corp1", "which environment?")
-	sh.ok("context set default --env Prod")
-	hosts("", "corp1")
-	sh.ok("context set --org= --env=")
-	refused("host list", "which organization?")
+	sh.outputs(which, "context")
+
+	sh.env["MUSTER_ORG"] = "variable"
+	sh.outputs(which, "variable")
+
+	sh.file("muster.yaml", "site: shop\norganization: site\nsettings: {password: !env PASSWORD}\n")
+	t.Chdir(sh.dir)
+	sh.outputs(which, "site")
+	sh.outputs(which+" --org flag", "flag")
+
+	sh.file("muster.yaml", "organization: [")
+	sh.expect("host list", exitUsage, "cannot read the organization in muster.yaml")
+}
+
+func TestContextFlagSelectsALoginAndOverridesVariables(t *testing.T) {
+	sh := newShell(t).seed()
+	login := sh.loggedIn()
+	sh.ok("user create anna --new-password-file " + filepath.Join(sh.dir, "pw"))
+	sh.ok(strings.Replace(login, "admin", "anna", 1) + " --context second")
+	sh.outputs("whoami -o name", "anna")
+
+	sh.env["MUSTER_SERVER"] = "http://127.0.0.1:1"
+	sh.env["MUSTER_API_KEY"] = "wrong"
+	sh.outputs("--context default whoami -o name", "admin")
+	sh.expect("whoami --context third", exitUsage, `there is no context "third"`)
+}
+
+func TestAPIKeyAndServerComeFromVariables(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	token := sh.ok("api-key create ci --group readonly -o jsonpath={.token}")
+	sh.env = map[string]string{"MUSTER_SERVER": serverOf(sh.env["MUSTER_SERVER"]), "MUSTER_API_KEY": token}
+	sh.outputs("hosts -o name", "Dev/web1")
+	if _, errs, _ := sh.run("hosts --debug"); strings.Contains(errs, strings.TrimSpace(token)) {
+		t.Errorf("--debug prints the token: %s", errs)
+	}
+}
+
+// Neither a context nor the fact that there is only one environment changes the level that a command acts on.
+func TestContextNeverChangesALevel(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.loggedIn()
+	sh.expect("context set --org acme --env Dev", exitUsage, "a context has no environment")
+
+	// Someone may write an environment into the file, or set the variable.
+	sh.ok("context set --org acme")
+	edit(t, contextsFile(func(k string) string { return sh.env[k] }), "organization: acme",
+		"organization: acme\n        environment: Dev")
+	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
+	sh.env["MUSTER_ENV"] = "Dev"
+
+	sh.ok("user create bob --new-password-file " + filepath.Join(sh.dir, "pw"))
+	sh.ok("group add admin bob")
+	sh.ok("group add admin bob --env Dev")
+	sh.ok("group remove admin bob")
+	sh.outputs("group list admin -o jsonpath={.users[*].username}", "admin")
+	sh.outputs("group list admin --env Dev -o jsonpath={.users[*].username}", "bob")
+
+	sh.ok("setting set port=1")
+	sh.ok("secret set word --generate")
+	sh.ok("drift mode enforce")
+	sh.outputs("setting list -o name", "port word")
+	sh.outputs("setting list --env Dev -o name", "")
+	sh.outputs("drift mode -o jsonpath={.level}/{.drift}", "organization/enforce")
 }
 
 func TestInvitationCommands(t *testing.T) {
@@ -170,7 +205,7 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 		t.Errorf("%d %s", code, errors)
 	}
 
-	sh.ok("account invitations" + as)
+	sh.ok("account show --invitations" + as)
 }
 
 // The token of a registration is read from the first line of standard input.

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -17,16 +19,12 @@ import (
 // uncovered returns the operations without a command, with the reason.
 func uncovered() map[string]string {
 	const update = "the same address and method as update, which renames, too"
-	const stages = "muster rollout pipeline create, update and edit write the whole pipeline"
-	const ofRollout = "a run is a rollout: muster rollout pause, resume and cancel"
 	return map[string]string{
-		"pipelines.stages.list": stages, "pipelines.stages.create": stages,
-		"pipelines.stages.show": stages, "pipelines.stages.update": stages,
-		"pipelines.stages.delete": stages, "pipelines.stages.steps.list": stages, "pipelines.stages.steps.create": stages,
-		"pipelines.stages.steps.show": stages, "pipelines.stages.steps.update": stages,
-		"pipelines.stages.steps.delete": stages,
-		"orchestrations.contexts.pause": ofRollout, "orchestrations.contexts.resume": ofRollout,
-		"orchestrations.contexts.cancel": ofRollout,
+		"rollouts.pending.list":    "muster rollout list --state open includes these rollouts",
+		"metrics.show":             "for Prometheus",
+		"host.platform.files.show": "muster machine render asks for it if the distribution lacks the file",
+		"quotas.show":              "muster org quota asks for it as quota.show",
+		"actions.list":             "describes rollouts.start for programs",
 
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,
@@ -36,11 +34,11 @@ func uncovered() map[string]string {
 		"rollouts.live.show":                "needs a command that is running: TestCommandsShowBoundedOutputAndLeaveTheHostAlone",
 		"sites.apply":                       "needs a site directory: TestSiteIsOneRolloutWithOneChangePerHost",
 		"organizations.usage.list":          "for those who may not read /usage/: TestAdministratorOfAnOrganizationListsOnlyItsUsage",
-		"sites.list":                        "muster diff and muster apply ask for it",
+		"sites.list":                        "muster plan and muster apply ask for it",
 		"host.drift.resource.reapply":       "muster drift reapply asks for it as host.drift.reapply",
-		"host.machine.timeline.show":        "used by muster machine provision --wait",
+		"host.machine.timeline.show":        "used by muster machine provision",
 		"platforms.machines.delete":         "muster platform clean, for each orphan in the list",
-		"links.show":                        "an address for machines without a login; muster host link makes it",
+		"links.show":                        "an address for machines without a login; muster api can request one",
 		"login.show":                        "for browsers",
 		"account.cli_code":                  "for browsers",
 		"login.token":                       "needs a browser: TestLoginThroughBrowser",
@@ -58,48 +56,56 @@ func uncovered() map[string]string {
 		"host.compliance.services.show":     "muster drift show asks for it as host.compliance.show",
 		"host.compliance.files.show":        "muster drift show asks for it as host.compliance.show",
 		"host.compliance.packages.show":     "muster drift show asks for it as host.compliance.show",
-		"schedule.show":                     "for forms; muster job list shows the next run",
-		"host.inventory.documents.list":     "muster inventory document list asks for any number of hosts",
+		"schedule.show":                     "for forms; muster workflow list shows the next run",
+		"host.inventory.documents.list":     "muster inventory list asks for any number of hosts",
 		"inventory.designs.load":            "needs a directory of views: TestVogelerSession",
 		"openapi.show":                      "for programs and browsers",
-		"organizations.import":              "needs a file that can be read: the test of muster organization import",
+		"organizations.import":              "needs a file that can be read: the test of muster org import",
 		"cluster.snapshot.restore":          "needs a snapshot that can be read: TestSnapshotCommands",
 	}
 }
 
-// settingsAt returns the flags that name a level of settings, groups or files.
+// isOnlyForMusterAPI reports whether a route has no command because only ComodIT needs it, or because a command edits
+// the whole object instead.
+func isOnlyForMusterAPI(route spec.Route) bool {
+	// The workflow commands replace these routes of ComodIT.
+	if regexp.MustCompile(`^(host\.)?(orchestrations|pipelines|jobs)\.`).MatchString(route.Name) {
+		return true
+	}
+
+	prefixes := `hostgroups\.|applications\.(gits|rpmmodules)\.|thumb\.|application_properties\.|parameters\.|` +
+		`files\.(list|show|create|update|delete)|settings\.(create|update|impact)|host\.instance\.alerts\.|` +
+		`host\.(applications|platform|distribution)\.files\.link\.|host\.(platform|distribution)\.show|` +
+		`host\.changes\.clear|host\.compliance\.(clear|delete)|host\.applications\.origin-settings\.`
+	return regexp.MustCompile(`^(` + prefixes + `)`).MatchString(route.Name)
+}
+
+// settingsAt returns the flags that name a level of settings.
 func settingsAt(level string) string {
 	return map[string]string{
 		"":                    "",
 		"organization":        "",
-		"environment":         " -E e",
-		"host":                " -E e --host h",
-		"context":             " -E e --host h --application a",
-		"platformcontext":     " -E e --host h --platform p",
-		"distributioncontext": " -E e --host h --distribution d",
+		"environment":         " --env e",
+		"host":                " --env e --host h",
+		"context":             " --env e --host h --app a",
+		"platformcontext":     " --env e --host h --platform p",
+		"distributioncontext": " --env e --host h --distribution d",
 		"platform":            " --platform p",
 		"distribution":        " --distribution d",
-		"application":         " --application a",
-		"hostgroup":           " --hostgroup g",
 		"role":                " --role r",
 	}[level]
 }
 
 // nounLines adds the command lines of the standard subcommands of a type.
 func nounLines(lines map[string]string, rows, noun, verbs string) {
-	for v := range strings.FieldsSeq(verbs) {
-		line := "muster " + noun
-		command, flags, _ := strings.Cut(line, " -")
-		if flags != "" {
-			flags = " -" + flags
-		}
+	command, flags, hasFlags := strings.Cut(noun, " -")
+	if hasFlags {
+		flags = " -" + flags
+	}
 
-		name := map[string]string{"list": "", "clone": " x y"}[v]
-		if v != "list" && v != "clone" {
-			name = " x"
-		}
-
-		lines[rows+"."+v] = command + " " + v + name + flags
+	for verb := range strings.FieldsSeq(verbs) {
+		words := map[string]string{"list": "list", "clone": "create y --from x", "update": "edit x", "reset": "rotate x"}
+		lines[rows+"."+verb] = "muster " + command + " " + cmp.Or(words[verb], verb+" x") + flags
 	}
 }
 
@@ -107,66 +113,54 @@ func nounLines(lines map[string]string, rows, noun, verbs string) {
 func commandLines(file string) map[string]string {
 	lines := map[string]string{}
 	const all = "list show create update delete"
-	nounLines(lines, "organizations", "organization", all)
-	nounLines(lines, "environments", "environment", all+" clone")
-	nounLines(lines, "hosts", "host -E e", all)
+	nounLines(lines, "organizations", "org", all)
+	nounLines(lines, "environments", "env", all+" clone")
+	nounLines(lines, "hosts", "host --env e", all)
 	for rows, noun := range map[string]string{
-		"applications":   "application",
-		"platforms":      "platform",
-		"distributions":  "distribution",
-		"orchestrations": "rollout orchestration",
+		"applications":  "app",
+		"platforms":     "platform",
+		"distributions": "distribution",
 	} {
 		nounLines(lines, rows, noun, all+" clone")
 	}
 
-	nounLines(lines, "applicationkeys", "key", all+" reset")
-	nounLines(lines, "hostgroups", "host group", all)
-	nounLines(lines, "roles", "host role", all)
+	nounLines(lines, "applicationkeys", "api-key", all+" reset")
+	nounLines(lines, "roles", "role", all)
 	lines["fleet.hosts.list"] = "host list app:x"
 	lines["fleet.drift.list"] = "drift list"
-	lines["fleet.search"] = "organization search x"
-	lines["fleet.history"] = "host trend"
+	lines["fleet.search"] = "search x"
+	lines["fleet.history"] = "status --since 7d"
 	lines["fleet.suggest"] = "__complete host list app:"
 	lines["fleet.ansible"] = "host list app:x -o ansible"
 	lines["fleet.prometheus"] = "host list app:x -o prometheus"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
-	nounLines(lines, "jobs", "job", all)
-	lines["store.list@application"] = "application library list"
-	lines["purchased.list@application"] = "application library list"
-	lines["store.show@application"] = "application library show x"
-	lines["purchased.create@application"] = "application library add x"
-	lines["actions.list"] = "job actions"
-	lines["hostsessions.list"] = "host session list"
-	lines["hostsessions.recording.delete"] = "host session delete-recording x"
-	lines["host.facts.review.show"] = "inventory fact review e/h"
-	lines["host.facts.review.approve"] = "inventory fact approve e/h x"
-	lines["host.facts.review.reject"] = "inventory fact reject e/h x"
-	lines["hostsessions.kill"] = "host session kill x"
-	lines["hostsessions.recording.show"] = "host session play x"
+	lines["store.list@application"] = "library list"
+	lines["purchased.list@application"] = "library list"
+	lines["store.show@application"] = "library show x"
+	lines["purchased.create@application"] = "library add x"
+	lines["hostsessions.list"] = "session list"
+	lines["hostsessions.recording.delete"] = "session delete x"
+	lines["host.facts.review.show"] = "host facts e/h --review"
+	lines["host.facts.review.approve"] = "host facts e/h --approve x"
+	lines["host.facts.review.reject"] = "host facts e/h --reject x"
+	lines["hostsessions.kill"] = "session kill x"
+	lines["hostsessions.recording.show"] = "session play x"
 	lines["host.ssh.show"] = "ssh --stdio root@e/h"
 	lines["host.ssh.key.show"] = "ssh --known-hosts e/h"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
-	nounLines(lines, "orchestrations.handlers", "rollout orchestration handler --orchestration o", all)
 	runLines(lines)
-	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
-	nounLines(lines, "applications.gits", "application git --application a", all)
-	nounLines(lines, "flavors", "distribution flavor", "list show")
 	nounLines(lines, "users", "user", "list show update delete")
-	nounLines(lines, "quotas", "organization quota", "list show update delete")
-	nounLines(lines, "machines", "machine operation", "list delete retry")
-	nounLines(lines, "invitations", "group invitation", "list delete confirm")
-	nounLines(lines, "enrolltokens", "enroll-token -E e", "list delete")
-	nounLines(lines, "audit", "log audit", "list")
-	for level, flags := range map[string]string{"": "", "environment.": " -E e", "host.": " -E e --host h"} {
+	nounLines(lines, "enrolltokens", "token --env e", "list delete")
+	for level, flags := range map[string]string{"": "", "environment.": " --env e", "host.": " --env e --host h"} {
 		lines[level+"groups.list"] = "muster group list" + flags
-		lines[level+"groups.show"] = "muster group show x" + flags
+		lines[level+"groups.show"] = "muster group list x" + flags
 		lines[level+"groups.update"] = "muster group add x y" + flags
-		lines[level+"groups.tree.show"] = "muster group tree" + flags
-		lines[level+"audit.list"] = "muster log audit" + flags
+		lines[level+"groups.tree.show"] = "muster group list --all" + flags
+		lines[level+"audit.list"] = "muster audit" + flags
 		for _, kind := range []string{"agent", "notification", "other"} {
-			lines[level+kind+".list"] = "muster log " + kind + flags
+			lines[level+kind+".list"] = "muster events --log " + kind + flags
 		}
 	}
 
@@ -174,245 +168,228 @@ func commandLines(file string) map[string]string {
 		"organization", "environment", "host", "context", "platformcontext",
 		"distributioncontext", "platform", "distribution", "role",
 	} {
-		settingLines(lines, "settings.", "@"+level, settingsAt(level))
-		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
+		settingLines(lines, level)
+		lines["settings.explain.list@"+level] = "muster setting list --effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)
 	}
 
-	settingLines(lines, "hostgroups.settings.", "", settingsAt("hostgroup"))
-	lines["hostgroups.application_properties.list"] = "muster setting properties --hostgroup g"
-	for _, level := range []string{"application", "platform", "distribution"} {
-		at := settingsAt(level)
-		for _, v := range strings.Fields(all) {
-			name := map[bool]string{false: " x"}[v == "list"]
-			lines["files."+v+"@"+level] = "muster file " + v + name + at
-			lines["parameters."+v+"@"+level] = "muster parameter " + v + name + at
-		}
-
-		lines["files.content.show@"+level] = "muster file download x -" + at
-		lines["files.content.set@"+level] = "muster file upload x " + file + at
-		lines["thumb.show@"+level] = "muster " + level + " thumb download x -"
-		lines["thumb.set@"+level] = "muster " + level + " thumb upload x " + file
+	for level, noun := range map[string]string{"application": "app", "platform": "platform",
+		"distribution": "distribution"} {
+		lines["files.content.show@"+level] = "muster " + noun + " show a --download x"
+		lines["files.content.set@"+level] = "muster " + noun + " edit a --upload x=" + file
 	}
 
-	lines["trees.content.show"] = "muster application tree download x -" + settingsAt("application")
-	lines["trees.content.set"] = "muster application tree upload x " + file + settingsAt("application")
+	lines["trees.content.show"] = "muster app show a --download-tree x"
+	lines["trees.content.set"] = "muster app edit a --upload-tree x=" + file
 	for row, line := range lines {
-		if strings.Contains(line, " update x") {
+		if strings.Contains(line, " edit x") {
 			lines[row] += " -f " + file
 		}
 	}
 
-	lines["purchased.show@application"] = "application library update x"
-	lines["purchased.update@application"] = "application library update x"
+	lines["purchased.show@application"] = "library upgrade x"
+	lines["purchased.update@application"] = "library upgrade x"
+	maps.Copy(lines, map[string]string{
+		"flavors.list": "distribution flavors", "flavors.show": "distribution flavors x",
+		"quotas.list": "org quota --all", "quotas.update": "org quota x -f " + file, "quotas.delete": "org quota x --reset",
+		"machines.list": "machine list --operations", "machines.delete": "machine forget --operation x",
+		"machines.retry": "machine retry x", "invitations.list": "group list --invitations",
+		"invitations.confirm": "group confirm x", "invitations.delete": "group confirm x --reject",
+	})
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)
+	detachLines(lines)
+	lines["hostlists.undelivered.list"] = "promote e --yes"
 	return lines
 }
 
-func settingLines(lines map[string]string, rows, level, flags string) {
-	for _, v := range strings.Fields("list show create update delete impact properties") {
-		row := map[string]string{"impact": "settings.impact.show", "properties": "application_properties.list"}[v]
-		if row == "" || rows != "settings." {
-			row = rows + v
+// detachLines adds --detach to the lines that would wait, because the hosts of a test server never finish anything.
+func detachLines(lines map[string]string) {
+	root := Root("dev", func(string) string { return "" })
+	for row, line := range lines {
+		cmd, rest, _ := root.Find(strings.Fields(strings.TrimPrefix(line, "muster ")))
+		if cmd.ParseFlags(append(rest, "--detach")) == nil && cmd.ValidateArgs(cmd.Flags().Args()) == nil {
+			lines[row] += " --detach"
 		}
 
-		name := map[bool]string{false: " x"}[v == "list" || v == "properties"]
-		lines[row+level] = "muster setting " + v + name + flags
+		cmd.Flags().VisitAll(resetFlag)
 	}
+}
 
-	lines[rows+"bulk"+level] = "muster setting set x 1" + flags
+func settingLines(lines map[string]string, level string) {
+	for row, line := range map[string]string{"list": "list", "show": "show x", "delete": "delete x", "bulk": "set x 1"} {
+		lines["settings."+row+"@"+level] = "muster setting " + line + settingsAt(level)
+	}
 }
 
 func hostLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
-		"hosts.clone": "clone h", "host.applications.list": "application list h", "host.applications.create": "install h a",
-		"host.applications.show": "application show h a", "host.applications.update": "application configure h a -f " + file,
-		"host.applications.delete":     "uninstall h a",
-		"host.applications.files.show": "render h a f", "host.applications.files.link.show": "link h a f",
-		"host.applications.handler.run": "run-handler h a x", "host.applications.files.update": "reapply h a f",
-		"host.applications.services.restart": "service restart h a s",
-		"host.applications.services.update":  "service update h a s",
-		"host.applications.services.enable":  "service enable h a s",
-		"host.applications.services.disable": "service disable h a s",
-		"host.applications.packages.install": "package install h a p",
-		"host.applications.packages.update":  "package update h a p",
-		"host.timeline.show":                 "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
-		"host.compliance.rebuild": "reapply h", "hosts.patch": "patch h", "hosts.reboot": "reboot h",
+		"hosts.clone":                        "host create --from h",
+		"host.applications.list":             "app list --host h",
+		"host.applications.create":           "app install a h",
+		"host.applications.show":             "app show a --host h",
+		"host.applications.update":           "host service configure h a -f " + file,
+		"host.applications.delete":           "app uninstall a h",
+		"host.applications.files.show":       "app render a f --host h",
+		"host.applications.handler.run":      "app run-handler a x h",
+		"host.applications.files.update":     "host reapply h a f",
+		"host.applications.services.restart": "host service restart h a s",
+		"host.applications.services.update":  "host service update h a s",
+		"host.applications.services.enable":  "host service enable h a s",
+		"host.applications.services.disable": "host service disable h a s",
+		"host.applications.packages.install": "host reapply h --app a --package p",
+		"host.applications.packages.update":  "patch h --app a --package p",
+		"host.timeline.show":                 "host timeline h",
+		"hosts.pause":                        "host pause h",
+		"hosts.resume":                       "host resume h",
+		"host.compliance.rebuild":            "host reapply h",
+		"hosts.patch":                        "patch h",
+		"hosts.reboot":                       "reboot h",
+		"host.instance.set":                  "machine provision h",
+		"host.instance.delete":               "machine destroy h",
+		"host.instance.show":                 "machine show h",
+		"host.instance.properties.set":       "machine provision h --property ip.eth0=1",
+		"host.instance.create_image":         "machine image h i",
+		"host.instance.vnc.show":             "machine console h --vnc",
+		"host.machine.console.show":          "machine console h",
+		"host.machine.screen.show":           "machine console h --screenshot -",
+		"host.machine.reenroll":              "agent reenroll h",
+		"host.machine.reboot":                "machine reboot h",
+		"host.machine.upgrade_agent":         "agent upgrade h",
+		"host.machine.token":                 "token create --machine h",
+		"host.machine.separate":              "agent separate h",
+		"host.instance.files.show":           "host inspect h /f",
+		"host.instance.status.show":          "host inspect h hosts uptime",
+		"host.instance.start":                "machine start h",
+		"host.instance.stop":                 "machine stop h",
+		"host.instance.off":                  "machine stop h --force",
+		"host.instance.pause":                "machine pause h",
+		"host.instance.resume":               "machine resume h",
+		"host.instance.forget":               "machine forget h",
+		"host.instance.lock":                 "machine lock h",
+		"host.instance.unlock":               "machine unlock h",
+		"host.platform.set":                  "host edit h --platform x",
+		"host.platform.delete":               "host edit h --platform=",
+		"host.distribution.set":              "host edit h --distribution x",
+		"host.distribution.delete":           "host edit h --distribution=",
+		"host.distribution.files.show":       "machine render h f",
+		"host.changes.list":                  "rollout list --host h",
+		"host.changes.show":                  "rollout show 1 --host h",
+		"host.changes.delete":                "rollout dismiss 1 --host h",
+		"host.changes.retry":                 "rollout retry 1 --host h",
+		"host.changes.cancel":                "rollout cancel 1 --host h",
+		"host.compliance.list":               "drift list h -o json",
+		"host.compliance.show":               "drift show h applications/a/users/f -o json",
+		"host.enforcement.show":              "drift mode --host h",
+		"host.sync.show":                     "drift show h",
+		"host.preview":                       "app render --host h --template " + file,
 	} {
-		lines[row] = "muster host " + line + " -E e"
+		lines[row] = "muster " + line + " --env e"
 	}
-
-	for row, line := range map[string]string{
-		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "show h",
-		"host.instance.properties.set": "provision h --property ip.eth0=1",
-		"host.instance.create_image":   "image h i", "host.instance.vnc.show": "vnc h",
-		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
-		"host.machine.reenroll": "reenroll h", "host.machine.reboot": "reboot h",
-		"host.machine.upgrade_agent": "upgrade-agent h",
-		"host.machine.token":         "token h", "host.machine.separate": "separate h",
-		"host.instance.alerts.list":  "alerts h",
-		"host.instance.alerts.clear": "clear-alerts h",
-		"host.instance.files.show":   "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
-	} {
-		lines[row] = "muster machine " + line + " -E e"
-	}
-
-	for v := range strings.FieldsSeq("start stop off pause resume forget lock unlock") {
-		lines["host.instance."+v] = "muster machine " + v + " h -E e"
-	}
-
-	for _, what := range []string{"platform", "distribution"} {
-		for v, args := range map[string]string{"show": "", "set": " x", "delete": ""} {
-			lines["host."+what+"."+v] = "muster host " + what + " " + v + " h" + args + " -E e"
-		}
-
-		lines["host."+what+".files.show"] = "muster host " + what + " render h f -E e"
-		lines["host."+what+".files.link.show"] = "muster host " + what + " link h f -E e"
-	}
-
-	for v, args := range map[string]string{
-		"list":   "list",
-		"show":   "show 1",
-		"delete": "delete 1",
-		"clear":  "clear",
-		"retry":  "retry 1",
-		"cancel": "cancel 1",
-	} {
-		lines["host.changes."+v] = "muster change " + args + " --host h -E e"
-	}
-
-	for v, args := range map[string]string{
-		"list":   "list h",
-		"show":   "show h applications/a/users/f",
-		"delete": "delete h applications/a/users/f",
-		"clear":  "delete h --all",
-	} {
-		lines["host.compliance."+v] = "muster drift " + args + " -E e"
-	}
-
-	lines["host.compliance.list"] += " -o json" // tables make more requests
-	lines["host.compliance.show"] += " -o json"
-	lines["host.enforcement.show"] = "muster drift mode --host h -E e"
-	lines["host.sync.show"] = "muster drift status h -E e"
-	lines["host.preview"] = "muster template preview h --template " + file + " -E e"
-	lines["host.applications.origin-settings.show"] = "muster setting origin x --host h --application a -E e"
 }
 
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
-		"access.set": "organization reset-access x", "tree.settings.list": "setting tree",
-		"quota.show":      "organization quota mine",
-		"metrics.show":    "organization metrics x",
-		"suspensions.set": "organization suspend x --reason r", "suspensions.delete": "organization resume x",
-		"usage.list":              "organization usage",
-		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
+		"access.set": "org rotate-keys x --access-key", "tree.settings.list": "setting list --all",
+		"quota.show":      "org quota",
+		"suspensions.set": "org suspend x --reason r", "suspensions.delete": "org resume x",
+		"usage.list":              "report usage",
+		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x --env e",
 		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x",
-		"platforms.driver.image_parameters.show": "platform image-parameters x",
-		"distributions.lock":                     "distribution lock x", "distributions.unlock": "distribution unlock x",
-		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",
+		"platforms.driver.image_parameters.show": "platform images x --parameters",
+		"distributions.lock":                     "distribution edit x --locked", "distributions.unlock": "distribution edit x --locked=false",
+		"applications.lock": "app edit x --locked", "applications.unlock": "app edit x --locked=false",
 		"users.create":      "user create x --new-password-file " + file,
 		"users.password":    "user password x --new-password-file " + file,
-		"users.totp.delete": "user reset-codes x", "users.sessions.list": "user sessions x",
+		"users.totp.delete": "user reset-mfa x", "users.sessions.list": "user show x --sessions",
 		"users.sessions.delete": "user logout x",
 		"members.offboard":      "user offboard x",
-		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s",
+		"users.identities.list": "user show x --identities", "users.identities.create": "user link x --issuer i --subject s",
 		"users.identities.delete": "user unlink x i",
-		"discovery.show":          "environment discovery e", "discovery.update": "environment discovery e on",
-		"discovery.machines.list": "host list --pending",
-		"discovery.accept":        "host accept x -E e", "discovery.reject": "host reject x -E e",
-		"enrolltokens.create": "enroll-token create -E e", "events.list": "log events",
-		"organizations.events.list": "log events",
-		"account.signin_code":       "web", "account.show": "account show", "account.sessions.list": "account sessions",
+		"discovery.show":          "agent discovery --env e", "discovery.update": "agent discovery on --env e",
+		"discovery.machines.list": "agent list",
+		"discovery.accept":        "agent accept x --env e", "discovery.reject": "agent reject x --env e",
+		"enrolltokens.create": "token create --env e", "events.list": "events --all-orgs",
+		"organizations.events.list": "events",
+		"account.signin_code":       "web", "account.show": "account show", "account.sessions.list": "account show --sessions",
 		"account.sessions.delete": "account revoke x",
-		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account codes begin",
-		"account.totp.confirm": "account codes confirm", "account.totp.delete": "account codes off",
+		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account mfa begin",
+		"account.totp.confirm": "account mfa confirm", "account.totp.delete": "account mfa off",
 		"account.register": "account register x --email m --new-password-file " + file, "account.confirm": "account confirm",
-		"account.invitations.list": "account invitations", "account.invitations.accept": "account accept x",
+		"account.invitations.list": "account show --invitations", "account.invitations.accept": "account accept x",
 		"account.invitations.decline": "account decline x",
-		"account.identities.list":     "account identities", "account.identities.delete": "account unlink x",
-		"collections.list": "application collection list", "collections.show": "application collection show links",
-		"loginpolicy.show": "organization login-policy show x", "loginpolicy.set": "organization login-policy set x mfa",
-		"cluster.loginpolicy.show": "cluster login-policy show", "cluster.loginpolicy.set": "cluster login-policy set mfa",
-		"users.totp.link": "user codes-link x", "account.totp.enroll": "account codes enroll",
-		"account.totp.verify": "account codes verify",
-		"loginkeys.rotate":    "cluster rotate-login-keys", "cluster.show": "cluster status",
+		"account.identities.list":     "account show --identities", "account.identities.delete": "account unlink x",
+		"collections.list": "app schema", "collections.show": "app schema links",
+		"loginpolicy.show": "org login-policy --org x", "loginpolicy.set": "org login-policy mfa --org x",
+		"cluster.loginpolicy.show": "cluster login-policy", "cluster.loginpolicy.set": "cluster login-policy mfa",
+		"users.totp.link": "user mfa-link x", "account.totp.enroll": "account mfa enroll",
+		"account.totp.verify": "account mfa verify",
+		"loginkeys.rotate":    "cluster key rotate --logins", "cluster.show": "cluster status",
 		"cluster.token":       "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x",
 		"cluster.transfer":   "cluster transfer-leadership x",
-		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key",
+		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster key rotate --gossip",
 		"cluster.leave": "cluster leave", "cluster.remove": "cluster remove x",
-		"cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
+		"cluster.snapshot.save": "backup save " + file + ".snap",
 		"cluster.loglevel.list": "cluster log-level", "cluster.loglevel.set": "cluster log-level debug",
 		"cluster.debug.bundle": "cluster debug bundle " + file + ".tar.gz",
-		"requests.list":        "rollout requests", "requests.show": "rollout requests x",
-		"requests.approve": "rollout approve x", "requests.reject": "rollout reject x",
-		"requests.withdraw": "rollout withdraw x", "host.ssh.request": "host session request e/h",
+		"requests.list":        "approval list", "requests.show": "approval show x",
+		"requests.approve": "approval approve x", "requests.reject": "approval reject x",
+		"requests.withdraw": "approval cancel x", "host.ssh.request": "session request e/h",
 		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x",
 		"rollouts.pause":       "rollout pause x",
 		"rollouts.output.show": "rollout output x", "rollouts.resume": "rollout resume x",
 		"revisions.list": "revision list", "revisions.show": "revision show 1", "revisions.diff.show": "revision diff 1",
-		"revisions.revert":           "revert 1 --yes",
-		"hostlists.undelivered.list": "promote e --yes --wait",
-		"tracks.list":                "promote", "promotion.diff.show": "promote e --diff",
+		"revisions.revert": "revert 1 --yes",
+		"tracks.list":      "promote", "promotion.diff.show": "promote e --diff",
 		"promotion.start":    "promote e --yes",
 		"tracks.main.revert": "revert --to 1h --yes", "tracks.environment.revert": "revert --to 1h --env e --yes",
-		"rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
+		"rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "revert x --yes",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
-		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x",
-		"waivers.list": "drift waivers", "questions.list": "drift questions",
-		"host.drift.reapply": "drift reapply h -E e",
-		"audit.export":       "log audit export", "rollouts.pending.list": "rollout pending",
+		"host.drift.revoke": "drift waive e/h x --revoke", "host.drift.ask": "drift ask e/h x",
+		"waivers.list": "drift list --waived", "questions.list": "drift list --questions",
+		"host.drift.reapply":       "drift reapply h --env e",
+		"audit.export":             "audit export",
 		"webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x",
 		"notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
-		"shares.list": "setting shares", "shares.add": "setting share x --with e",
-		"shares.remove":        "setting unshare x --with e",
-		"environments.isolate": "environment isolate e", "environments.unisolate": "environment unisolate e",
-		"organizations.sealing-key.show": "setting seal x",
-		"organizations.key.show":         "organization key show o", "organizations.key.rotate": "organization key rotate o",
+		"shares.list": "secret list --shared", "shares.add": "secret share x --with e",
+		"shares.remove":        "secret share x --revoke --with e",
+		"environments.isolate": "env edit e --isolated", "environments.unisolate": "env edit e --isolated=false",
+		"organizations.sealing-key.show": "secret seal x",
+		"organizations.key.show":         "org show o --keys", "organizations.key.rotate": "org rotate-keys o",
 		"cluster.key.rotate":   "cluster key rotate",
-		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit",
-		"site.audit.export":    "log audit export",
-		"reports.patches.list": "report patches", "reports.deletedhosts.list": "report deleted-hosts",
+		"organizations.export": "org export o -f " + file + ".org", "site.audit.list": "audit --cluster",
+		"site.audit.export":    "audit export --cluster",
+		"reports.patches.list": "report patches", "reports.deletedhosts.list": "host list --deleted",
 	} {
 		lines[row] = "muster " + line
 	}
 }
 
 func runLines(lines map[string]string) {
-	nounLines(lines, "pipelines", "rollout pipeline", "list show create update delete clone")
-	for _, noun := range []string{"orchestration", "pipeline"} {
-		for row, line := range map[string]string{
-			"run":              "run x",
-			"contexts.list":    "runs x",
-			"contexts.show":    "runs x y",
-			"contexts.restart": "continue x y",
-		} {
-			lines[noun+"s."+row] = "muster rollout " + noun + " " + line
-		}
-	}
-
-	for _, verb := range []string{"pause", "resume", "cancel"} {
-		lines["pipelines.contexts."+verb] = "muster rollout pipeline " + verb + " x y"
-	}
-
-	lines["host.orchestrations.run"] = "muster rollout orchestration run x --host e/h"
-	lines["host.orchestrations.list"] = "muster rollout orchestration list --host e/h"
+	nounLines(lines, "workflows", "workflow", "list show update delete")
+	lines["workflows.create"] = "muster workflow create x --patch"
+	lines["workflows.run"] = "muster workflow run x"
+	lines["host.workflows.run"] = "muster workflow run x e/h"
+	lines["workflows.runs.list"] = "muster workflow history x"
+	lines["workflows.runs.show"] = "muster workflow history x y"
 }
 
 func inventoryLines(lines map[string]string) {
-	nounLines(lines, "inventory.runs", "inventory runs", "list show cancel")
 	nounLines(lines, "inventory.designs", "inventory view", "list delete")
 	for row, line := range map[string]string{
+		"inventory.runs.list":                    "inventory runs",
+		"inventory.runs.show":                    "inventory runs x",
+		"inventory.runs.cancel":                  "inventory runs x --cancel",
 		"inventory.runs.create":                  "inventory run x -n all",
-		"inventory.documents.list":               "inventory document list",
-		"inventory.packages.list":                "inventory package list",
+		"inventory.documents.list":               "inventory list",
+		"inventory.packages.list":                "inventory packages",
 		"inventory.designs.views.show":           "inventory view query d/v",
-		"host.inventory.documents.show":          "inventory document show e/h x",
-		"host.inventory.documents.delete":        "inventory document delete e/h x",
-		"host.inventory.documents.versions.list": "inventory document versions e/h x",
-		"host.inventory.documents.diff.show":     "inventory document diff e/h x",
+		"host.inventory.documents.show":          "inventory show e/h x",
+		"host.inventory.documents.delete":        "inventory delete e/h x",
+		"host.inventory.documents.versions.list": "inventory show e/h x --versions",
+		"host.inventory.documents.diff.show":     "inventory diff e/h x",
 	} {
 		lines[row] = "muster " + line
 	}
@@ -451,11 +428,11 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	file := sh.file("file", "{}\n")
@@ -463,7 +440,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	without := uncovered()
 	seen := 0
 	for _, route := range spec.Routes() {
-		if !route.Built() {
+		if !route.Built() || isOnlyForMusterAPI(route) {
 			continue
 		}
 
@@ -482,11 +459,6 @@ func TestEveryOperationHasACommand(t *testing.T) {
 		}
 
 		r.asked = map[string]bool{}
-		sh.env["MUSTER_ORGANIZATION"] = "o"
-		if route.Name == "events.list" || strings.HasPrefix(route.Name, "site.") { // of the site: no organization is named
-			delete(sh.env, "MUSTER_ORGANIZATION")
-		}
-
 		err := sh.ask(strings.TrimPrefix(line, "muster "))
 		if !r.asked[route.Name+"@"+route.Level] {
 			t.Errorf("%s asks for %v, not %s@%s: %s", line, r.asked, route.Name, route.Level, err)
@@ -505,11 +477,11 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 	}
 
 	lines := commandLines(sh.file("file", "{}\n"))
@@ -517,7 +489,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	tried := map[string]bool{}
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")
-		if !route.Built() || route.Method == spec.GET || without[route.Name] != "" ||
+		if !route.Built() || isOnlyForMusterAPI(route) || route.Method == spec.GET || without[route.Name] != "" ||
 			route.Name == "host.preview" || route.Name == "organizations.export" ||
 			(route.Level != "" && tried[route.Name]) { // the levels have the same command
 			continue
@@ -536,9 +508,8 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 func (sh *shell) ask(line string) string {
 	root := Root("dev", func(k string) string { return sh.env[k] })
 	var errs strings.Builder
-	root.SetArgs(strings.Fields(line))
 	root.SetIn(strings.NewReader("123456\n"))
 	root.SetOut(&errs)
 	root.SetErr(&errs)
-	return fmt.Sprint(root.ExecuteContext(sh.t.Context()), errs.String())
+	return fmt.Sprint(run(sh.t.Context(), root, strings.Fields(line)), errs.String())
 }

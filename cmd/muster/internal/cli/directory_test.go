@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
 )
 
 // fill creates an organization with an object of each type.
@@ -16,9 +19,9 @@ func (sh *shell) fill() *shell {
 			sh.file("param.json", `{"key": "greeting", "value": "hi", "schema": {"type": "string"}}`),
 		"api POST organizations/{org}/applications/web/parameters --field name=Word -f " +
 			sh.file("secret.json", `{"key": "word", "schema": {"type": "string", "secret": true}}`),
-		"app thumb upload web " + png,
-		"app module create nodejs --stream 20 --app web",
-		"app git create site --endpoint https://example.org/x --app web",
+		"api POST organizations/{org}/applications/web/thumb --upload " + png,
+		"api POST organizations/{org}/applications/web/rpmmodules --field name=nodejs --field stream=20",
+		"api POST organizations/{org}/applications/web/gits --field name=site --field endpoint=https://example.org/x",
 		"platform create -f " + sh.file("cloud.yaml",
 			"name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n"),
 		"distribution create os --flavor debian",
@@ -30,11 +33,10 @@ func (sh *shell) fill() *shell {
 		"host create web2 --app web --platform cloud --distribution os --env Dev",
 		"setting set greeting hello --host web2 --app web --env Dev --detach",
 		"setting set size big --host web2 --platform cloud --env Dev --detach",
-		"host group create G -f " +
+		"api POST organizations/{org}/hostgroups --field name=G -f " +
 			sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
-		"rollout orchestration create roll -f " + sh.file("o.yaml",
-			"applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
-		"rollout orchestration handler create on --trigger domain --orchestration roll",
+		"workflow create roll --on domain -f " +
+			sh.file("o.yaml", "steps: [{handler: {app: web, name: again}}]\nhostGroups: [G]\n"),
 		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
 		"notification create chat --channel chat",
 	} {
@@ -75,12 +77,8 @@ func TestFolderRoundTrip(t *testing.T) {
 		}
 	}
 
-	if got, _, code := sh.run("plan " + a + " --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the directory and where it is from differ: %d %s", code, got)
-	}
-
-	if got := sh.ok("apply " + a + " --prune --detach"); got != "" {
-		t.Errorf("applying it to where it is from does %s", got)
+	if got := sh.ok("comodit import " + a); got != "" {
+		t.Errorf("importing it to where it is from does %s", got)
 	}
 
 	got := sh.ok("comodit import " + a + " --org copy")
@@ -89,14 +87,23 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 
 	sh.ok("comodit export " + b + " --org copy")
-	if got, _, code := sh.run("plan " + a + " --org copy --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the directory and its copy differ: %d %s", code, got)
+	if got := sh.ok("comodit import " + a + " --org copy"); got != "" {
+		t.Errorf("the directory and its copy differ: %s", got)
 	}
 
 	// The copy lacks the secrets, which are not in the directory.
+	original, errA := sitedir.Read(a)
+	copied, errB := sitedir.Read(b)
+	if err := errors.Join(errA, errB); err != nil {
+		t.Fatal(err)
+	}
+
+	copied.Rename("acme")
+	var differences strings.Builder
+	writeDifferences(&differences, sitedir.Compare(copied, original))
 	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n"
-	if got, _, code := sh.run("plan " + b + " --org acme --detailed-exitcode"); code != exitDifferences || got != want {
-		t.Errorf("the copy lacks the secrets alone: %d %s", code, got)
+	if differences.String() != want {
+		t.Errorf("the copy lacks more than the secrets: %s", &differences)
 	}
 
 	if got := sh.ok("setting show big --org copy --env Dev -o json"); !strings.Contains(got, "9007199254740993") {
@@ -136,10 +143,7 @@ func TestFolderRoundTrip(t *testing.T) {
 		t.Errorf("with secrets: %v %v", info, err)
 	}
 
-	if got, _, code := sh.run("plan " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone ||
-		got != "" {
-		t.Errorf("with secrets, too, they are the same: %d %s", code, got)
-	}
+	sh.ok("comodit import " + filepath.Join(sh.dir, "c")) // a difference would be a conflict
 }
 
 // edit replaces a string in a file, which must contain it.
@@ -181,14 +185,16 @@ func TestImportConflicts(t *testing.T) {
 	}
 
 	sh.ok("comodit import " + more + " --skip-conflicts")
-	if got := sh.ok("env show Dev"); !strings.Contains(got, "DESCRIPTION  z") {
+	if got := sh.ok("env show Dev"); !strings.Contains(got, "DESCRIPTION   z") {
 		t.Errorf("the conflict: %s", got)
 	}
 
 	for _, c := range []struct{ line, want string }{
 		{"comodit import " + filepath.Join(sh.dir, "nowhere"), "no such file"},
-		{"plan " + sh.dir + "/more/applications/web/files", "not an export of an organization"},
-		{"apply", "-f DIR"},
+		{"comodit import " + sh.dir + "/more/applications/web/files", "not an export of an organization"},
+		{"apply", "is not a site"},
+		{"apply " + more, "use muster comodit import"},
+		{"plan " + more, "use muster comodit import"},
 		{"comodit export x --org", "flag needs an argument"},
 	} {
 		if _, errs, code := sh.run(c.line); code != exitUsage || !strings.Contains(errs, c.want) {
@@ -197,7 +203,7 @@ func TestImportConflicts(t *testing.T) {
 	}
 }
 
-// After an apply, a directory with a secret default has no differences. Secrets that an export omits are listed, and
+// After an import, a directory with a secret default has no differences. Secrets that an export omits are listed, and
 // are not replaced by masks in an import.
 func TestFolderWithSecretDefault(t *testing.T) {
 	t.Parallel()
@@ -214,18 +220,13 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, value := range []string{"planted-secret", "planted-other"} {
-		edit(t, doc, "planted-secret", value)
-		if got, _, code := sh.run("plan " + dir + " --only applications/vault --detailed-exitcode"); code !=
-			exitDifferences || strings.Contains(got, "planted") {
-			t.Errorf("what is to do: %d %s", code, got)
-		}
+	if got := sh.ok("comodit import " + dir + " --dry-run"); got != "+ application vault\n" {
+		t.Errorf("what is to do: %s", got)
+	}
 
-		sh.ok("apply " + dir + " --detach")
-		if got, _, code := sh.run("plan " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone ||
-			got != "" {
-			t.Errorf("after it was done: %d %s", code, got)
-		}
+	sh.ok("comodit import " + dir)
+	if got := sh.ok("comodit import " + dir); got != "" {
+		t.Errorf("after it was done: %s", got)
 	}
 
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml",
@@ -243,7 +244,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 
 	sh.ok("comodit import " + out + " --org copy")
 	for _, line := range []string{
-		"api GET organizations/{org}/applications/vault/parameters/Password --org copy -o json --show-secrets",
+		"api GET organizations/{org}/applications/vault/parameters/Password --org copy",
 		"notification webhook show hook --org copy -o json --show-secrets",
 	} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
@@ -251,18 +252,9 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		}
 	}
 
-	if got := sh.ok("apply " + out + " --detach"); got != "" { // the masks leave what is there
-		t.Errorf("applying the export does %s", got)
-	}
-
-	if got := sh.ok("api GET organizations/{org}/applications/vault/parameters/Password -o json --show-secrets"); !strings.Contains(got,
-		"planted-other") {
-		t.Errorf("the default after all that: %s", got)
-	}
 }
 
-// TestVariableDoesNotRenameFolder checks that MUSTER_ORG does not apply the directory of one organization to
-// another, which would overwrite or delete its objects.
+// MUSTER_ORG must not send the directory of one organization to another.
 func TestVariableDoesNotRenameFolder(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -271,21 +263,10 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	before := sh.ok("env list -o json")
-	for _, line := range []string{"plan " + dir, "apply " + dir + " --prune --detach", "comodit import " + dir} {
-		_, errs, code := sh.run(line)
-		if code != exitUsage ||
-			!strings.Contains(errs, `is of "other", and MUSTER_ORG says "acme": pass --org`) {
-			t.Errorf("muster %s: exit %d, %s", line, code, errs)
-		}
+	sh.ok("comodit import " + dir)
+	if got := sh.ok("org list -o name"); got != "acme\nother\n" {
+		t.Errorf("the organizations are %q", got)
 	}
-
-	if after := sh.ok("env list -o json"); after != before {
-		t.Errorf("before: %s\nafter: %s", before, after)
-	}
-
-	sh.ok("plan " + dir + " --org acme")
-	sh.ok("comodit import " + dir + " --org other")
 }
 
 // A directory that is imported as a copy of its organization does not act like the original, and the command says so.
@@ -294,8 +275,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "o")
 	sh.ok("notification webhook create hook --hostname example.org --event *")
-	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date " +
-		"2050-01-01T00:00:00Z")
+	sh.ok("workflow create night --step reboot -l name:web1 --at 2050-01-01T00:00:00Z")
 	sh.ok("comodit export " + dir)
 	for range 2 { // repeating it is not a conflict
 		_, errs, code := sh.run("comodit import " + dir + " --org copy")
@@ -304,7 +284,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 		}
 
 		if got := sh.ok("notification webhook show hook --org copy -o jsonpath={.paused}") +
-			sh.ok("job show night --org copy -o jsonpath={.enabled}"); got != "true\nfalse\n" ||
+			sh.ok("workflow show night --org copy -o jsonpath={.paused}"); got != "true\ntrue\n" ||
 			(errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}

@@ -63,7 +63,6 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 func TestOnlyCommandsForOneHostShowErrorsThatMayContainSecrets(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, machineFiles{}).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "${pass}\n") + " --detach")
 	sh.ok("setting set pass -f " + sh.file("secret.yaml", "value: tr0ub4dor\nschema: {type: string, secret: true}") +
 		" --detach")
@@ -87,7 +86,6 @@ func TestDriftIsReadable(t *testing.T) {
 	t.Parallel()
 	machine := machineFiles{"/etc/motd": "hello you\nsecond\nthird line\n"}
 	sh := newShellWith(t, machine).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "hello ${greeting!}\nsecond\n") + " --detach")
 	sh.ok("setting set greeting world --detach")
 	stop := sh.agent("")
@@ -175,7 +173,6 @@ func TestDriftIsReadable(t *testing.T) {
 func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {
 	t.Parallel()
 	sh := newShellWith(t, machineFiles{"/etc/motd": "hello world\n"}).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.ok("app edit web --upload motd=" + sh.file("motd.ftl", "hello ${greeting!}\n") + " --detach")
 	sh.ok("setting set greeting world --detach")
 	stop := sh.agent("")

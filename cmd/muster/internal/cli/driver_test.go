@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -12,7 +10,6 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	ks := sh.file("ks", "lang ${lang!} zone ${zone!}\n")
-	picture := filepath.Join(sh.dir, "picture.out")
 	for _, c := range []struct{ line, want string }{
 		{"distribution flavors -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\nwindows\n"},
 		{"distribution flavors debian -o json", `"key": "kickstartName"`},
@@ -25,22 +22,18 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"platform images cloud", ""},
 		{"platform delete copy", ""},
 		{"distribution create os --flavor debian -o json", `"key": "vmlinuzPath"`},
-		{"api POST organizations/{org}/distributions/os/files --field name=ks -o name", "ks\n"},
+		{"api POST organizations/{org}/distributions/os/files --field name=ks", "ks"},
 		{"distribution edit os --upload ks=" + ks + " --detach", ""},
 		{"distribution show os --download ks", "lang ${lang!} zone ${zone!}\n"},
 		{"platform edit cloud --upload boot=" + ks + " --detach", ""},
-		{"api GET organizations/{org}/platforms/cloud/files -o name", "boot\n"},
-		{"api POST organizations/{org}/distributions/os/parameters --field name=Language -o name --field key=lang",
-			"Language\n"},
-		{"api GET organizations/{org}/distributions/os/parameters -o name", "Language\n"},
+		{"api GET organizations/{org}/platforms/cloud/files", "boot"},
+		{"api POST organizations/{org}/distributions/os/parameters --field name=Language --field key=lang", "Language"},
+		{"api GET organizations/{org}/distributions/os/parameters", "Language"},
 		{"distribution edit os --locked", ""},
 		{"distribution edit os --locked=false", ""},
 		{"distribution create os2 --from os -o name", "os2\n"},
-		{"distribution thumb upload os " + ks, ""},
-		{"distribution thumb download os " + picture, ""},
-		{"host edit web1 --platform cloud --env Dev -f " + sh.file("ctx.yaml", "settings: [{key: size, value: big}]\n") +
-			" -o json", `"platform": "cloud"`},
-		{"host platform show web1 --env Dev", "cloud"},
+		{"host edit web1 --platform cloud -o json", `"platform": "cloud"`},
+		{"setting set size=big --host web1 --platform cloud", ""},
 		{"host edit web1 --distribution os --env Dev", "os"},
 		{"setting set lang de --host web1 --distribution os --env Dev --detach", ""},
 		{"setting list --host web1 --distribution os --env Dev -o name", "lang\n"},
@@ -49,26 +42,14 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"setting list --host web1 --platform cloud --env Dev -o name", "size\n"},
 		{"machine render web1 ks --env Dev", "lang de zone \n"},
 		{"machine render web1 boot --env Dev", "lang  zone us\n"},
-		{"host distribution link web1 ks --short --env Dev -o json", `/api/links/`},
 		{"host create web3 --platform cloud --distribution os --env Dev -o json", `"distribution": "os"`},
 		{"host edit web3 --distribution= --env Dev", ""},
 		{"host edit web3 --platform= --env Dev", ""},
-		{"host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]\n") + " -o json",
+		{"api POST organizations/{org}/hostgroups --field name=G -f " + sh.file("g.yaml",
+			"hosts: [{environment: Dev, host: web1}]\n") + " -o json",
 			`"canonicalName": "Dev/web1"`},
-		{"setting set greeting hi --hostgroup G --detach", ""},
-		{"setting list --hostgroup G -o name", "greeting\n"},
-		{"rollout orchestration create roll -f " +
-			sh.file("o.yaml",
-				"applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n") +
-			" -o name", "roll\n"},
-		{"rollout orchestration create roll2 --from roll -o name", "roll2\n"},
-		{"rollout orchestration handler create on --trigger port --orchestration roll -o name", "on\n"},
-		{"rollout orchestration handler list --orchestration roll -o json", `"port"`},
 		{"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\n") + " -o name", "hook\n"},
 		{"notification create chat --channel chat -o name", "chat\n"},
-		{"app module create nodejs --stream 20 --app web -o name", "nodejs\n"},
-		{"app git create site --endpoint https://example.org/x --app web -o name", "site\n"},
-		{"app git list --app web", "site"},
 		{"org create full --populate -o name", "full\n"},
 		{"platform list --org full -o name", "Demo Platform\n"},
 	} {
@@ -77,21 +58,13 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		}
 	}
 
-	if b, err := os.ReadFile(picture); err != nil || !strings.HasPrefix(string(b), "lang") {
-		t.Errorf("the picture: %q %v", b, err)
-	}
-
 	for _, c := range []struct {
 		line, want string
 		code       int
 	}{
 		{"platform delete cloud", "Dev/web1", exitConflict},
 		{"env delete Dev", "Dev/web1", exitConflict},
-		{"file list", "specify one of --app, --platform and --distribution", exitUsage},
-		{"api GET organizations/{org}/applications/web/files --platform cloud", "specify one of", exitUsage},
 		{"setting list --platform cloud --distribution os", "specify one of", exitUsage},
-		{"rollout orchestration handler list", "which orchestration?", exitUsage},
-		{"app module list", "which application?", exitUsage},
 		{"distribution create x --flavor beos", "choose one of centos", exitFailed},
 	} {
 		if _, errs, code := sh.run(c.line); code != c.code || !strings.Contains(errs, c.want) {

@@ -124,12 +124,12 @@ compatibility: [{type: debian, version: "12"}]`) + " --detach")
 		"setting set k v --host web2 --env Dev --detach",
 		"setting set k v --host web2 --distribution os --env Dev --detach",
 		"role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}") + " --detach",
-		"job create j --action reapply -l app:web",
+		"api POST organizations/{org}/jobs/ -f " + sh.file("j.yaml", "{name: j, action: STOP_HOST}"),
 		"host service configure web2 web --env Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]") + " --detach",
-		"notification webhook edit hook -f " +
+		"api PUT organizations/{org}/webhooks/hook -f " +
 			sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
-		"rollout pipeline create p -f " + sh.file("p.yaml", "stages: [{name: s, steps: [{name: t, webhook: hook}]}]"),
-		"notification edit chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
+		"workflow create p -f " + sh.file("p.yaml", "stages: [{name: s/t, webhook: hook}]"),
+		"api PUT organizations/{org}/notifications/chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
 	} {
 		sh.ok(line)
 	}

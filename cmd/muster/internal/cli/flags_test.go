@@ -25,20 +25,21 @@ func flagsThatNeedData() map[string]string {
 	const connection = "all commands read it in one place: TestCredentialsThatWouldBeIgnoredAreRefused"
 	const responses = "it needs a run with responses"
 	return map[string]string{
-		"api": connection, "user": connection, "password-file": connection, "appkey-file": connection, "server": connection,
-		"help": "cobra handles it", "yes": "it answers a question, if there is one",
-		"no-environment":            "it needs a default environment: TestEnvironmentOfAVariableCounts",
-		"setting set --json":        "1 is JSON without it, too",
-		"host session play --speed": "it needs a recording and a terminal",
-		"login --code":              "it is sent in a header", "login --context": "it names the login in a file",
-		"export --force":      "it needs an earlier export: TestFolderRoundTrip",
-		"apply --force":       "it needs a site: TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected",
-		"init --organization": "it is written to a file: TestNewSiteAndExampleApplyAsTheyAre",
-		"export --site":       "it needs an organization: TestExportedSiteHasEveryTypeAndDoesNotDiffer",
-		"full":                responses, "summary": responses, "inventory run --wait": responses,
-		"inventory run --timeout":    responses,
-		"inventory runs show --wait": responses, "inventory runs show --timeout": responses,
-		"inventory runs show --output": responses,
+		"user": connection, "password-file": connection, "api-key-file": connection, "server": connection,
+		"context": connection,
+		"quiet":   "it needs a command that prints a note: TestQuietAndDebug", "debug": "TestQuietAndDebug",
+		"detach": "it needs hosts that work: TestSettingSetWaitsForItsHosts",
+		"help":   "cobra handles it", "yes": "it answers a question, if there is one",
+		"setting set --json":     "1 is JSON without it, too",
+		"session play --speed":   "it needs a recording and a terminal",
+		"login --code":           "it is sent in a header",
+		"comodit export --force": "it needs an earlier export: TestFolderRoundTrip",
+		"apply --force":          "it needs a site: TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected",
+		"init --org":             "it is written to a file: TestNewSiteAndExampleApplyAsTheyAre",
+		"full":                   responses, "summary": responses, "wait-offline": responses,
+		"inventory run --timeout":  responses,
+		"inventory runs --timeout": responses,
+		"inventory runs --output":  responses,
 	}
 }
 
@@ -137,6 +138,7 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 	covered := map[*cobra.Command]bool{}
 	for _, line := range slices.Compact(slices.Sorted(maps.Values(commandLines(file)))) {
 		args := strings.Fields(strings.TrimPrefix(line, "muster "))
+		args, _ = Normalize(root, args)
 		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root &&
 			(len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
 			covered[cmd] = true
@@ -154,14 +156,19 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 		required, _, _ := strings.Cut(cmd.Use, "[")
 		args := strings.Fields(cmd.CommandPath())[1:]
 		for _, word := range argumentsOf(required) {
-			args = append(args, map[string]string{"HOST": "e/h", "LABELS": "a=b", "FILE": file, "DIR": file + ".d"}[word])
+			args = append(args, map[string]string{"HOST": "e/h", "LABEL...": "a=b", "HOST...": "e/h", "FILE": file,
+				"DIR": file + ".d"}[word])
 			if args[len(args)-1] == "" {
 				args[len(args)-1] = "x"
 			}
 		}
 
-		if cmd.Name() == "init" { // it would write into the source
+		if cmd.Name() == "init" || cmd.CommandPath() == "muster export" { // they would write into the source
 			args = append(args, file+".site")
+		}
+
+		if cmd.Flag("detach") != nil {
+			args = append(args, "--detach")
 		}
 
 		lines = append(lines, args)
@@ -199,11 +206,11 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_USER":          "u",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"XDG_CONFIG_HOME":      sh.dir,
-		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ORG":           "o",
 		"EDITOR":               "echo 'description: y' >>",
 	}
 

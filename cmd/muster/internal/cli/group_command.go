@@ -119,7 +119,9 @@ func groupCommand() command {
 			in:    []string{"env", "host"},
 			extra: 1,
 			send: func(s *session, op client.Op) error {
-				show := client.Op{Name: "groups.show", Level: op.Level}
+				// The routes for an environment and a host have names of their own, so op no longer has the level.
+				level, _ := groupLevel(s) // it has succeeded for op
+				show := client.Op{Name: "groups.show", Level: level}
 				if err := s.fill(&show, s.args[:1]); err != nil {
 					return err
 				}

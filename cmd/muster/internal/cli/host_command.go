@@ -163,6 +163,7 @@ func assignVariant(flag string) command {
 		flags: func(f *pflag.FlagSet) {
 			f.String(flag, "", "assign the "+flag+" with this `NAME`; an empty value removes it")
 			mayBeEmpty(f, flag)
+			annotate(f, namesKind, kindOfWord(flag).param, flag)
 		},
 		run: func(s *session) error {
 			if s.text(flag) == "" {

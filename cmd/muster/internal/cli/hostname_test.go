@@ -8,7 +8,6 @@ import (
 func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.ok("env create Prod")
 	sh.ok("host create Prod/web1")
 	sh.ok("setting set zone eu --host Prod/web1 --detach")
@@ -19,7 +18,7 @@ func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 
 	sh.ok("host timeline " + name)
 	sh.ok("host delete " + name)
-	if left := sh.ok("host list * -o name"); left != "web1\n" {
+	if left := sh.ok("host list * -o name"); left != "Dev/web1\n" {
 		t.Errorf("left: %q", left)
 	}
 }
@@ -41,21 +40,21 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("env create Prod")
 	for line, want := range map[string]string{
-		"host show web1 --env Prod":                  "did you mean Dev/web1?",
-		"host show Dev/web1 --env Prod":              "omit --env",
-		"app install web web* --env Dev --detach":    "pass -l 'web*'",
-		"inventory packages openssl<3":               "--older-than",
-		"inventory packages opensl":                  "no host has reported",
-		"rollout list --host HOST --since yesterday": "muster rollout list",
-		"host pause Dev/web1 --for 2d":               "paused host",
-		"host pause Dev/web1 --for 2x":               "30m, 2h or 7d",
-		"host reapply Dev/web1 web --detach":         "which file of web?",
-		"drift list --diff":                          "specify HOST",
-		"drift list Dev/web1 --by host":              "pass -l name:web1",
-		"drift list Dev/web1 -l app:web":             "specify HOST or -q, not both",
-		"drift list --waived Prod/web1":              `no host "web1"`,
-		"inventory run Dev/web1 ps -n all":           "which hosts?",
-		"inventory run Dev/web1 ps -c facts":         "name one command",
+		"host show web1 --env Prod":               "did you mean Dev/web1?",
+		"host show Dev/web1 --env Prod":           "omit --env",
+		"app install web web* --env Dev --detach": "pass -l 'web*'",
+		"inventory packages openssl<3":            "--older-than",
+		"inventory packages opensl":               "no host has reported",
+		"rollout dismiss 3":                       "pass --host",
+		"host pause Dev/web1 --for 2d":            "paused host",
+		"host pause Dev/web1 --for 2x":            "30m, 2h or 7d",
+		"host reapply Dev/web1 web --detach":      "which file of web?",
+		"drift list --diff":                       "specify HOST",
+		"drift list Dev/web1 --by host":           "pass --selector name:web1",
+		"drift list Dev/web1 -l app:web":          "specify HOST or --selector, not both",
+		"drift list --waived Prod/web1":           `no host "web1"`,
+		"inventory run Dev/web1 ps -n all":        "which hosts?",
+		"inventory run Dev/web1 ps -c facts":      "name one command",
 	} {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)

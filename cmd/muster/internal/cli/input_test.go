@@ -21,12 +21,12 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 	before := sh.db.Local().Index()
 	for line, says := range map[string]string{
 		"setting set k v --env Dev --host= --detach":       "--host is empty",
-		"setting set k v --env= --detach":                  "or --no-environment for the organization",
+		"setting set k v --env= --detach":                  "--env is empty",
 		"host label x=y -l * --env= --detach":              "--env is empty",
 		"host create h --env Dev --platform=":              "--platform is empty",
 		"setting set k v --canary h2 --canary h3 --detach": "--canary is given more than once",
-		"env edit Dev": "change what?",
-		"comodit export --dry-run " + sh.dir + "/exported": "has no dry run",
+		"env edit": "needs ENVIRONMENT",
+		"comodit export --dry-run " + sh.dir + "/exported": "unknown flag",
 	} {
 		sh.expect(line, exitUsage, says)
 	}
@@ -41,7 +41,7 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 	}
 
 	sh.ok("env edit Dev --description=")
-	sh.expect("env list --dry-run", exitDone, "warning: --dry-run has no effect here")
+	sh.expect("user list --org acme", exitDone, "warning: --org has no effect here")
 }
 
 func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
@@ -54,18 +54,18 @@ func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	sh.expect("user list --password-file "+sh.env["MUSTER_PASSWORD_FILE"], exitDone, "--password-file has no effect here")
 }
 
-func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
+func TestNoHandlersCountsForSettingsOfRoles(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("app install web web1 --env Dev --detach")
 	sh.ok("rollout cancel 0 --host Dev/web1") // or the settings would become part of this unsent change
-	sh.ok("host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]"))
+	sh.ok("role create G -l name:web1 --detach")
 	changes := func() int { return len(strings.Fields(sh.ok("rollout list --host Dev/web1 -o name --state open"))) }
 	before := changes()
-	sh.ok("setting set greeting a --hostgroup G --no-handlers --detach")
-	sh.ok("setting delete greeting --hostgroup G --no-handlers --detach")
+	sh.ok("setting set greeting a --role G --no-handlers --detach")
+	sh.ok("setting delete greeting --role G --no-handlers --detach")
 	without := changes()
-	sh.ok("setting set greeting b --hostgroup G --detach")
+	sh.ok("setting set greeting b --role G --detach")
 	if without != before || changes() != before+1 {
 		t.Errorf("%d changes with --no-handlers, then %d", without, changes())
 	}
@@ -86,8 +86,8 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 
 	sh.ok("distribution create other")
 	sh.expect("distribution edit other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
-		exitFailed, "use muster parameter")
-	sh.expect("host edit web1 --env Dev --app web", exitFailed, "use muster app install")
+		exitFailed, "use muster apply")
+	sh.expect("host edit web1 -f "+sh.file("h.yaml", "applications: [web]"), exitFailed, "use muster app install")
 	sh.expect("app edit web -f "+sh.file("lock.json", `{"locked": true}`)+" --detach",
 		exitDone, `warning: only the server sets "locked"`)
 }
@@ -132,8 +132,8 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 func TestYAMLInBracesIsAccepted(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	if got := sh.ok("setting set -o jsonpath={.property} -f " +
-		sh.file("ip.yaml", "{key: ip, property: ip.eth0}") + " --detach"); got != "ip.eth0\n" {
+	sh.ok("setting set ip -f " + sh.file("ip.yaml", "{key: ip, property: ip.eth0}"))
+	if got := sh.ok("setting show ip -o jsonpath={.property}"); got != "ip.eth0\n" {
 		t.Error(got)
 	}
 }
@@ -143,8 +143,8 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("app install web web1 --env Dev --detach")
 	printed := sh.ok("setting set greeting" + sh.secretFile() + " --detach")
-	printed += sh.ok("api POST organizations/{org}/applications/web" + sh.secretFile() +
-		"/parameters --field name=P --field key=p")
+	printed += sh.ok("api POST organizations/{org}/applications/web/parameters --field name=P --field key=p" +
+		sh.secretFile() + " -o name")
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "{serverName: example.org, token: planted}"))
 	for _, line := range []string{
 		"notification webhook show hook -o json", "notification webhook edit hook --hostname example.net -o json",
@@ -205,7 +205,8 @@ func TestWaitFollowsARenamedHost(t *testing.T) {
 	proxy := httputil.NewSingleHostReverseProxy(api)
 	proxy.ModifyResponse = func(r *http.Response) error {
 		if r.Request.Method == http.MethodPost {
-			sh.expect("host move Dev/web1 Prod -f "+sh.file("name.yaml", "name: renamed")+" --detach", exitDone, "")
+			sh.expect("api PUT organizations/{org}/environments/Dev/hosts/web1 --field name=renamed --field environment=Prod",
+				exitDone, "")
 			sh.expect("host create web1 --env Dev", exitDone, "")
 		}
 

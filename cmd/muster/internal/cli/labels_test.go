@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLabelsAreEditedClonedAndAppliedFromFolder(t *testing.T) {
+func TestLabelsAreEditedClonedAndImported(t *testing.T) {
 	sh := newShell(t).seed()
 	expect := func(host, want string) {
 		t.Helper()
@@ -23,6 +23,6 @@ func TestLabelsAreEditedClonedAndAppliedFromFolder(t *testing.T) {
 	sh.ok("comodit export " + dir)
 	sh.ok("host label web1 version=2,more= --env Dev --detach")
 	expect("web1", "more=,role=web,version=2")
-	sh.ok("apply " + dir + " --detach")
-	expect("web1", "role=web,version=1")
+	sh.ok("comodit import " + dir + " --org copy")
+	expect("web1 --org copy", "role=web,version=1")
 }

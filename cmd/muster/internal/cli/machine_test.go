@@ -32,11 +32,11 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 	}
 
 	for line, want := range map[string]string{
-		"start h":                     "requested: start machine",
-		"start h --wait":              "done: start machine",
-		"reboot h --wait":             "done: reboot machine",
-		"provision h --wait":          "done: provision machine",
-		"stop h --wait --timeout 1ms": "see muster machine show h",
+		"start h --detach":     "requested: start machine",
+		"start h":              "done: start machine",
+		"reboot h":             "done: reboot machine",
+		"provision h":          "done: provision machine",
+		"stop h --timeout 1ms": "see muster machine show h",
 	} {
 		root := Root("dev", func(k string) string { return sh.env[k] })
 		root.SetArgs(strings.Fields("machine " + line + " --env e"))

@@ -33,7 +33,7 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `did you mean "template"?`,
 		"app edit web -f " +
 			sh.file("more.yaml", "handlres: []") + " --detach": `did you mean "handlers"?`,
-		"apply " + dir + " --detach": `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
+		"comodit import " + dir: `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: exit %d, %q, want %q", line, code, errs, want)

@@ -94,13 +94,11 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"host list --env Dev -o name", "web1\n"},
 		{"host create web2 --env Dev --description d -o name", "web2\n"},
 		{"app list -o name", "web\n"},
-		{"api GET organizations/{org}/applications/web/files",
-			"NAME  PATH       OWNER  GROUP  MODE\nmotd  /etc/motd  root   root   644\n"},
 		{"app show web --download motd", "hello ${greeting!}\n"},
-		{"api POST organizations/{org}/applications/web/parameters --field name=Greeting -o name --field key=greeting",
-			"Greeting\n"},
-		{"api GET organizations/{org}/applications/web/parameters -o name", "Greeting\n"},
-		{"setting set domain -f " + sh.file("domain.json", `{"value": "example.org"}`) + " -o name --detach", "domain\n"},
+		{"api POST organizations/{org}/applications/web/parameters --field name=Greeting --field key=greeting",
+			"Greeting"},
+		{"api GET organizations/{org}/applications/web/parameters", "Greeting"},
+		{"setting set domain -f " + sh.file("domain.json", `{"value": "example.org"}`), ""},
 		{"setting set port 8080 --detach", ""},
 		{"setting set text 8080 --string --env Dev --detach", ""},
 		{"setting list", "KEY     VALUE        LINK  PROPERTY  HOSTS  PROBLEM\ndomain  example.org\nport    8080\n"},
@@ -165,7 +163,6 @@ func TestOutputCanBeCreated(t *testing.T) {
 func TestWaitAndExitCodes(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	stop := sh.agent("")
 	if out := sh.ok("app install web web1"); out != "" {
 		t.Errorf("install prints %q", out)
@@ -220,7 +217,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"host show nope", exitFailed, "nope"},
 		{"org create acme", exitConflict, "acme"},
 		{"org create a/b", exitFailed, "contains /"},
-		{"org show", exitUsage, "needs ORGANIZATION"},
+		{"org delete", exitUsage, "needs ORGANIZATION"},
 		{"organization frobnicate", exitUsage, "unknown command"},
 		{"org list --nope", exitUsage, "unknown flag"},
 		{"org list -o xml", exitUsage, "not \"xml\""},
@@ -231,7 +228,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},
 		{"org list --server http://127.0.0.1:1", exitUnreachable, "cannot be reached"},
-		{"org list --server nonsense", exitUsage, "must look like"},
+		{"org list --server ftp://nonsense", exitUsage, "must look like"},
 		{"org list --password-file " + sh.file("wrong", "x"), exitNotAllowed, "is wrong"},
 		{"org list --password-file " + sh.file("void", "\n"), exitUsage, "is empty"},
 	} {
@@ -396,25 +393,22 @@ func TestNewValueKeepsTheSchema(t *testing.T) {
 	}
 }
 
-// The environment of a variable or a login counts for settings as it does for hosts, and writes say where
-// they wrote.
-func TestEnvironmentOfAVariableCounts(t *testing.T) {
+func TestChangesSayWhichLevelTheyChanged(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.ok("setting set word -f " +
 		sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}") + " --detach")
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=A -f " + sh.file("a.yaml", "key: a"))
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=B -f " + sh.file("b.yaml", "key: b"))
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=C -f " + sh.file("c.yaml", "key: c"))
 	for _, c := range []struct{ line, done string }{
-		{"setting set a 1 --detach", "setting a of environment Dev: (none) -> 1"},
-		{"setting set a 2 --detach", "setting a of environment Dev: 1 -> 2"},
+		{"setting set a 1 --env Dev --detach", "setting a of environment Dev: (none) -> 1"},
+		{"setting set a 2 --env Dev --detach", "setting a of environment Dev: 1 -> 2"},
 		{"setting set b 1 --host web1 --detach", "setting b of host web1 of environment Dev: (none) -> 1"},
 		{"setting set c 1 --detach", "setting c: (none) -> 1"},
 		{"setting set word hunter2 --detach", "setting word: ********"},
 		{"group add users anna --env Dev", "updated group users of environment Dev"},
-		{"setting delete a --detach", "deleted setting a of environment Dev"},
+		{"setting delete a --env Dev --detach", "deleted setting a of environment Dev"},
 	} {
 		if _, errs, code := sh.run(c.line); code != exitDone || !strings.Contains("\n"+errs, "\nacme: "+c.done+"\n") {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
@@ -422,7 +416,6 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 	}
 
 	sh.ok("setting delete word --detach")
-	delete(sh.env, "MUSTER_ENVIRONMENT")
 	if got := sh.ok("setting list -o name") + sh.ok("group list users -o jsonpath={.users}"); got != "c\n[]\n" {
 		t.Errorf("of the organization: %q", got)
 	}

@@ -101,12 +101,8 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	defer f.Close() //nolint:errcheck // read only
 
 	unpack(t, f, dir)
-	if got, _, code := sh.run("plan " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
-		t.Errorf("the directory differs from where it is from: status %d, %s", code, got)
-	}
-
-	if got := sh.ok("apply " + dir + " --prune --detach"); got != "" {
-		t.Errorf("applying it to where it is from does %s", got)
+	if got := sh.ok("comodit import " + dir); got != "" {
+		t.Errorf("importing it to where it is from does %s", got)
 	}
 
 	id, err := age.NewScryptIdentity(pass)

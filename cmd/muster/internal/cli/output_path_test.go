@@ -116,7 +116,7 @@ func TestFirstSteps(t *testing.T) {
 	}
 
 	for _, line := range []string{
-		"nonsense", "app thumb nonsense", "host platform nonsense", "template nonsense", "env list extra",
+		"nonsense", "cluster key nonsense", "host service nonsense", "app nonsense", "env list extra",
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, "--help") {
 			t.Errorf("muster %s: %d %s", line, code, errs)

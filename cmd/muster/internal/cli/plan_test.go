@@ -41,10 +41,7 @@ func TestDryRun(t *testing.T) {
 		t.Errorf("what would be refused: %d %q", code, errs)
 	}
 
-	// Reads are as ever.
-	if got := sh.ok("host show web1 --env Dev -o name --dry-run"); got != "web1\n" {
-		t.Errorf("a read: %q", got)
-	}
+	sh.expect("host show web1 --dry-run", exitUsage, "unknown flag")
 }
 
 func TestWritePlan(t *testing.T) {
@@ -107,7 +104,7 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 func TestPlanNamesNoTables(t *testing.T) {
 	var b strings.Builder
 	writePlan(&b, &model.Plan{Objects: []model.PlanObjects{{Kind: "machinework.created", Count: 1}}})
-	if !strings.Contains(b.String(), "machine list --operations would be created: 1") {
+	if !strings.Contains(b.String(), "machine operation would be created: 1") {
 		t.Error(b.String())
 	}
 }
@@ -145,11 +142,9 @@ func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 	}
 
 	plan := planIn(t, e.ok("env create Lab --dry-run"))
-	e.expect("env list"+plan, exitDone, "--plan has no effect here")
+	e.expect("env list"+plan, exitUsage, "unknown flag --plan")
 	e.expect("env create Lab --plan 9f2c", exitFailed, "is not the id of a plan")
-	e.expect("cluster rotate-gossip-key"+plan, exitFailed, "no plan can bind it")
-	e.ok("comodit export " + e.dir + "/exported")
-	e.expect("apply "+e.dir+"/exported"+plan+" --detach", exitUsage, "no plan can bind it")
+	e.expect("cluster key rotate --gossip"+plan, exitUsage, "--plan")
 }
 
 func TestActionOnASelectionStopsForAnEditUntilItsNewPlanIsAccepted(t *testing.T) {
@@ -161,8 +156,8 @@ func TestActionOnASelectionStopsForAnEditUntilItsNewPlanIsAccepted(t *testing.T)
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
 	site.ExpectFiles("h01")
-	e.expect("rollout resume", exitConflict, "Dev/h01")
-	e.ok("rollout resume" + planIn(t, e.ok("rollout resume --dry-run")))
+	e.expect("rollout resume --detach", exitConflict, "Dev/h01")
+	e.ok("rollout resume --detach" + planIn(t, e.ok("rollout resume --dry-run")))
 	site.Settle()
 	site.ExpectFiles("h01", "edited")
 }

@@ -179,7 +179,7 @@ func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
 	e.ok(hotfix + " --canary h00")
 	hosts.Settle()
 	canceled := e.newestRevision()
-	e.ok("rollout cancel")
+	e.ok("rollout cancel --detach")
 
 	e.edit("muster.yaml", "broken", "hello")
 	e.commit("Restore the greeting")
@@ -205,7 +205,7 @@ func TestUnfinishedPromotionIsNamed(t *testing.T) {
 	hosts.Settle()
 	expectPrinted(e.shell, "promote", "Unfinished in Alpha: Promote", "stopped", "commit "+commit[:7])
 	e.expect("promote Alpha --yes --detach", exitConflict, "has not succeeded on all hosts of Alpha")
-	expectPrinted(e.shell, "rollout cancel", "the next promotion is refused")
+	expectPrinted(e.shell, "rollout cancel --detach", "the next promotion is refused")
 
 	e.edit("muster.yaml", "broken", "hi")
 	e.commit("Correct the greeting")

@@ -32,7 +32,6 @@ func answering(t *testing.T, answers map[string]string) *shell {
 		"XDG_CONFIG_HOME":      sh.dir,
 		"MUSTER_SERVER":        server.URL + "/api",
 		"MUSTER_ORG":           "o",
-		"MUSTER_ENVIRONMENT":   "e",
 	}
 
 	return sh
@@ -64,7 +63,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		},
 		"drift": {"a resource has drifted", "muster drift list drift --env e --org o"},
 	} {
-		out, errs, code := sh.runArgs("host", "show", host)
+		out, errs, code := sh.runArgs("host", "show", "--env", "e", host)
 		for _, text := range want {
 			if code != exitDone || !strings.Contains(out+errs, text) {
 				t.Errorf("%s: exit status %d, %s%s; want %q", host, code, out, errs, text)
@@ -81,7 +80,7 @@ func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
 	})
 
-	if _, errs, _ := sh.run("host show h"); !strings.Contains(errs,
+	if _, errs, _ := sh.run("host show e/h"); !strings.Contains(errs,
 		"no such package\nchange 7: later tasks that were skipped: 9\n") {
 		t.Error(errs)
 	}
@@ -107,7 +106,7 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	root := Root("dev", func(k string) string { return sh.env[k] })
 	var errs bytes.Buffer
 	root.SetErr(&errs)
-	root.SetArgs([]string{"rollout", "show", "--host", "web1", "--follow"})
+	root.SetArgs([]string{"rollout", "show", "--host", "e/web1", "--follow"})
 	if err := root.ExecuteContext(ctx); err == nil || !strings.Contains(errs.String(), "change 7 waits: "+offline) {
 		t.Errorf("%v: %s", err, &errs)
 	}

@@ -62,9 +62,9 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 	expectPrinted(sh, "revision diff "+bad, "  -value: world\n  +value: broken\n")
 	expectPrinted(sh, "host show h01 --env Dev", "behind by revision "+bad, "the rollout is stopped")
 
-	sh.ok("rollout cancel")
+	sh.ok("rollout cancel --detach")
 	hosts.Settle()
-	expectPrinted(sh, "host show h00 --env Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad+" --detach")
+	expectPrinted(sh, "host show h00 --env Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad)
 	expectPrinted(sh, "revert "+bad+" --dry-run", "Nothing was done", "hello world", "--plan ")
 
 	stdout, stderr, code := sh.run("revert " + bad + " --detach")
@@ -72,7 +72,7 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 		t.Errorf("without a confirmation: exit %d, %s%s", code, stdout, stderr)
 	}
 
-	revert := revise(sh, "revert "+bad+" --yes --org acme")
+	revert := revise(sh, "revert "+bad+" --yes --org acme --detach")
 	hosts.Settle()
 	hosts.ExpectFiles("h00", "hello world", "hello broken", "hello world")
 	hosts.ExpectFiles("h01", "hello world")

@@ -6,15 +6,13 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// --wait waits for the changes of a write on many hosts, with any node, and the exit status has their result.
+// A command waits for the changes of a write on many hosts, with any node, and the exit status has their result.
 func TestWaitForRollout(t *testing.T) {
 	const (
 		pending = `{"processed": 1, "failed": 0, "pending": 2, "failures": []}`
@@ -49,7 +47,6 @@ func TestWaitForRollout(t *testing.T) {
 			"Dev/web1, change 4 waits: agent offline"},
 		{"app edit web -f " + doc, "c1.c2", []string{pending, signal}, exitFailed,
 			"interrupted while waiting; the work continues"},
-		{"host group edit g -f " + doc, "i1", []string{well}, exitDone, ""},
 		{"env edit e -f " + doc, "i1", []string{badly}, exitTasksFailed, ""},
 		{"reboot web1 --env e --check false", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
 		{"reboot web1 --env e --soak 1m", "c1", []string{pending, well}, exitDone, ""},
@@ -104,7 +101,7 @@ func TestWaitForRollout(t *testing.T) {
 			t.Errorf("%s: status %d, %s; want %d, %q", c.line, code, &said, c.code, c.says)
 		}
 
-		follows := strings.Contains(c.line, "--wait") && c.plan != ""
+		follows := !strings.Contains(c.line, "--detach") && c.plan != ""
 		if follows != (asked > 0) && c.code != exitWaitOver { // whose time may be over before it asks
 			t.Errorf("%s: asked %d times for what it caused", c.line, asked)
 		}
@@ -134,9 +131,9 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"app install a --detach":           `"install","application":"a"`,
 		"app uninstall a --purge --detach": `"remove","application":"a","purge":true`,
 		"host reapply":                     `"reapply"`,
-		"app run-handler h a --detach":     `"handler","application":"a","handler":"h"`,
+		"app run-handler a h":              `"handler","application":"a","handler":"h"`,
 		"host reapply a f --detach":        `"reapply","resource":"applications/a/files/f"`,
-		"patch a --package --detach":       `"package","application":"a","name":"p","verb":"update"`,
+		"patch --app a --package p":        `"package","application":"a","name":"p","verb":"update"`,
 		"agent upgrade":                    `"upgrade","for":"2m0s"`,
 		"machine stop":                     `"power","verb":"stop"`,
 		"machine pause":                    `"power","verb":"pause"`,
@@ -147,7 +144,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"setting set k 3.10 --detach":      `"set","key":"k","value":"3.10"`,
 		"drift reapply":                    `"reapply-drift"`,
 	} {
-		out := sh.ask(line + " -l h* --batch 2")
+		out := sh.ask(line + " -l h* --batch 2 --detach")
 		if len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)
 		}
@@ -176,68 +173,10 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		t.Fatalf("one of two selectors is lost: %s", out)
 	}
 
-	for _, line := range []string{"app install h a -l h* --detach", "setting set k v --host h -l h* --detach"} {
-		if out := sh.ask(line); !strings.Contains(out, "not both") {
+	for _, line := range []string{"app install a h -l h*", "setting set k v --host h -l h*"} {
+		if out := sh.ask(line); !strings.Contains(out, "not both") && !strings.Contains(out, "cannot be combined") {
 			t.Errorf("%s: %s", line, out)
 		}
-	}
-}
-
-func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
-	expectPacedApply(t, "--max-failures 2", "", 2)
-}
-
-func TestApplyStopsAtTheDefaultLimitOfTheOrganization(t *testing.T) {
-	expectPacedApply(t, "", `{"batch": "1"}`, 1)
-	expectPacedApply(t, "", `{"batch": "1", "maxFailures": 2}`, 2)
-	expectPacedApply(t, "--batch all", `{"batch": "1"}`, 3)
-}
-
-// expectPacedApply applies three objects whose hosts fail, and checks how many are written. defaults are the
-// organization's waves.
-func expectPacedApply(t *testing.T, flags, defaults string, want int) {
-	t.Helper()
-	writes := make(chan string, 10)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Query().Has("dry_run"):
-		case r.Method != http.MethodGet:
-			writes <- r.URL.Path
-			w.Header().Set(spec.HeaderRollout, strings.Repeat("a", len(writes)))
-		case defaults != "" && strings.HasSuffix(r.URL.Path, "/organizations/o"):
-			_, _ = io.WriteString(w, `{"name": "o", "waves": `+defaults+`}`)
-			return
-		case !strings.Contains(r.URL.Path, "/rollouts/"):
-			w.WriteHeader(http.StatusNotFound)
-		}
-
-		_, _ = io.WriteString(w, `{"state": "failed", "failed": 1}`)
-	}))
-	defer server.Close()
-
-	sh := &shell{t: t, dir: t.TempDir()}
-	dir := t.TempDir()
-	sh.env = map[string]string{
-		"MUSTER_SERVER":        server.URL + "/api",
-		"MUSTER_USER":          "u",
-		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
-		"MUSTER_ORG":           "o",
-	}
-
-	for _, name := range []string{"a", "b", "c"} {
-		folder := filepath.Join(dir, "environments", name)
-		if err := os.MkdirAll(folder, 0o700); err != nil {
-			t.Fatal(err)
-		}
-
-		if err := os.WriteFile(filepath.Join(folder, "definition.json"), []byte(`{"name": "`+name+`"}`), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	if out := sh.ask("apply " + dir + " " + flags + " --detach"); len(writes) != want ||
-		strings.Contains(out, "hosts have failed") != (want < 3) {
-		t.Errorf("%d writes, want %d: %s", len(writes), want, out)
 	}
 }
 

@@ -75,8 +75,7 @@ func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) 
 	sh.ok("setting set key -f " + sh.file("sealed.yaml", "sealed: "+text) + " --detach")
 	sh.ok("setting set peers --hosts label.a:b --detach")
 	sh.ok("comodit export --with-secrets " + folder)
-	sh.ok("org create other")
-	sh.ok("apply " + folder + " --org other --detach")
+	sh.ok("comodit import " + folder + " --org other")
 	if got := sh.ok("setting show key --org other --show-secrets -o jsonpath=$.value"); got != "hunter2\n" {
 		t.Errorf("the copy is %q", got)
 	}
@@ -122,8 +121,8 @@ func TestSetMakesSecretsThatOnlyShowSecretsPrints(t *testing.T) {
 
 	sh.expect("setting set k --detach", exitUsage, "the value is missing")
 	sh.expect("secret set k --generate 16 --detach", exitUsage, "omit the value")
-	sh.expect("secret set k --hosts * --detach", exitUsage, "not both")
-	sh.expect("secret set k --generate -l name:web1 --detach", exitUsage, "omit -l")
+	sh.expect("secret set k value --generate", exitUsage, "omit the value")
+	sh.expect("setting set k --hosts * -l name:web1", exitUsage, "omit --selector")
 }
 
 func TestSiteResolvesListsAndSharedSecretsWithinItsPlan(t *testing.T) {

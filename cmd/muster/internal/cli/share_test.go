@@ -16,7 +16,6 @@ func TestRefusedInstallationNamesTheCommandThatSharesItsSecret(t *testing.T) {
 	e.ok("env edit Dev --isolated")
 	e.expect("app install billing Dev/h00 --detach", exitNotAllowed, "muster secret share stripe_key --with Dev")
 
-	e.env["MUSTER_ENVIRONMENT"] = "Dev" // it must not choose the secret
 	e.ok("secret share stripe_key --with Dev")
 	if plan := e.ok("app install billing h00 --dry-run"); !strings.Contains(plan, "New secrets: h00 receives acme/stripe_key") {
 		t.Errorf("the plan is %s", plan)
@@ -39,7 +38,6 @@ func TestShareNamesASecretAtEveryLevel(t *testing.T) {
 	for level, path := range map[string]string{
 		"--env Dev":                         "environments/Dev",
 		"--role s":                          "roles/s",
-		"--hostgroup G":                     "hostgroups/G",
 		"--platform cloud":                  "platforms/cloud",
 		"--host Dev/web2":                   "environments/Dev/hosts/web2",
 		"--host Dev/web2 --app web":         "environments/Dev/hosts/web2/applications/web",

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
@@ -110,7 +111,12 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	err := run(sh.t.Context(), root, args)
+
+	// Commands wait by default, so a missing --detach would otherwise block the test for minutes.
+	ctx, cancel := context.WithTimeout(sh.t.Context(), 30*time.Second)
+	defer cancel()
+
+	err := run(ctx, root, args)
 	if err != nil && !errors.Is(err, errDifferences) {
 		fmt.Fprintln(&errs, err)
 	}

@@ -114,7 +114,7 @@ func TestApplyRefusesCheckoutWithoutLastAppliedCommit(t *testing.T) {
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.commit("Edit the template")
 	e.refuses("", exitConflict, "from commit "+hotfix[:7]+" (Fix the greeting), which this checkout does not contain")
-	e.expect("diff "+e.folder, exitDone, "muster apply would be refused --detach")
+	e.expect("diff "+e.folder, exitDone, "muster apply would be refused")
 	e.expect("plan -o markdown "+e.folder, exitConflict, "does not contain")
 
 	// Having fetched the commit is not enough.
@@ -212,7 +212,7 @@ func TestApplyRestoresCanceledRevisionOnlyWithOverride(t *testing.T) {
 	site.Failing = []string{"h00"}
 	e.edit("muster.yaml", "hello", "bad")
 	e.expectWhile(site.Settle, "apply "+e.folder+" --canary h00", exitTasksFailed, "the canary failed")
-	e.ok("rollout cancel")
+	e.ok("rollout cancel --detach")
 	site.Settle()
 	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "")
 	e.refuses("", exitConflict, "which was canceled")

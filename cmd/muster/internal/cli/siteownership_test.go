@@ -165,7 +165,8 @@ environments:`)
 
 	// The mark is not a part of the configuration.
 	e.unchanged()
-	e.ok("notification webhook edit chat -f " + e.file("chat.json", `{"description": "edited", "site": "shop"}`))
+	e.ok("api PUT organizations/{org}/webhooks/chat -f " + e.file("chat.json",
+		`{"description": "edited", "site": "shop"}`))
 	org, _ := e.ids()
 	if hook := lookup.All[model.WebhookRow](e.db.Local(), org)[0]; hook.Document.Site != "" {
 		t.Errorf("the webhook is stored as %s", model.ToJSON(hook))

@@ -33,7 +33,7 @@ func TestApplyDoesNotCreateCanceledObjectsAgain(t *testing.T) {
 		e, site := shop(t, 2)
 		e.writeSite(append(files, "muster.yaml", strings.Split(shopFile, "hosts:")[0])...)
 		number := e.applyToCanary(site)
-		e.ok("rollout cancel")
+		e.ok("rollout cancel --detach")
 		e.refuses("", exitConflict, what+" from revision "+number)
 		e.expect("diff "+e.folder, exitDone, "would be refused: ")
 
@@ -50,7 +50,7 @@ func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
 	e, site := shop(t, 2)
 	e.edit("muster.yaml", "hello", "bad")
 	number := e.applyToCanary(site)
-	e.ok("rollout cancel")
+	e.ok("rollout cancel --detach")
 	site.Settle()
 	e.edit("muster.yaml", "bad", "hello")
 	advice := "is still on Dev/h00: run muster revert " + number
@@ -69,7 +69,7 @@ func TestDiffFailsWhileARevertHasNotReachedAnOfflineHost(t *testing.T) {
 	e, site := shop(t, 2)
 	e.edit("muster.yaml", "hello", "bad")
 	number := e.applyToCanary(site)
-	e.ok("rollout resume")
+	e.ok("rollout resume --detach")
 	site.Settle()
 	site.SetOnline("h01", false)
 	e.ok("revert --yes " + number + " --detach")
@@ -92,7 +92,7 @@ func TestApplyDoesNotSpreadAnUnreleasedSettingThatLeftTheSite(t *testing.T) {
 		t.Errorf("apply prints %q, want %q", got, want)
 	}
 
-	e.ok("rollout resume")
+	e.ok("rollout resume --detach")
 	site.Settle()
 	site.ExpectFiles("h01", "hello v1 82")
 

@@ -91,7 +91,7 @@ func suggestionFor(cmd *cobra.Command, next []string) string {
 	}
 
 	required, _, _ := strings.Cut(cmd.Use, " [")
-	return cmd.Parent().CommandPath() + " " + strings.ReplaceAll(required, "[=VALUE]", "=VALUE")
+	return cmd.Parent().CommandPath() + " " + strings.NewReplacer("[=VALUE]", "=VALUE", "...", "").Replace(required)
 }
 
 // unknownCommand returns the error for a command that doesn't exist, with at least one suggestion.

@@ -10,16 +10,16 @@ func TestTemplatePreview(t *testing.T) {
 	good := sh.file("good.tpl", "host ${_host.name}\n")
 	bad := sh.file("bad.tpl", "a\n${nope}\n")
 	marked := sh.file("marked.tpl", "##_host.name## ${HOME}")
-	where := " web1 --env Dev --template "
-	if got := sh.ok("template preview" + where + good); got != "host web1\n" {
+	where := " --host web1 --env Dev --template "
+	if got := sh.ok("app render" + where + good); got != "host web1\n" {
 		t.Errorf("got %q", got)
 	}
 
-	if got := sh.ok("template preview" + where + marked + " --start ## --end ##"); got != "web1 ${HOME}" {
+	if got := sh.ok("app render" + where + marked + " --start ## --end ##"); got != "web1 ${HOME}" {
 		t.Errorf("with marks: %q", got)
 	}
 
-	if out, errs, code := sh.run("template preview" + where + bad); code == 0 || out != "" ||
+	if out, errs, code := sh.run("app render" + where + bad); code == 0 || out != "" ||
 		!strings.Contains(errs, "line 2, column 3") {
 		t.Errorf("a template that fails: %d %q %q", code, out, errs)
 	}
@@ -51,7 +51,7 @@ files:
 		}
 	}
 
-	expands("--app motd", "team[a]", "a on web1")
+	expands("motd", "team[a]", "a on web1")
 	if got := sh.ok("app render motd --host web1 --env Dev"); strings.Contains(got, "canPull") ||
 		strings.Contains(got, "[]") {
 		t.Errorf("empty fields are printed:\n%s", got)
@@ -61,7 +61,7 @@ files:
 		"  - {name: new, path: /new, content: fresh}\n")
 	expands("-f "+v2, "b on web1", "fresh")
 	sh.ok("app edit -f " + v2 + " --detach")
-	expands("--app motd", "b on web1", `mode: "600"`, "fresh")
+	expands("motd", "b on web1", `mode: "600"`, "fresh")
 	shown := sh.ok("app show motd")
 	if !strings.Contains(shown, "content: ${item} on ${_host.name}") {
 		t.Errorf("show prints\n%s", shown)

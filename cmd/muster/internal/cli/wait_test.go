@@ -181,7 +181,7 @@ func TestCancelNamesTheHostsThatStayAhead(t *testing.T) {
 	site.Lead()
 	site.Work()
 	e.ok("rollout pause")
-	expectPrinted(e.shell, "rollout cancel", "): canceled\n", "  Dev/h00\n", "muster revert "+number+" --detach")
+	expectPrinted(e.shell, "rollout cancel --detach", "): canceled\n", "  Dev/h00\n", "muster revert "+number)
 	site.Settle()
 	expectPrinted(e.shell, "host list name:h00 -o json", "not-applied", "canceled rollout")
 	if listed := e.ok("revision list --host Dev/h01"); strings.Contains(listed, "canceled") {
@@ -264,7 +264,7 @@ func TestTimelineOmitsCanceledEditThatNeverArrived(t *testing.T) {
 	e.edit("muster.yaml", "hello", "broken")
 	e.ok("apply " + e.folder + " --canary h00 --detach")
 	site.Settle()
-	e.ok("rollout cancel")
+	e.ok("rollout cancel --detach")
 	site.Settle()
 	expectPrinted(e.shell, "host timeline Dev/h00", `greeting "hello" -> "broken"`)
 	if timeline := e.ok("host timeline Dev/h01"); strings.Contains(timeline, "broken") {
