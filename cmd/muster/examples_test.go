@@ -77,7 +77,7 @@ func parse(root *cobra.Command, args []string) (*cobra.Command, error) {
 		return cmd, nil
 	}
 
-	// Without any arguments, the flag set keeps those of the previous line.
+	// Without any arguments, the flag set keeps the arguments of the previous line.
 	if len(rest) == 0 {
 		return cmd, cmd.ValidateArgs(nil)
 	}

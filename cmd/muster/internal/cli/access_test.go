@@ -152,7 +152,7 @@ func TestUnchangedSealedSecretDoesNotDifferForAnAuthor(t *testing.T) {
 	sh.ok("group remove admin bob")
 	sh.ok("group add authors bob")
 	seal := func(level string) string { return sh.typing("hunter2", "secret seal token "+level) }
-	inOrganization := seal("--no-environment")
+	inOrganization := seal("")
 	inDev := seal("--env Dev")
 	text := func(description, sealed string) string {
 		return "site: ops\norganization: acme\nsettings:\n  token: " + inOrganization +

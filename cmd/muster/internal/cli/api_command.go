@@ -22,7 +22,7 @@ func apiCommand() command {
 ComodIT's host groups. The server describes all routes at /api/docs.
 
 PATH starts below /api, and may have a query. {org} in it stands for your organization. The command does not wait for
-hosts. To preview a change, add ?dry_run=true to the path.`,
+hosts, and does not mask secrets. Add ?dry_run=true to the path to preview a change, and ?obfuscate=true for masks.`,
 		example: `  muster api GET organizations/{org}/hostgroups
   muster api POST organizations/{org}/hostgroups -f frontends.yaml
   muster api PUT organizations/{org}/hostgroups/frontends --field description=Shop

@@ -14,7 +14,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	stop := sh.agent("")
 	sh.ok("app install web web1")
 	sh.ok("setting set greeting hello")
-	sh.ok("setting set greeting hi")
+	sh.ok("setting set greeting hi --env Dev")
 	sh.ok("setting set unrelated 1 --detach")
 	sh.ok("app edit web --upload motd=" + sh.file("new.ftl", "now ${greeting!}\n") + " --detach")
 	sh.ok("rollout show --host web1 --follow")

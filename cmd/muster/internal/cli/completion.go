@@ -56,7 +56,7 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {
 			// An argument that is not in the route's path is completed by its word in the usage line, such as HOST.
 			if len(args) >= inPath {
-				return s.namesOf(kindOfWord(words[len(args)]))
+				return s.namesForWord(words[len(args)])
 			}
 
 			op := client.Op{Name: c.route}
@@ -68,6 +68,24 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 			return s.namesBefore(op, inPath)
 		})
 	}
+}
+
+// namesForWord returns the completions for an argument, given its word in the usage line.
+func (s *session) namesForWord(word string) []string {
+	switch word {
+	case "HANDLER": // follows APPLICATION
+		return s.parts("{app}/handlers")
+	case "GROUP":
+		op := client.Op{Name: "groups.list"}
+		op.Level, _ = flagLevel(s) // it never fails
+		if s.fill(&op, nil) != nil {
+			return nil
+		}
+
+		return s.names(op, "name")
+	}
+
+	return s.namesOf(kindOfWord(word))
 }
 
 // completeFrom returns the names that begin with the typed text. Errors are ignored.

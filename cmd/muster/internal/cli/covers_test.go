@@ -208,6 +208,10 @@ func commandLines(file string) map[string]string {
 func detachLines(lines map[string]string) {
 	root := Root("dev", func(string) string { return "" })
 	for row, line := range lines {
+		if line == "muster promote" || strings.HasSuffix(line, "--diff") { // these only read
+			continue
+		}
+
 		cmd, rest, _ := root.Find(strings.Fields(strings.TrimPrefix(line, "muster ")))
 		if cmd.ParseFlags(append(rest, "--detach")) == nil && cmd.ValidateArgs(cmd.Flags().Args()) == nil {
 			lines[row] += " --detach"

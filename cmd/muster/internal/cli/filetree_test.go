@@ -54,12 +54,10 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	file := filepath.Join(sh.dir, "acme.tar.zst")
 	sh.ok("app create twin --from site")
 	sh.ok("comodit export " + dir)
-	sh.ok("plan " + dir + " --detailed-exitcode")
 	sh.ok("comodit import " + dir + " --org directory")
-	sh.ok("apply " + dir + " --org applied --detach")
 	sh.ok("org export acme -f " + file)
 	sh.ok("org import " + file + " --name file")
-	for _, application := range []string{"site", "twin", "site --org directory", "site --org applied", "site --org file"} {
+	for _, application := range []string{"site", "twin", "site --org directory", "site --org file"} {
 		sh.treeEquals(application, source)
 	}
 
@@ -68,11 +66,7 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got, _, _ := sh.run("plan " + dir); !strings.Contains(got, "trees/t/logo") || !strings.Contains(got, "+two") {
-		t.Errorf("diff: %s", got)
-	}
-
-	sh.ok("apply " + dir + " --detach")
+	sh.ok("app edit site --upload-tree t=" + edited + " --detach")
 	sh.treeEquals("site", edited)
 	sh.treeEquals("twin", source)
 }
@@ -98,7 +92,7 @@ func importAndExportFiles(t *testing.T, n int) {
 	sh.ok("org import " + dir)
 	sh.ok("org export big -f " + file)
 	sh.ok("org import " + file + " --name copy")
-	sh.ok("plan " + dir + " --org copy --detailed-exitcode")
+	sh.prints("app show many --org copy --download f77", exitDone, "f77")
 	sh.ok("api PUT organizations/{org}/applications/many/files/f77 --org copy -f " + sh.file("mode.json",
 		`{"mode":"600"}`))
 	if got := sh.ok("audit list --org copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -32,6 +33,8 @@ func flagsThatNeedData() map[string]string {
 		"help":   "cobra handles it", "yes": "it answers a question, if there is one",
 		"setting set --json":     "1 is JSON without it, too",
 		"session play --speed":   "it needs a recording and a terminal",
+		"login --org":            "it is stored in the context",
+		"host inspect --output":  "it applies to the state of a resource",
 		"login --code":           "it is sent in a header",
 		"comodit export --force": "it needs an earlier export: TestFolderRoundTrip",
 		"apply --force":          "it needs a site: TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected",
@@ -216,6 +219,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
 	exempt := flagsThatNeedData()
+	refusal := regexp.MustCompile(`more than once|not both|cannot be combined|requires --`)
 	seen := map[string]bool{}
 	tried := 0
 	for _, line := range probeLines(p.root, sh.file("file", "{}\n")) {
@@ -230,8 +234,8 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			name := "--" + f.Name
 			key := path + " --" + f.Name
-			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) ||
-				(seen[key] && f.Value.Type() != "bool") {
+			isOnLine := slices.Contains(line, name) || slices.Contains(line, name+"=") || slices.Contains(line, "-"+f.Shorthand)
+			if exempt[f.Name]+exempt[key] != "" || isOnLine || (seen[key] && f.Value.Type() != "bool") {
 				return
 			}
 
@@ -257,7 +261,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 			}
 
 			_, got := p.run(cmd, usual, slices.Concat(line, []string{name + "=" + a, name + "=" + b})...)
-			if !strings.Contains(got, "more than once") && !strings.Contains(got, "not both") && !isRepeatable(unwatched(f)) {
+			if !refusal.MatchString(got) && !isRepeatable(unwatched(f)) {
 				t.Errorf("muster %s: the first of two values of %s is dropped", strings.Join(line, " "), name)
 			}
 		})

@@ -84,7 +84,7 @@ func (c command) allFlags() *pflag.FlagSet {
 	return all
 }
 
-// ownFlags returns the flags that have an effect on the command, without those of its variants.
+// ownFlags returns the flags that have an effect on the command, without the flags of its variants.
 func (c command) ownFlags() *pflag.FlagSet {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	if c.flags != nil {

@@ -143,15 +143,13 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("app install web web1 --env Dev --detach")
 	printed := sh.ok("setting set greeting" + sh.secretFile() + " --detach")
-	printed += sh.ok("api POST organizations/{org}/applications/web/parameters --field name=P --field key=p" +
-		sh.secretFile() + " -o name")
+	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=P --field key=p" + sh.secretFile())
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "{serverName: example.org, token: planted}"))
 	for _, line := range []string{
 		"notification webhook show hook -o json", "notification webhook edit hook --hostname example.net -o json",
 		"setting list", "setting show greeting", "setting list --all", "setting explain greeting", "setting list --effective",
 		"setting explain greeting --host Dev/web1 --app web", "org show acme -o json",
-		"org edit acme --description d -o json",
-		"api GET organizations/{org}/applications/web/parameters", "app list -o yaml",
+		"org edit acme --description d -o json", "app list -o yaml",
 	} {
 		printed += sh.ok(line)
 		if !strings.Contains(sh.ok(line+" --show-secrets"), "planted") {

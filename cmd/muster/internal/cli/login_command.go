@@ -16,6 +16,7 @@ func loginCommand() command {
 		use:    "login",
 		short:  "Log in, and store a token for the other commands",
 		access: offline,
+		raw:    true,
 		run:    logIn,
 		long: `Log in, and store the session's token in $XDG_CONFIG_HOME/muster/contexts.yaml, where only you can read
 it. Other commands use this login, unless flags or variables specify other credentials.

@@ -9,7 +9,7 @@ func notificationNoun() noun {
 		fields: []fieldFlag{
 			descriptionField(),
 			{name: "channel", field: "channel", help: "kind of channel"},
-			{name: "paused", field: "paused", help: "send no notices", boolean: true},
+			{name: "paused", field: "paused", help: "send no notifications", boolean: true},
 		},
 	}
 }
