@@ -67,7 +67,7 @@ function flags(values) {
     .join("");
 }
 
-/** command returns a command line of words and objects with flags. A name like "--server=x" comes after "--", so that it is no flag. */
+/** command returns a command line of words and objects with flags. A word that looks like a flag comes after "--". */
 export function command(...words) {
   const isFlags = (word) => typeof word === "object";
   const join = (parts) => parts.map((word) => (isFlags(word) ? flags(word) : ` ${shellWord(word)}`)).join("");
