@@ -59,7 +59,8 @@ func TestEditOfWhatASiteOwnsIsMarked(t *testing.T) {
 	s.Do("POST", "{O}/_apply", `{"site": "shop", "writes": [
 		{"method": "POST", "path": "/organizations/Owned/applications/", "body": {"name": "web"}},
 		{"method": "POST", "path": "/organizations/Owned/roles/", "body": {"name": "front", "q": "*"}},
-		{"method": "POST", "path": "/organizations/Owned/settings/", "body": {"key": "port", "value": 80}}]}`)
+		{"method": "PUT", "path": "/organizations/Owned/settings/?no_delete=true",
+			"body": {"newOrUpdatedSettings": [{"key": "port", "value": 80}]}}]}`)
 	p := s.Open("{O}/applications/web")
 	p.See("Site shop")
 	p.Visit("{O}/settings?key=port")
