@@ -144,7 +144,7 @@ func TestApplicationIsBuiltInItsTabs(t *testing.T) {
 	p.See("name: cache")
 	p.Wait(`(probe.field("Definition").focus(), true)`)
 	p.Press("color: red\r")
-	p.See(`There is no field "color"`)
+	p.See("color: unknown key")
 	p.Click("Discard draft")
 	p.Wait(`(probe.field("Definition").focus(), !probe.text().includes("color"))`)
 	p.Press("license: MIT\r")
