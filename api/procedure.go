@@ -2,8 +2,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
-	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/access"
@@ -38,7 +36,7 @@ func (at scope) checkMayStopProcedures(tx *state.Tx) error {
 		}
 	}
 
-	return at.checkMayRegroupHosts(tx)
+	return nil
 }
 
 // checkMayStopJob returns Forbidden if a change deletes or disables a job whose owner may operate hosts that the caller
@@ -57,27 +55,4 @@ func (at scope) checkMayStopJob(tx *state.Tx, change state.RowChange[model.JobRo
 
 	return model.Errorf(model.Forbidden, "job %q runs as %s, who may operate hosts that you may not: "+
 		"ask its owner or an administrator to disable or delete it", change.Old.Name, change.Old.Actor.Name)
-}
-
-// checkMayRegroupHosts returns Forbidden if a transaction adds a host that the caller may not operate to a host group
-// that an orchestration or a pipeline acts on, or removes one.
-func (at scope) checkMayRegroupHosts(tx *state.Tx) error {
-	for _, change := range state.Changed[model.HostgroupRow](tx) {
-		if change.Old == nil || !access.IsUsedByProcedure(tx, change.Old) {
-			continue
-		}
-
-		before := change.Old.Hosts
-		after := cmp.Or(change.New, &model.HostgroupRow{}).Hosts
-		for _, id := range slices.Concat(before, after) {
-			host, exists := state.Get[model.HostRow](tx, id)
-			isMoved := slices.Contains(before, id) != slices.Contains(after, id)
-			if exists && isMoved && !at.grants.OnHost(host).Has(model.PermOperate) {
-				return model.Errorf(model.Forbidden, "an orchestration or a pipeline acts on host group %q, so you need the "+
-					"operate permission on the hosts that you add or remove: ask an administrator", change.Old.Name)
-			}
-		}
-	}
-
-	return nil
 }

@@ -514,3 +514,25 @@ func TestRenamedHostLeavesItsListBeforeItsRoleIsRemoved(t *testing.T) {
 	s.expectFile("web", "", s.p1)
 	s.expectFile("lb", "L1 p2 p3", lb)
 }
+
+func TestRemovalDoesNotWaitForABalancerInAnotherIsolatedEnvironment(t *testing.T) {
+	for name, isIsolated := range map[string]bool{"isolated": true, "not isolated": false} {
+		t.Run(name, func(t *testing.T) {
+			s, _, _ := newMove(t)
+			s.addHost("Staging", "lb2", "lb")
+			s.do(setTemplate("lb", balancerTemplate("L1")+`<#if peers?size < 3 && _host.name == "lb2"> bad</#if>`))
+			if isIsolated {
+				s.join("dana", model.GroupDeployers, staging)
+			}
+
+			s.forget()
+			id := s.do(setTier(s.p1, "none"))
+			if isIsolated {
+				s.expectFile("web", "", s.p1)
+			} else {
+				s.expectState(id, model.RolloutStopped)
+				s.expectUntouched(s.p1)
+			}
+		})
+	}
+}

@@ -341,3 +341,22 @@ func TestCorrectionFinishesAnInstallationThatTwoFailedChangesHaveSkipped(t *test
 		t.Errorf("p1 ran %q, want the package of web before its handlers", s.p1.events)
 	}
 }
+
+func TestEditsOfAnOrchestrationsHostGroupNeedApproval(t *testing.T) {
+	s := newTeam(t)
+	s.write("POST", org+"/hostgroups/", groupOf(s.p1, s.p2))
+	s.write("POST", org+"/orchestrations/", object{
+		"name":                   "announce",
+		"orderedHostGroup":       []object{{"hostGroup": object{"name": "group"}}},
+		"applicationsOperations": []object{{"action": "command", "argv": []string{"true"}}},
+	})
+
+	regroup := func(machines ...*machine) request {
+		return request{"PUT", org + "/hostgroups/group", groupOf(machines...)}
+	}
+	s.doAs("dana", regroup(s.p1, s.p2, s.s1))
+
+	s.propose("dana", regroup(s.p1, s.p2, s.p3, s.s1))
+	s.propose("dana", regroup(s.p1, s.s1))
+	s.propose("dana", regroup(s.p2, s.p1, s.s1))
+}

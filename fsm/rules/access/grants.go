@@ -30,8 +30,8 @@ type hostGrant struct {
 // Source returns an actor's current grants. GrantsOf is the only Source outside of tests.
 type Source func(r state.Reader, actor model.JobActor, orgID string) Grants
 
-// Of calls the Source, or GrantsOf if the Source is nil.
-func (s Source) Of(r state.Reader, actor model.JobActor, orgID string) Grants {
+// Get calls the Source, or GrantsOf if the Source is nil.
+func (s Source) Get(r state.Reader, actor model.JobActor, orgID string) Grants {
 	if s == nil {
 		return GrantsOf(r, actor, orgID)
 	}

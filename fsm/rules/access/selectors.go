@@ -90,7 +90,7 @@ func selectorReach(tx *state.Tx, orgID string) revision.Reach {
 func addRegroupedHosts(tx *state.Tx, reach revision.Reach) {
 	for _, change := range state.Changed[model.HostgroupRow](tx) {
 		after := cmp.Or(change.New, &model.HostgroupRow{}).Hosts
-		if change.Old == nil || slices.Equal(change.Old.Hosts, after) || !IsUsedByProcedure(tx.Untracked(), change.Old) {
+		if change.Old == nil || slices.Equal(change.Old.Hosts, after) || !isUsedByProcedure(tx.Untracked(), change.Old) {
 			continue
 		}
 
@@ -106,8 +106,8 @@ func addRegroupedHosts(tx *state.Tx, reach revision.Reach) {
 	}
 }
 
-// IsUsedByProcedure reports whether an orchestration or a step of a pipeline acts on a host group.
-func IsUsedByProcedure(r state.Reader, group *model.HostgroupRow) bool {
+// isUsedByProcedure reports whether an orchestration or a step of a pipeline acts on a host group.
+func isUsedByProcedure(r state.Reader, group *model.HostgroupRow) bool {
 	var used []string
 	for _, o := range lookup.All[model.OrchestrationRow](r, group.OrgID) {
 		used = append(used, o.Hostgroups...)

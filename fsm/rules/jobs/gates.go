@@ -22,7 +22,7 @@ func (w World) runBlindfolded(tx *state.Tx, j *model.JobRow) (held string, err e
 	defer plan.RemoveBlindfold(tx)
 
 	original := *j
-	grants := w.Actions.Grants.Of(tx, j.Actor, j.OrgID)
+	grants := w.Actions.Grants.Get(tx, j.Actor, j.OrgID)
 	run := func() (err error) {
 		if held, err = w.runGated(tx, j); err != nil || held != "" {
 			return err
@@ -50,7 +50,7 @@ func (w World) runBlindfolded(tx *state.Tx, j *model.JobRow) (held string, err e
 func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) {
 	req := access.Request{
 		Request: gate.Request{OrgID: j.OrgID, Actor: j.Actor},
-		Grants:  w.Actions.Grants.Of(tx, j.Actor, j.OrgID),
+		Grants:  w.Actions.Grants.Get(tx, j.Actor, j.OrgID),
 
 		DriverKeys: w.Actions.DriverKeys,
 	}

@@ -179,7 +179,7 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 	}
 
 	access.Propose(tx, ids...)
-	deploysEverywhere := w.Grants.Of(tx, waves.Author, ro.OrgID).Everywhere().Has(model.PermDeploy)
+	deploysEverywhere := w.Grants.Get(tx, waves.Author, ro.OrgID).Everywhere().Has(model.PermDeploy)
 	if deploysEverywhere && len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
@@ -196,11 +196,11 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 // runCheckedAction is like runAction, for a host's real turn. It fails if the rollout's author has lost a permission
 // that the turn requires, or if the action now affects so many hosts that it needs an approval which nobody has given.
 func (w World) runCheckedAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
-	grants := w.Grants.Of(tx, ro.Author, ro.OrgID)
+	grants := w.Grants.Get(tx, ro.Author, ro.OrgID)
 
 	// An approval adds what the author of a proposal lacks, but does not replace an author who has left.
 	if approver := ro.Clearance.Approver; approver != "" && grants.Anywhere().Has(model.PermEdit) {
-		grants = grants.Union(w.Grants.Of(tx, model.JobActor{UserID: approver}, ro.OrgID))
+		grants = grants.Union(w.Grants.Get(tx, model.JobActor{UserID: approver}, ro.OrgID))
 	}
 
 	permission := cmp.Or(actionOf(ro).Permission, model.PermEdit) // a revert has no definition

@@ -299,7 +299,7 @@ func (w World) prepare(
 
 // May reports whether an actor currently has a permission on a host.
 func (w World) May(r state.Reader, actor model.JobActor, h *model.HostRow, permission model.Permission) bool {
-	return w.Grants.Of(r, actor, h.OrgID).OnHost(h).Has(permission)
+	return w.Grants.Get(r, actor, h.OrgID).OnHost(h).Has(permission)
 }
 
 // interpolate substitutes a host's name, environment and labels into the arguments of a command. Labels that are

@@ -54,13 +54,13 @@ func (w World) ownerReason(r state.Reader, s status) string {
 		return ""
 	}
 
-	grants := w.Grants.Of(r, owner, s.OrgID)
+	grants := w.Grants.Get(r, owner, s.OrgID)
 	if !grants.Anywhere().Has(model.PermEdit) {
 		return access.LacksReason(r, owner, s.OrgID, model.PermEdit)
 	}
 
 	if approver := s.Clearance.Approver; approver != "" {
-		grants = grants.Union(w.Grants.Of(r, model.JobActor{UserID: approver}, s.OrgID))
+		grants = grants.Union(w.Grants.Get(r, model.JobActor{UserID: approver}, s.OrgID))
 	}
 
 	if grants.Everywhere().Has(model.PermDeploy) {
