@@ -11,8 +11,8 @@ func newAccessShell(t *testing.T) *shell {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("user create bob --new-password-file " + sh.file("bob", "bob-password"))
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	sh.prints("group add admin bob", exitDone)
+	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	return sh
 }
 
