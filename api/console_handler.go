@@ -178,9 +178,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	ctx, cancel := context.WithCancel(c.conn)
 	defer cancel()
 
-	if c.srv.cfg.Stop != nil {
-		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
-	}
+	defer c.srv.whenClientsMustLeave(cancel)()
 
 	dialTimer := time.AfterFunc(driverTimeout, cancel)
 	machine, err := c.srv.cfg.Consoles.Dial(ctx, view, instance)

@@ -327,8 +327,11 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 	ctx, stop := context.WithCancel(c.conn)
 	defer stop()
 
-	if c.srv.cfg.Stop != nil {
-		defer context.AfterFunc(c.srv.cfg.Stop, stop)()
+	defer c.srv.whenClientsMustLeave(stop)()
+
+	// Even a caller that accepts stale reads would receive nothing but keepalives here.
+	if c.srv.turnsClientsAway() {
+		return nil, model.Errorf(model.Unavailable, "this node has lost contact with its cluster: use another node")
 	}
 
 	c.req = c.req.WithContext(ctx)

@@ -36,7 +36,7 @@ func (s *Server) serveReadiness(g *gin.Context) {
 	g.String(http.StatusOK, "ok\n")
 }
 
-// serveLeadership serves /leaderz, which succeeds only on the cluster's leader.
+// serveLeadership serves /leaderz, which succeeds only on a leader that works and that the majority confirms.
 func (s *Server) serveLeadership(g *gin.Context) {
 	if s.cfg.Leads == nil || !s.cfg.Leads() {
 		g.String(http.StatusServiceUnavailable, "not the leader\n")
@@ -44,4 +44,28 @@ func (s *Server) serveLeadership(g *gin.Context) {
 	}
 
 	g.String(http.StatusOK, "ok\n")
+}
+
+// turnsClientsAway reports whether clients should use another node.
+func (s *Server) turnsClientsAway() bool { return s.cfg.Serving != nil && s.cfg.Serving().Err() != nil }
+
+// whenClientsMustLeave calls cancel when the server stops, or when the node starts to turn its clients away, unless
+// unhook was called before.
+func (s *Server) whenClientsMustLeave(cancel func()) (unhook func()) {
+	var hooks []func() bool
+	if s.cfg.Stop != nil {
+		hooks = append(hooks, context.AfterFunc(s.cfg.Stop, cancel))
+	}
+
+	// A request that gets this far on a node that already turns clients away has asked for a stale read. If its wait ended
+	// immediately, the client would repeat it in a tight loop.
+	if s.cfg.Serving != nil && !s.turnsClientsAway() {
+		hooks = append(hooks, context.AfterFunc(s.cfg.Serving(), cancel))
+	}
+
+	return func() {
+		for _, stop := range hooks {
+			stop()
+		}
+	}
 }

@@ -274,9 +274,7 @@ func (j *jobRun) await(c *call) (any, error) {
 	ctx, cancel := context.WithCancel(c.req.Context())
 	defer cancel()
 
-	if c.srv.cfg.Stop != nil {
-		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
-	}
+	defer c.srv.whenClientsMustLeave(cancel)()
 
 	// Until this node has applied the commit, the job would look finished.
 	if _, err := c.srv.cfg.Store.View(ctx); err != nil {

@@ -221,7 +221,7 @@ func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 }
 
 // waitContext ends the request's computing turn and returns a context for waiting. The context ends after wait, or
-// earlier if the request ends, the server stops, or the caller's key or session expires.
+// earlier if the request ends, clients must leave this node, or the caller's key or session expires.
 func (c *call) waitContext(view *state.View, wait time.Duration) (context.Context, context.CancelFunc) {
 	c.endComputation()
 	if key := c.caller.key; key != nil {
@@ -235,11 +235,7 @@ func (c *call) waitContext(view *state.View, wait time.Duration) (context.Contex
 	}
 
 	ctx, cancel := context.WithTimeout(c.req.Context(), wait)
-	if c.srv.cfg.Stop == nil {
-		return ctx, cancel
-	}
-
-	unhook := context.AfterFunc(c.srv.cfg.Stop, cancel)
+	unhook := c.srv.whenClientsMustLeave(cancel)
 	return ctx, func() {
 		unhook()
 		cancel()

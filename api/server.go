@@ -74,7 +74,7 @@ type Config struct {
 	Cluster Cluster                         // nil: the cluster's routes return 501
 	Ready   func(ctx context.Context) error // nil: always ready
 	Votes   func(ctx context.Context) error // whether this node counts for the majority, for /readyz?voter; nil: always
-	Leads   func() bool                     // whether this node is the active leader; nil: never
+	Leads   func() bool                     // whether this node is the confirmed leader; nil: never
 	// Snapshots saves and restores the whole state; nil: its routes return 501.
 	Snapshots Snapshots
 	Timeout   time.Duration // for one request; default 30 s
@@ -87,6 +87,9 @@ type Config struct {
 	Age func() (time.Duration, bool)
 	// Stop ends waiting requests before the server stops; nil: they wait until their timeout.
 	Stop context.Context
+	// Serving returns a context that ends when clients should move to another node, which ends their streams and waiting
+	// requests; nil: never.
+	Serving func() context.Context
 
 	// EnrollToken creates an enrollment token for a number of agents, and returns the
 	// text for the agents; nil: the route returns 501.

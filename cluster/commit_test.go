@@ -83,6 +83,7 @@ func blockedCluster(
 	t.Helper()
 	c = clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.SlowWrite = time.Hour
+		cfg.Timing.Progress = time.Hour
 		timing(&cfg.Timing)
 	}))
 

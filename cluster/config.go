@@ -42,7 +42,7 @@ type Config struct {
 	// HandleQuery handles QueryLeader on the leader. It must be safe to repeat: after an error without a code, the query
 	// is retried on this node or the next leader. It may be nil.
 	HandleQuery   func(ctx context.Context, question []byte) ([]byte, error)
-	Log           *slog.Logger  // nil: no log
+	Log           *slog.Logger  // must not block; nil: no log
 	Timing        Timing        //
 	RaftStore     string        // storage.WAL or storage.Bolt; "": the one that DataDir was created with, or storage.WAL
 	Autopilot     Autopilot     // when members get a vote and when dead ones are removed
@@ -58,7 +58,7 @@ type Config struct {
 	Now            func() time.Time // the machine's clock; nil: time.Now
 	Disk           Disk             // when the disk counts as nearly full
 	Observer       Observer         // may be nil
-	BeforeWrite    func()           // called before each write to the raft log, from raft's goroutines; for tests
+	BeforeWrite    func()           // called before each write to the raft log and each probe of the disk; for tests
 }
 
 // Disk configures when a node's disk counts as nearly full.
@@ -107,6 +107,9 @@ type Timing struct {
 	Deadline time.Duration
 	// Attempt is the timeout of one request to another node. The default is 1 s.
 	Attempt time.Duration
+	// Progress is how long a member may fail to serve a read before it counts as not working, and how long a leader may
+	// fail to commit before it steps down. It must outlast an election. The default is twice Heartbeat plus 3 s.
+	Progress time.Duration
 	// Reconcile is the interval at which the leader checks the members. The default is 5 s.
 	Reconcile time.Duration
 	// SnapshotBytes is the growth of the log that triggers a snapshot. The default is 128 MiB.
@@ -221,6 +224,7 @@ func (t Timing) withDefaults() Timing {
 	setDefault(&t.CommitTimeout, 2*time.Millisecond)
 	setDefault(&t.Deadline, 30*time.Second)
 	setDefault(&t.Attempt, time.Second)
+	setDefault(&t.Progress, 2*t.Heartbeat+leaderGrace)
 	setDefault(&t.Reconcile, 5*time.Second)
 	setDefault(&t.SnapshotBytes, 128<<20)
 	setDefault(&t.BufferBytes, int(min(t.SnapshotBytes/4, 32<<20)))

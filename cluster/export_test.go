@@ -168,3 +168,9 @@ func ReadOK(r io.Reader) bool {
 
 // RenewCertificate renews the node's certificate if that is due.
 func (n *Node) RenewCertificate(ctx context.Context) error { return n.renewCertificate(ctx) }
+
+// SinceLastRead returns how long ago the node last completed a linearizable read.
+func SinceLastRead(n *Node) time.Duration {
+	elapsed, _ := n.freshness.sinceLastRead()
+	return elapsed
+}

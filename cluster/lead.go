@@ -105,10 +105,20 @@ func (p *leadProposer) Propose(ctx context.Context, c *state.Commit) (state.Resu
 func (n *Node) watchLeadership(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
+
+	tick := time.NewTicker(healthInterval)
+	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-tick.C:
+			// Raft reports a lost leadership from its main goroutine, which may hang in a write to the disk. The duties must
+			// stop anyway, or they would keep taking the agents' messages away from the new leader.
+			if n.IsLeader() && n.raft.State() != raft.Leader {
+				stop()
+				stop = func() {}
+			}
 		case leads := <-n.leaderCh: // may be late, so openTerm checks raft's state again
 			stop()
 			stop = func() {}
@@ -266,7 +276,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	}
 
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
-		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
+		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
 		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},

@@ -138,6 +138,8 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return encodeTerm(n.raft.CurrentTerm()), nil
 	case opInfo:
 		return json.Marshal(n.info())
+	case opLinks:
+		return []byte(strings.Join(n.unreachableVoters(ctx, strings.Fields(string(body))), " ")), nil
 	case opMemberQuery:
 		name, query, _ := strings.Cut(string(body), " ")
 		return n.handleMemberQuery(ctx, name, []byte(query))

@@ -55,6 +55,16 @@ func memberOf(s raft.Server) Member {
 	return Member{Name: p.Name, Instance: p.Instance, ClusterAddr: string(s.Address)}
 }
 
+// membersOf calls memberOf for each server.
+func membersOf(servers []raft.Server) []Member {
+	members := make([]Member, len(servers))
+	for i, s := range servers {
+		members[i] = memberOf(s)
+	}
+
+	return members
+}
+
 // leaderName returns the name of the leader that this node knows, or "".
 func (n *Node) leaderName() string {
 	_, id := n.raft.LeaderWithID()
@@ -103,7 +113,7 @@ func (n *Node) otherVoters() []raft.Server {
 }
 
 // Remove removes a member, dead or alive, from raft's configuration and deletes its row. It can be called on any node.
-// It returns Conflict for the last member, and, unless force is set, if the reachable voters would not be a majority
+// It returns Conflict for the last member, and, unless force is set, if the working voters would not be a majority
 // afterwards.
 func (n *Node) Remove(ctx context.Context, name string, force bool) error {
 	ctx, cancel := n.deadline(ctx)
@@ -247,11 +257,19 @@ func (n *Node) checkRemovable(name string, server *raft.Server) error {
 }
 
 // checkMajorityWithout returns Conflict unless, after the removal of the named voter, a majority of the remaining
-// voters is reachable and caught up.
+// voters works.
 func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 	able, problems := n.askVoters(ctx, func(voter string) bool { return voter != name })
-	live := len(able)
 	voters := len(able) + len(problems)
+	live := 0
+	for _, voter := range able {
+		if voter.NotReadyReason == "" {
+			live++
+		} else {
+			problems = append(problems, fmt.Sprintf("%s is not healthy (%s)", voter.Name, voter.NotReadyReason))
+		}
+	}
+
 	if name != n.cfg.Name {
 		// askVoters doesn't include this node.
 		live++

@@ -19,6 +19,7 @@ const (
 	opReadIndex   = 'q' // the sender's term -> readIndex; leader only
 	opTerm        = 't' // the node's id in raft -> its term
 	opInfo        = 'i' // nothing -> JSON of info
+	opLinks       = 'l' // names of voters, separated by spaces -> those that the node cannot reach
 	opPeers       = 'h' // JSON list of peers -> the same; while there is no leader
 	opRemove      = 'x' // a name -> nothing; leader only
 	opForceRemove = 'X' // likewise, even if no majority remains

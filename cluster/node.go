@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -41,7 +40,8 @@ type Node struct {
 	self     peerAddr
 	record   savedRecord // content of node.json
 
-	lock      io.Closer        // of the data directory
+	lock      *storage.DirLock // of the data directory
+	files     *storage.OpenFiles
 	disk      *storage.Storage // nil until it is open
 	store     *state.Store
 	transfers transfers
@@ -68,6 +68,10 @@ type Node struct {
 	restores     chan *restoreRequest // handled by watchLeadership, between two leaderships
 	votersMu     sync.Mutex           // held while the set of voters is changed
 	reconcileNow chan struct{}        // makes the leader reconcile the members at once
+
+	serving   atomic.Pointer[servingPeriod]
+	restoring atomic.Bool // a restore runs on this node
+	stopping  atomic.Bool // set by AnnounceStop
 
 	membership  atomic.Pointer[membership]
 	authorizing atomic.Bool              // set once raft runs, so that other nodes can be authorized
@@ -110,6 +114,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		leaderClosed: make(chan struct{}, 1),
 	}
 
+	n.serving.Store(newServingPeriod())
 	if n.lock, err = storage.Lock(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -194,6 +199,10 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 
+	if n.files, err = n.disk.OpenFiles(n.lock, recordPath(n.cfg.DataDir), n.cfg.keyDir().Path); err != nil {
+		return err
+	}
+
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
@@ -238,7 +247,9 @@ func (n *Node) startBackground(bg context.Context) {
 
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
-	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
+	n.repeat(bg, n.cfg.Timing.DiskCheck, n.directoryChecker())
+	n.repeat(bg, healthInterval, n.readChecker())
+	n.repeat(bg, healthInterval, n.commitChecker())
 
 	if n.forming.Load() {
 		n.spawn(func() { n.awaitFounders(bg) })
@@ -593,7 +604,8 @@ func (n *Node) Fingerprint() string { return n.id.Identity().Fingerprint() }
 // Store returns the node's state, for watches and for reads that may be stale.
 func (n *Node) Store() *state.Store { return n.store }
 
-// IsLeader reports whether this node leads and its term is open. That may have changed when it returns.
+// IsLeader reports whether this node leads and its term is open. The other nodes may already have replaced it; see
+// ConfirmLeadership.
 func (n *Node) IsLeader() bool { return n.leading.Load() != nil }
 
 // HasLeader reports whether this node knows a leader.
@@ -602,9 +614,9 @@ func (n *Node) HasLeader() bool {
 	return id != ""
 }
 
-// Ready returns nil if this node can serve requests, and otherwise an Unavailable error that says why not. A node is
-// ready if its disk works, it knows a leader or did until a moment ago, it has all cluster keys, the cluster has
-// finished forming, and it has applied nearly all committed entries.
+// Ready is the definition of a working member. It returns nil if this node works, and otherwise an Unavailable error
+// that says why not. A node works if its disk accepts writes, it knows a leader or did until a moment ago, it has all
+// cluster keys, the cluster has finished forming, and it has recently served a linearizable read. Ready never blocks.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
@@ -631,14 +643,7 @@ func (n *Node) Ready() error {
 		return err
 	}
 
-	committed := n.raft.CommitIndex()
-	applied := n.raft.AppliedIndex()
-	if committed > applied+1024 {
-		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries",
-			applied, committed)
-	}
-
-	return nil
+	return n.checkProgress()
 }
 
 // WaitReady waits until a linearizable read succeeds on this node.

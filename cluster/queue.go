@@ -41,6 +41,7 @@ type commitQueue struct {
 	observer     Observer // may be nil
 	maxWaiting   int64
 	small, large limits
+	proposed     atomic.Int64 // commits that raft has not finished
 	closed       context.Context
 	close        context.CancelFunc // must be called once raft has stopped, since raft leaves some entries unanswered
 }
@@ -86,6 +87,9 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 	done := make(chan outcome, 1)
 	go func() {
 		defer limit.inFlight.Release(weight)
+
+		q.proposed.Add(1)
+		defer q.proposed.Add(-1)
 
 		e := fsm.Entry{Kind: fsm.KindCommit, Time: q.now(), Commit: data}
 		start := time.Now()

@@ -261,11 +261,20 @@ func (s *sharedRequest) run() {
 type freshness struct {
 	base       time.Time    // start of the node, with a monotonic reading
 	at         atomic.Int64 // since base; 0: never
+	lastRead   atomic.Int64 // when the last linearizable read finished, since base; 0: never
 	refreshing atomic.Bool
 }
 
-// record stores that the state contains everything that was acknowledged before t.
+// sinceLastRead returns how long ago the last linearizable read finished, and false if none has.
+func (p *freshness) sinceLastRead() (time.Duration, bool) {
+	at := p.lastRead.Load()
+	return time.Since(p.base) - time.Duration(at), at > 0
+}
+
+// record stores that a read has finished, so that the state contains everything that was acknowledged before t.
 func (p *freshness) record(t time.Time) {
+	p.lastRead.Store(int64(time.Since(p.base)))
+
 	d := int64(t.Sub(p.base))
 	for {
 		old := p.at.Load()

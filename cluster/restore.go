@@ -275,6 +275,9 @@ var (
 // background tasks runs and this node serves neither reads nor writes. An error that wraps errNotDone can be retried,
 // and a *model.Error is final. After any other error, the outcome is unknown.
 func (n *Node) runRestore(q *restoreRequest) error {
+	n.restoring.Store(true)
+	defer n.restoring.Store(false)
+
 	// A change of the voters would add a log entry, and make restoreOnce start over.
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
@@ -284,6 +287,7 @@ func (n *Node) runRestore(q *restoreRequest) error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", errNotDone, err)
 		}
+
 		defer resume()
 	}
 
@@ -452,26 +456,6 @@ func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err 
 	})
 
 	return err
-}
-
-// epochChecker returns a periodic task that confirms this node's epoch with the leader, after the start and after each
-// change of epoch. If the leader is in an earlier epoch, this node holds a restore that was never committed, and
-// catchUp stops it. The leader's entries usually reveal that too, but not if raft has no entry to compare them with and
-// keeps rejecting them.
-func (n *Node) epochChecker() func(context.Context) {
-	confirmed := uint64(0)
-	return func(ctx context.Context) {
-		epoch := n.store.Epoch()
-		if epoch == confirmed || !n.HasLeader() {
-			return
-		}
-
-		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
-		defer cancel()
-		if _, err := n.catchUp(ctx, 0); err == nil {
-			confirmed = epoch
-		}
-	}
 }
 
 // checkBackupKeys checks, before a restore changes anything, that the backup can be decrypted. Its rows are encrypted

@@ -42,8 +42,9 @@ type info struct {
 	GoneLeader     string   `json:"goneLeader,omitempty"` // see Node
 	Elections      int      `json:"elections,omitempty"`
 	Warnings       []string `json:"warnings,omitempty"`
-	NotReadyReason string   `json:"fault,omitempty"` // why it is not ready
-	Disk           string   `json:"disk,omitempty"`  // why it should not lead
+	NotReadyReason string   `json:"fault,omitempty"`       // why it is not ready
+	ServesReads    bool     `json:"servesReads,omitempty"` // see checkProgress
+	Disk           string   `json:"disk,omitempty"`        // why it should not lead
 }
 
 // heldKeys names the keys that a node has. Rotations wait until all members have the new one.
@@ -82,6 +83,7 @@ func (n *Node) info() info {
 		Clock:       n.cfg.Now(),
 		Time:        n.now(),
 		Expect:      n.cfg.Bootstrap.Expect,
+		ServesReads: n.checkProgress() == nil,
 	}
 
 	cas, step := n.authorities.get()
@@ -108,6 +110,8 @@ func (n *Node) info() info {
 
 	if err := n.Ready(); err != nil {
 		report.NotReadyReason = err.Error()
+	} else if n.stopping.Load() {
+		report.NotReadyReason = "this node is about to stop"
 	}
 
 	var err error
@@ -238,7 +242,8 @@ type Status struct {
 	Problems []string `json:"problems,omitempty"`
 	// TimeAhead is how far the cluster's time is ahead of the members' clocks, if that is a problem.
 	TimeAhead time.Duration `json:"timeAhead,omitempty"`
-	// FailureTolerance is how many more voters can fail without losing the quorum. It is negative if the quorum is lost.
+	// FailureTolerance is how many more voters can fail without losing the quorum. Only healthy voters that reach each
+	// other count. It is negative if they are not a quorum.
 	FailureTolerance int `json:"failureTolerance"`
 	// Elections is the highest number of elections that any member has seen within ElectionsWindow.
 	Elections int            `json:"elections"`
@@ -256,7 +261,8 @@ type MemberStatus struct {
 	Voter       bool   `json:"voter"`
 	Leader      bool   `json:"leader"`
 	Alive       bool   `json:"alive"`
-	// Healthy is true if the member responds, follows the leader and is caught up. Otherwise Error describes the problem.
+	// Healthy is true if the member responds, works (see Node.Ready) and follows the leader. Otherwise Error describes the
+	// problem.
 	Healthy        bool          `json:"healthy"`
 	Applied        uint64        `json:"applied"`       // log index
 	Lag            uint64        `json:"lag"`           // entries behind the most advanced member
@@ -304,6 +310,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 
 	status.countVoters(servers, byName)
 	status.addMembers(byName, infos, n.cfg.Autopilot.LastContact)
+	n.setFailureTolerance(ctx, status)
 	for _, m := range status.Members {
 		if infos[m.Name].LowOnDisk {
 			status.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
@@ -353,24 +360,14 @@ func unreachableMemberStatus(m *Member, err error) *MemberStatus {
 	}
 }
 
-// countVoters marks the voters in byName, and sets s.Voters and s.FailureTolerance.
+// countVoters marks the voters in byName, and sets s.Voters.
 func (s *Status) countVoters(servers []raft.Server, byName map[string]*MemberStatus) {
-	alive := 0
 	for _, server := range servers {
-		m := byName[nameOf(server.ID)]
-		m.Voter = server.Suffrage == raft.Voter
-		if !m.Voter {
-			continue
-		}
-
-		s.Voters++
-		if m.Alive {
-			alive++
+		if server.Suffrage == raft.Voter {
+			byName[nameOf(server.ID)].Voter = true
+			s.Voters++
 		}
 	}
-
-	quorum := s.Voters/2 + 1
-	s.FailureTolerance = alive - quorum
 }
 
 // addMembers determines each member's lag and health, and adds the members to s, sorted by name. An unhealthy voter

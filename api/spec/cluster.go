@@ -13,7 +13,7 @@ type ClusterStatus struct {
 	// disks have room.
 	Healthy   bool     `json:"healthy"`
 	Warnings  []string `json:"warnings,omitempty"`  // what an administrator should fix, and how
-	Tolerance int      `json:"failureTolerance"`    // voters that may fail while the cluster still works
+	Tolerance int      `json:"failureTolerance"`    // healthy voters that may fail without an outage
 	Elections int      `json:"elections,omitempty"` // leader elections in the last 15 minutes
 	// TimeAhead is how far the cluster's time is ahead of the nodes' clocks, if that is more than a minute.
 	TimeAhead int64  `json:"timeAheadMs,omitempty"`
@@ -113,7 +113,7 @@ type ClusterMember struct {
 	API     string `json:"api,omitempty"`                            // address of its REST API
 	State   string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
 	Voter   bool   `json:"voter"`                                    // it votes in elections
-	Healthy bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
+	Healthy bool   `json:"healthy"`                                  // it stores entries and serves reads
 	Problem string `json:"problem,omitempty"`                        // why it is not healthy
 	Version string `json:"version,omitempty"`                        // of its program
 	Schema  int    `json:"schema,omitempty"`                         // the highest version that it supports

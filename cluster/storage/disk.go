@@ -16,6 +16,8 @@ type DiskMonitor struct {
 	synced   func(took time.Duration) // may be nil
 	begin    time.Time
 	writing  atomic.Int64              // start of the current write, since begin; 0: none
+	written  atomic.Int64              // end of the last write, since begin
+	probing  atomic.Int64              // start of the current Storage.Probe, since begin; 0: none
 	lastSlow atomic.Pointer[slowWrite] // the last slow one
 	full     atomic.Pointer[string]    // why the disk is nearly full; nil if it is not
 	low      atomic.Bool               // see Low
@@ -31,6 +33,7 @@ func (w *DiskMonitor) time(f func() error) error {
 	start := max(time.Since(w.begin), 1)
 	w.writing.Store(int64(start))
 	err := f()
+	w.written.Store(int64(time.Since(w.begin)))
 	w.writing.Store(0)
 	elapsed := time.Since(w.begin) - start
 	if w.synced != nil {
@@ -47,6 +50,12 @@ func (w *DiskMonitor) time(f func() error) error {
 // Stuck returns how long the current write has taken if that is too long, or else 0.
 func (w *DiskMonitor) Stuck() time.Duration {
 	at := w.writing.Load()
+
+	// A slow probe doesn't matter if the log was written in the meantime.
+	if probe := w.probing.Load(); probe > w.written.Load() && (at == 0 || probe < at) {
+		at = probe
+	}
+
 	if at == 0 {
 		return 0
 	}
@@ -61,7 +70,7 @@ func (w *DiskMonitor) Stuck() time.Duration {
 // Blocked returns why the node should not serve requests, or "".
 func (w *DiskMonitor) Blocked() string {
 	if d := w.Stuck(); d > 0 {
-		return fmt.Sprintf("a write to the raft log has been running for %s", d.Round(time.Second))
+		return fmt.Sprintf("a write to the disk has been running for %s", d.Round(time.Second))
 	}
 
 	if p := w.full.Load(); p != nil {

@@ -40,7 +40,7 @@ func MakeDir(dir string) error {
 
 // Lock takes an exclusive lock on a data directory, which it creates if necessary. The lock lasts until the result is
 // closed or the process exits. If the directory is already locked, the error includes the other process's ID.
-func Lock(dir string) (io.Closer, error) {
+func Lock(dir string) (*DirLock, error) {
 	if err := MakeDir(dir); err != nil {
 		return nil, err
 	}
@@ -59,22 +59,30 @@ func Lock(dir string) (io.Closer, error) {
 				dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
 
-	// Write our process ID, for the error message of the next process that tries.
+	lock := &DirLock{file: f}
 	err = f.Truncate(0)
 	if err == nil {
-		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
+		err = lock.writeProcessID()
 	}
 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the data directory cannot be written: %w", err), f.Close())
 	}
 
-	return dirLock{f}, nil
+	return lock, nil
 }
 
-type dirLock struct{ *os.File }
+// DirLock is the lock on a data directory.
+type DirLock struct{ file *os.File }
 
-func (l dirLock) Close() error { return errors.Join(unlockFile(l.File), l.File.Close()) }
+// Close releases the lock.
+func (l *DirLock) Close() error { return errors.Join(unlockFile(l.file), l.file.Close()) }
+
+// writeProcessID stores this process's ID, for the error message of the next process that tries to take the lock.
+func (l *DirLock) writeProcessID() error {
+	_, err := l.file.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
+	return err
+}
 
 // Unlocked returns an error if a server uses a directory. It writes nothing.
 func Unlocked(dir string) error {

@@ -16,7 +16,7 @@ func TestUnlockedDirectoryCanBeLockedDuringProcessStart(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	inherited, err := unix.Dup(int(lock.(dirLock).Fd()))
+	inherited, err := unix.Dup(int(lock.file.Fd()))
 	if err != nil {
 		t.Fatal(err)
 	}

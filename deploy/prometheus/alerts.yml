@@ -29,6 +29,23 @@ groups:
           summary: Several nodes lead, so they are separate clusters with different data.
           runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
 
+      - alert: MusterMemberUnhealthy
+        expr: max by (job, member) (muster_cluster_member_healthy) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The member {{ $labels.member }} does not work, so it does not count toward the majority.
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermemberunhealthy
+
+      - alert: MusterLogLinesDropped
+        expr: increase(muster_log_lines_dropped_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The node {{ $labels.instance }} drops log lines, because their destination is blocked.
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterloglinesdropped
+
       - alert: MusterNoFailureTolerance
         expr: max by (job) (muster_cluster_failure_tolerance) < 1
         for: 10m

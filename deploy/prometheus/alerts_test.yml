@@ -50,6 +50,36 @@ tests:
               summary: Several nodes lead, so they are separate clusters with different data.
               runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
 
+  - name: "MusterMemberUnhealthy: a restart is no alert, a frozen disk is, also across an election"
+    interval: 1m
+    input_series:
+      - {series: 'muster_cluster_member_healthy{job="muster",instance="n1",member="n3"}', values: 1 0 1 1 0 0 stale}
+      - {series: 'muster_cluster_member_healthy{job="muster",instance="n2",member="n3"}', values: _x6 0x5}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: MusterMemberUnhealthy, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MusterMemberUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: critical, job: muster, member: n3}
+            exp_annotations:
+              summary: The member n3 does not work, so it does not count toward the majority.
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermemberunhealthy
+
+  - name: "MusterLogLinesDropped: it ends ten minutes after the last dropped line"
+    interval: 1m
+    input_series:
+      - {series: 'muster_log_lines_dropped_total{job="muster",instance="n1"}', values: 0 0 0 50x20}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MusterLogLinesDropped, exp_alerts: []}
+      - eval_time: 4m
+        alertname: MusterLogLinesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster, instance: n1}
+            exp_annotations:
+              summary: The node n1 drops log lines, because their destination is blocked.
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterloglinesdropped
+      - {eval_time: 15m, alertname: MusterLogLinesDropped, exp_alerts: []}
+
   - name: "MusterNoFailureTolerance: it goes on under another leader"
     interval: 1m
     input_series:

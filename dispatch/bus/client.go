@@ -364,7 +364,7 @@ func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 // alertInternal is the TLS alert that a client receives when an overloaded hub turns its connection away.
 const alertInternal = tls.AlertError(80)
 
-var errBusy = errors.New("the broker is busy, full or starting, and accepts no login now")
+var errBusy = errors.New("the broker is busy, full, starting or cut off from its cluster, and accepts no login now")
 
 // startTLS runs the TLS handshake. It closes conn on error.
 func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Conn, error) {

@@ -56,11 +56,18 @@ type Config struct {
 	// Stream gets the connections of Serve that ask for wire.StreamProtocol, after the TLS handshake. They count as not
 	// logged in until it returns. It owns the connection unless it returns an error. Nil: the hub accepts no streams.
 	Stream func(ctx context.Context, conn net.Conn) error
+	// TurnAway reports whether agents should use another node. While it is true, the hub disconnects them and refuses new
+	// connections. It must not block. Nil: never.
+	TurnAway func() bool
 }
 
 func (c *Config) defaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
+	}
+
+	if c.TurnAway == nil {
+		c.TurnAway = func() bool { return false }
 	}
 
 	orDefault(&c.Heartbeat, 15*time.Second)
@@ -308,8 +315,8 @@ func (h *Hub) removeConn(c *conn) {
 
 const sweepInterval = 2 * time.Second
 
-// sweep drops expired messages and disconnects deleted users, every sweepInterval until ctx ends. Each listener runs
-// it, so a round is skipped if another listener has just made one.
+// sweep drops expired messages and disconnects deleted users, or all agents if Config.TurnAway says so, every
+// sweepInterval until ctx ends. Each listener runs it, so a round is skipped if another listener has just made one.
 func (h *Hub) sweep(ctx context.Context) {
 	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
@@ -331,6 +338,10 @@ func (h *Hub) sweep(ctx context.Context) {
 
 			users := slices.Collect(maps.Keys(h.users))
 			h.mu.Unlock()
+			if h.cfg.TurnAway() {
+				h.disconnectAgents()
+			}
+
 			h.disconnectDeleted(users...)
 		}
 	}
@@ -383,6 +394,24 @@ func (h *Hub) Disconnect(user string) int {
 	}
 
 	return len(conns)
+}
+
+// disconnectAgents closes the connections of all users except the orchestrator.
+func (h *Hub) disconnectAgents() {
+	h.mu.Lock()
+	var agents []*conn
+	for _, conns := range h.users {
+		for c := range conns {
+			if !c.trusted {
+				agents = append(agents, c)
+			}
+		}
+	}
+
+	h.mu.Unlock()
+	for _, c := range agents {
+		c.closeWith(amqpErrorf(codeForced, "this node has lost contact with its cluster: connect to another node"))
+	}
 }
 
 // disconnectDeleted closes the connections of those users whose agent or enrollment token was deleted.

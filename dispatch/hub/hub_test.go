@@ -15,6 +15,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -386,4 +387,26 @@ func TestFaults(t *testing.T) {
 	if want := "twice twice early late"; strings.Join(got, " ") != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestHubTurnsAgentsAwayButKeepsTheOrchestrator(t *testing.T) {
+	t.Parallel()
+	var away atomic.Bool
+	h := start(t, hub.Config{TurnAway: away.Load}, nil)
+	user := bus.AgentUser("a1")
+	closed := dial(t, h.agents, user).NotifyClose(make(chan *amqp.Error, 1))
+	orchestrator := dial(t, h.trusted, bus.UserOrchestrator)
+
+	away.Store(true)
+	if err := receive(t, closed); !strings.Contains(err.Reason, "connect to another node") {
+		t.Errorf("the agent was disconnected with %v", err)
+	}
+
+	if _, err := dialErr(h.agents, user, amqp.Config{}); err == nil {
+		t.Error("the hub accepts a new connection")
+	}
+
+	channel(t, orchestrator)
+	away.Store(false)
+	dial(t, h.agents, user)
 }

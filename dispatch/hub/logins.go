@@ -18,6 +18,9 @@ import (
 // errShed ends a connection that got no turn to log in.
 var errShed = errors.New("the hub is busy: the login was shed")
 
+// errTurnedAway ends a connection that arrives while Config.TurnAway is true.
+var errTurnedAway = errors.New("this node sends its agents to other nodes")
+
 // loginQueue decides the order in which connections start their handshakes. Organizations take turns, and so do the
 // addresses within each organization. Connections that name no organization are treated as one organization.
 type loginQueue struct {
@@ -57,6 +60,7 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 	if err != nil {
 		return false
 	}
+
 	defer release()
 
 	if release, err = q.organizations.Acquire(waitCtx, organization); err != nil {
@@ -79,6 +83,9 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 // later or elsewhere.
 func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 	h := c.hub
+	if h.cfg.TurnAway() {
+		return errTurnedAway
+	}
 
 	// While it is the hub that makes the peer wait, the connection must not be closed for being silent.
 	h.mu.Lock()

@@ -39,7 +39,7 @@ type Store interface {
 	IsLeader() bool
 }
 
-// Config configures a Relay. All fields are required.
+// Config configures a Relay. All fields except TurnAway are required.
 type Config struct {
 	Store Store
 	Log   *slog.Logger
@@ -55,6 +55,8 @@ type Config struct {
 	DialNode func(ctx context.Context, node string) (net.Conn, error)
 	// Members returns the names of all nodes, and whether each is alive.
 	Members func() map[string]bool
+	// TurnAway reports whether users should move to another node, which ends their sessions. It may be nil.
+	TurnAway func() bool
 }
 
 // Relay has the sessions and recordings of one node. It is safe for concurrent use.

@@ -35,6 +35,7 @@ type rig struct {
 	nodes         map[string]*Relay
 	age           atomic.Int64
 	denied, full  atomic.Bool
+	away          atomic.Bool
 	agentsRefusal error
 
 	members map[string]bool
@@ -56,6 +57,7 @@ func newRig(t *testing.T, limit int64, names ...string) *rig {
 			Dir:       t.TempDir(),
 			Limit:     limit,
 			DiskFull:  r.full.Load,
+			TurnAway:  r.away.Load,
 			DialAgent: r.dialAgent,
 			DialNode: func(_ context.Context, node string) (net.Conn, error) {
 				near, far := net.Pipe()
@@ -193,6 +195,7 @@ func TestSessionEnds(t *testing.T) {
 		"lost the permission":       func(r *rig) { r.denied.Store(true) },
 		"connection to the machine": func(r *rig) { _ = r.machine.Close() },
 		"cannot check permissions":  func(r *rig) { r.age.Store(int64(time.Hour)) },
+		"lost the cluster's leader": func(r *rig) { r.away.Store(true) },
 		"node stopped":              func(r *rig) { r.nodes["a"].stop() },
 		"64 MiB":                    flood,
 		"disk has no space": func(r *rig) {

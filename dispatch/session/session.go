@@ -19,7 +19,8 @@ const (
 	checkInterval = 500 * time.Millisecond // between checks of the permission, the row and the agent
 
 	// A node without a leader would not notice that a permission was revoked. Once its state is older than holdAfter, it
-	// only pauses input, so that sessions survive an election. It ends them after giveUpAfter.
+	// only pauses input, so that sessions survive an election. It ends them after giveUpAfter, or earlier if the user can
+	// move to another node.
 	holdAfter   = 4 * time.Second
 	giveUpAfter = time.Minute
 	drainFor    = 2 * time.Second // how long the last output of the machine may take to arrive
@@ -276,7 +277,7 @@ func (s *session) endReason() (err error) {
 	case time.Since(s.caster.start) > maxDuration:
 		return errTooLong
 	// Without a leader, this node cannot learn that a permission was revoked.
-	case s.isStateOlderThan(giveUpAfter):
+	case s.isStateOlderThan(giveUpAfter), s.relay.cfg.TurnAway != nil && s.relay.cfg.TurnAway():
 		return errNoLeader
 	}
 

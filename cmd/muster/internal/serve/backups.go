@@ -246,6 +246,7 @@ func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, 
 	if err != nil {
 		return snapshotFile{}, 0, err
 	}
+
 	defer atomicfile.Discard(f)
 
 	if _, err := b.node.SaveSnapshot(ctx, f); err != nil {
@@ -266,6 +267,7 @@ func (b *backups) writeCheckpoint(ctx context.Context) (_ snapshotFile, index ui
 	if err != nil {
 		return snapshotFile{}, 0, err
 	}
+
 	defer os.RemoveAll(tmp) //nolint:errcheck // the next start deletes it
 
 	dir := filepath.Join(tmp, "checkpoint")
@@ -284,6 +286,7 @@ func inspect(path string) (*state.SnapshotContents, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 	return state.Inspect(f, func(state.RawRow) error { return nil })
 }
@@ -430,7 +433,7 @@ func (m *server) backupTargets() (all []spec.Backup) {
 
 // warnings returns the problems with this node's API certificate and scheduled snapshots.
 func (m *server) warnings() []string {
-	all := m.pair.warnings()
+	all := append(m.pair.warnings(), m.cfg.logs.warnings()...)
 	if b := m.backups.Load(); b != nil {
 		if last := b.last.Load(); last != nil && last.Error != "" {
 			all = append(all, "scheduled snapshots: "+last.Error)

@@ -34,9 +34,11 @@ func newGauges(m *server) *gauges {
 	}
 	define("build_info", "Always 1, with the version of this node.", "version")
 	define("cluster_has_leader", "1 if this node knows a leader.")
-	define("cluster_is_leader", "1 if this node leads.")
-	define("cluster_failure_tolerance", "Voters that may still fail without the loss of the majority.")
+	define("cluster_is_leader", "1 if this node leads, and the majority confirms it.")
+	define("cluster_member_healthy", "1 if a member works: it stores entries and serves reads.", "member")
+	define("cluster_failure_tolerance", "Healthy voters that may still fail without the loss of the majority.")
 	define("cluster_leader_changes_total", "Elections that this node has seen.")
+	define("log_lines_dropped_total", "Log lines that were dropped, because their destination did not accept them.")
 	define("raft_applied_index", "Index of the last log entry that this node has applied.")
 	define("disk_free_bytes", "Free space on the disk of the data directory.")
 	define("disk_size_bytes", "Size of the disk of the data directory.")
@@ -78,7 +80,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	m := g.server
 	node := g.node.Load()
-	isLeader := node != nil && node.IsLeader()
+	isLeader := node != nil && node.ConfirmLeadership()
 	set("build_info", 1, m.cfg.version)
 	set("cluster_has_leader", oneIf(node != nil && node.HasLeader()))
 	set("cluster_is_leader", oneIf(isLeader))
@@ -87,6 +89,14 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		set("disk_free_bytes", float64(free))
 		set("disk_size_bytes", float64(size))
 	}
+
+	var droppedLines uint64
+	if m.cfg.logs != nil {
+		droppedLines, _ = m.cfg.logs.queue.losses()
+	}
+
+	out <- prometheus.MustNewConstMetric(g.descs["log_lines_dropped_total"], prometheus.CounterValue,
+		float64(droppedLines))
 
 	if expires := m.pair.expires(); !expires.IsZero() {
 		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "api")
@@ -174,12 +184,15 @@ const overdueAfter = 5 * time.Minute
 // long the oldest change (a unit of work for an agent) has been ready without starting. Only the leader reports them,
 // so that they aren't counted once per node.
 func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 	defer cancel()
 
 	if status, err := n.Status(ctx); err == nil {
 		set("cluster_failure_tolerance", float64(status.FailureTolerance))
 		set("key_export_due", oneIf(g.server.cfg.Backup.exportDue(status.Key)))
+		for _, member := range status.Members {
+			set("cluster_member_healthy", oneIf(member.Healthy), member.Name)
+		}
 	}
 
 	if expires := g.broker.first.Load(); expires != nil {

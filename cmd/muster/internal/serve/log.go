@@ -6,9 +6,11 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/term"
@@ -22,6 +24,9 @@ type nodeLog struct {
 	log    *slog.Logger
 	level  slog.LevelVar
 	recent recentLines
+	queue  logQueue
+
+	brokenPipes chan os.Signal // never read
 
 	mu         sync.Mutex
 	configured slog.Level
@@ -29,24 +34,54 @@ type nodeLog struct {
 	timer      *time.Timer // nil while the configured level is in use
 }
 
-// newNodeLog logs text to a terminal, else JSON. Call close at the end.
+// newNodeLog logs text to a terminal, else JSON. Logging never waits for w. Call close at the end.
 func newNodeLog(w io.Writer, level string) (*nodeLog, error) {
 	l := &nodeLog{}
 	if err := l.configure(level); err != nil {
 		return nil, err
 	}
 
+	l.queue.out = w
+	l.queue.recovered = func(dropped uint64) {
+		l.log.Error("log lines were dropped, because the log's destination did not accept them", "lines", dropped)
+	}
+
+	// Without this, the process would exit when the reader of its standard error does.
+	l.brokenPipes = make(chan os.Signal, 1)
+	signal.Notify(l.brokenPipes, syscall.SIGPIPE)
+
 	opts := &slog.HandlerOptions{Level: &l.level}
 	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		l.log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(w, opts), slog.NewJSONHandler(&l.recent, opts)))
+		l.log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(&l.queue, opts), slog.NewJSONHandler(&l.recent, opts)))
 		return l, nil
 	}
 
-	l.log = slog.New(slog.NewJSONHandler(io.MultiWriter(&l.recent, w), opts))
+	l.log = slog.New(slog.NewJSONHandler(io.MultiWriter(&l.recent, &l.queue), opts))
 	return l, nil
 }
 
+// droppedLinesMemory is how long the cluster's status warns of dropped log lines.
+const droppedLinesMemory = 10 * time.Minute
+
+// warnings returns a warning if lines were dropped recently. l may be nil.
+func (l *nodeLog) warnings() []string {
+	if l == nil {
+		return nil
+	}
+
+	dropped, last := l.queue.losses()
+	if dropped == 0 || time.Since(last) > droppedLinesMemory {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("%d log lines were dropped: check the program or disk that receives this node's log",
+		dropped)}
+}
+
 func (l *nodeLog) close() {
+	l.queue.close()
+	signal.Stop(l.brokenPipes)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.timer != nil {

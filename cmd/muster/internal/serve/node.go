@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // server is one node in this process. Its ports stay open as long as it runs; the core behind them is replaced when the
@@ -380,7 +381,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	apiServer, err := api.New(api.Config{
 		Login:       login,
 		Origins:     list(m.cfg.Origins),
-		Store:       node,
+		Store:       apiStore{node},
 		Log:         m.log.With("part", "api"),
 		Cluster:     clusterAPI{m, node},
 		Snapshots:   snapshotAPI{node},
@@ -400,9 +401,10 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Sessions:    sessions,
 		Ready:       func(context.Context) error { return m.ready(node) },
 		Votes:       node.CheckVoter,
-		Leads:       node.IsLeader,
+		Leads:       func() bool { return node.Ready() == nil && node.ConfirmLeadership() },
 		Age:         node.Age,
 		Stop:        m.stopping(coreCtx),
+		Serving:     node.Serving,
 		PublicURL:   m.cfg.PublicURL,
 	})
 	if err != nil {
@@ -443,6 +445,23 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	})
 
 	return c, nil
+}
+
+// apiStore is the node as the API uses it.
+type apiStore struct{ *cluster.Node }
+
+// turnedAwayTimeout limits a read on a node that turns its clients away.
+const turnedAwayTimeout = time.Second
+
+// View is Node.View, but gives up early on a node that turns its clients away, so that they soon try another one.
+func (s apiStore) View(ctx context.Context) (*state.View, error) {
+	if !s.TurnsClientsAway() {
+		return s.Node.View(ctx)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, turnedAwayTimeout)
+	defer cancel()
+	return s.Node.View(ctx)
 }
 
 // stopping returns a context that ends when the server starts to shut down or core ends. Long-running requests watch
@@ -541,6 +560,7 @@ func (m *server) drain() {
 		return
 	}
 
+	c.cluster.AnnounceStop()
 	select {
 	case <-time.After(m.cfg.Drain):
 	case <-c.cluster.Done():

@@ -81,6 +81,9 @@ debug bundle to DATA/bundle.tar.gz.`,
 
 			defer logs.close()
 
+			// A blocked log must not keep the process from exiting when it prints its error.
+			cmd.Root().SetErr(&logs.queue)
+
 			logs.log = logs.log.With("node", cfg.Name)
 
 			// SIGHUP reloads the log level and the secret files. SIGUSR1 writes a debug bundle.

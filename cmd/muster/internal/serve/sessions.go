@@ -27,6 +27,7 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 		Dir:      dir,
 		Limit:    int64(m.cfg.RecordingMiB) << 20,
 		DialNode: n.DialRecordings,
+		TurnAway: n.TurnsClientsAway,
 		Members:  func() map[string]bool { return liveMembers(n) },
 		DiskFull: func() bool {
 			// The disk counts as full below 256 MiB or 5%, whichever is less.

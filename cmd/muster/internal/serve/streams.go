@@ -85,6 +85,7 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 	c.hub = hub.New(hub.Config{
 		Auth:           auth,
 		Stream:         streams.Accept,
+		TurnAway:       n.TurnsClientsAway,
 		Organization:   agentKeys{n}.organization,
 		IsOrganization: agentKeys{n}.isOrganization,
 		ReportRepeats:  time.Second,
