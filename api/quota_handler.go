@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// usageStep is the multiple to which the stored bytes are rounded up for callers who may not see secrets.
+// usageStep is the multiple to which the stored bytes are rounded up for callers who may not see all secrets.
 const usageStep = 1 << 20
 
 // quotaEndpoints returns the endpoints for quotas. Members can see their organization's quota and metrics, and cluster
@@ -82,7 +82,9 @@ func quotaEndpoints() map[string]endpoint {
 // quotaSeenAt returns the quota of an organization and its use, as a member may see them.
 func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 	doc := orchestrate.DescribeQuota(r, at.org)
-	if !at.permissions.Has(model.PermSecrets) { // the length of a rendered file may depend on a secret
+
+	// The total includes the secrets of every environment, and files whose length depends on them.
+	if !at.grants.Everywhere().Has(model.PermSecrets) {
 		doc.Used.Bytes = (doc.Used.Bytes + usageStep - 1) / usageStep * usageStep
 	}
 

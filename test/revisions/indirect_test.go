@@ -276,3 +276,29 @@ func TestSiteOwnsOnlyWhatItsAuthorCouldDelete(t *testing.T) {
 		}
 	}
 }
+
+func TestFinalSettingBindsAnEnvironmentOnlyAfterItsPromotion(t *testing.T) {
+	s := newTeam(t)
+	s.do(promoteFrom(prod, "Staging"))
+	s.doAs("dana", putSetting(org, object{"key": "w", "value": "fixed", "schema": object{"type": "string", "final": true}}))
+	s.expectConflict(set(staging, "w", "w2"), "is final")
+
+	s.doAs("pat", set(prod, "w", "w2"))
+	s.expectFile("web", "T1 v1 w2", s.p1)
+
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v1 fixed", s.p1)
+	s.expectConflict(set(prod, "w", "w3"), "is final")
+}
+
+func TestExactStorageUseNeedsAccessToAllSecrets(t *testing.T) {
+	const step = 1 << 20
+	s := newShop(t)
+	s.join("dana", model.GroupUsers, org)
+	s.join("dana", model.GroupReadonly, prod)
+
+	s.user = "dana"
+	if used := get[model.QuotaUse](s.cluster, org+"/quota").Used.Bytes; used != step {
+		t.Errorf("someone who may not see Prod's secrets sees %d bytes, want %d", used, step)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
@@ -263,6 +264,18 @@ func replaceSetting(
 // checkNotFinal returns Conflict if p.owner inherits a setting with this key that is final, which means that it cannot
 // be overridden (contract section 4.3).
 func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
+	if p.checkNotFinalIn(r, key) == nil {
+		return nil
+	}
+
+	// An edit that waits for promotion must not stop an environment's deployers from changing its settings.
+	promoted := revision.Head(r, revision.TrackOf(r, plan.DestinationOf(r, p.owner).EnvID))
+	writer := newSettingWriter(promoted, p.owner)
+	return writer.checkNotFinalIn(promoted, key)
+}
+
+// checkNotFinalIn is checkNotFinal for one version of the desired state.
+func (p *settingWriter) checkNotFinalIn(r state.Reader, key string) error {
 	for _, above := range p.chain.Owners {
 		if above.ID == p.owner.ID {
 			continue
