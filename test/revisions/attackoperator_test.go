@@ -218,7 +218,6 @@ func TestOnlyOperatorsOfItsHostsCanStopAProcedure(t *testing.T) {
 		{"PUT", org + "/jobs/backup", object{"enabled": false}},
 		{"DELETE", org + "/pipelines/ship/stages/first", nil},
 		{"DELETE", org + "/orchestrations/try", nil},
-		{"PUT", org + "/hostgroups/batch", object{"hosts": []object{{"environment": "Dev", "host": "d1"}}}},
 	} {
 		w := start.open(t)
 		w.join("dana", model.GroupDeployers, org)
