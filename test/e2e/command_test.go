@@ -239,7 +239,7 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(2)
 	r.startHosts(1, "--allow", "patch,sessions")
-	r.expectMuster(0, 0, "run -q name:h* --dry-run -- true",
+	r.expectMuster(0, 1, "run -q name:h* --dry-run -- true",
 		"production/h02: would fail: the machine does not allow commands")
 	r.expectMuster(0, 3, "run h02 -- touch ran", "refused: the machine does not allow commands")
 

@@ -179,6 +179,7 @@ func (f *farm) underLoad() (stop func()) {
 		if err != nil {
 			return false
 		}
+
 		defer resp.Body.Close()
 		_, err = io.Copy(io.Discard, resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK
@@ -300,7 +301,7 @@ func patchesWithoutOtherRights(f *farm) {
 	allow(web1, "patch")
 	allow(f.webs[2], "changes")
 	f.waitHosts(`fact.allow:"inventory,patch","inventory,changes"`, "web1 web3")
-	f.contains(f.muster("host", "reboot", "-q", "*", "--dry-run"),
+	f.contains(f.musterFails("host", "reboot", "-q", "*", "--dry-run"),
 		"production/web3: would fail: the machine does not allow patch")
 
 	const invocation = "systemctl show worker -p InvocationID"

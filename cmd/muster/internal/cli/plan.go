@@ -13,14 +13,26 @@ import (
 )
 
 // printPlan prints the plan of a dry run, which the client returns as a PlanError. It returns any other error
-// unchanged. Because the plan is an error, a command that sends several requests stops after the first, whose result
-// the others would need.
+// unchanged, and an error of its own if an action would fail on some of its hosts. Because the plan is an error, a
+// command that sends several requests stops after the first, whose result the others would need.
 func (s *session) printPlan(err error) error {
 	var dryRun *client.PlanError
 	if !errors.As(err, &dryRun) {
 		return err
 	}
 
+	failsOnSelection := dryRun.Plan.Selected != nil && len(dryRun.Plan.Refused) > 0
+	if err := s.printDryRun(dryRun); err != nil || !failsOnSelection {
+		return err
+	}
+
+	// A script must not take a dry run for a success if the real request would fail.
+	first := dryRun.Plan.Refused[0]
+	return fmt.Errorf("this would fail on %s: %s", someHosts(first.Hosts), oneLine(first.Reason))
+}
+
+// printDryRun prints a plan in the session's output format.
+func (s *session) printDryRun(dryRun *client.PlanError) error {
 	if s.whole() {
 		return s.printDocument(dryRun.Raw)
 	}
@@ -42,7 +54,7 @@ func (s *session) printPlan(err error) error {
 		writePlanID(&b, &dryRun.Plan)
 	}
 
-	_, err = io.WriteString(s.w, b.String())
+	_, err := io.WriteString(s.w, b.String())
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -224,4 +225,19 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	site.Settle()
 	site.ExpectFiles("h01", "hello v2 80")
 	e.expect("application show old", exitFailed, "")
+}
+
+func TestDryRunFailsIfItsActionWouldFailOnAHost(t *testing.T) {
+	plan := model.Plan{
+		Selected: []string{"Dev/web1", "Dev/web2"},
+		Refused:  []model.PlanGroup{{Reason: "the machine does not allow patch", Hosts: []string{"Dev/web2"}}},
+	}
+	for _, form := range []string{"", "json", "name"} {
+		var out strings.Builder
+		s := &session{printer: printer{w: &out, form: form}}
+		err := s.printPlan(&client.PlanError{Plan: plan, Raw: model.ToJSON(plan)})
+		if err == nil || !strings.Contains(err.Error(), "would fail on Dev/web2") || !strings.Contains(out.String(), "web1") {
+			t.Errorf("-o %q: got the error %v after the output %q", form, err, out.String())
+		}
+	}
 }
