@@ -108,7 +108,7 @@ func accountEndpoints() map[string]endpoint {
 							"a cluster administrator can do that without a code", spec.HeaderTOTP)
 				}
 
-				return nil, account.EndTOTP(tx, user.ID)
+				return nil, account.EndTOTP(tx, user.ID, c.caller.session)
 			}),
 		},
 

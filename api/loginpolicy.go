@@ -208,8 +208,8 @@ func checkSensitiveWrite(c *call, tx *state.Tx, at scope) error {
 		return nil
 	}
 
-	for _, userID := range account.ChangedLogins(tx) {
-		if err := c.caller.checkMayChangeLogin(tx, userID); err != nil {
+	if orgIDs := account.PoliciesOfChangedLogins(tx); len(orgIDs) > 0 {
+		if err := c.caller.checkRecentLogin(tx, orgIDs...); err != nil {
 			return err
 		}
 	}
@@ -230,7 +230,7 @@ func checkSensitiveWrite(c *call, tx *state.Tx, at scope) error {
 }
 
 // checkMayChangeLogin requires a recent login that satisfies the policies of all organizations of a user. Otherwise,
-// someone with only a password could add their own second factor.
+// someone with only a password could link their own login at the provider.
 func (c caller) checkMayChangeLogin(r state.Reader, userID string) error {
 	const administrators = ""
 	return c.checkRecentLogin(r, append(account.OrganizationsWithPolicy(r, userID), administrators)...)

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/access"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -261,7 +262,7 @@ func TestEnrollmentLinkWorksOnceForItsUserAndSession(t *testing.T) {
 	thief.expect(403, "second factor", "PUT", "/account/totp/_confirm", code)
 	dana.expect(200, "", "PUT", "/account/totp/_confirm", code)
 	dana.expect(200, "", "GET", web1, "")
-	thief.expect(403, "second factor", "GET", web1, "")
+	thief.expect(401, "has ended", "GET", web1, "")
 
 	link = `{"token": "` + pat.expect(200, "", "POST", "/users/eve/totp/_link", "").stringField("token") + `"}`
 	clock.add(73 * time.Hour)
@@ -551,4 +552,109 @@ func TestCombinedGroupsOfAPersonIsolateAnEnvironment(t *testing.T) {
 		issuer.loginWith(jwt.MapClaims{"groups": []string{"staff", "interns", "other"}})
 		expectIsolated(false)
 	}
+}
+
+// setProviderGroups records a login of a user at the provider.
+func (s *site) setProviderGroups(name string, groups ...string) {
+	s.t.Helper()
+	err := s.db.Update(s.t.Context(), func(tx *state.Tx) error {
+		user, err := account.UserByName(tx, name)
+		if err != nil {
+			return err
+		}
+
+		if err := account.RecordProviderLogin(tx, user.ID, groups); err != nil {
+			return err
+		}
+
+		_, err = access.IsolateEnvironments(tx)
+		return err
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func TestGroupsThatWillExpireIsolateAnEnvironment(t *testing.T) {
+	t.Parallel()
+	for name, group := range map[string]string{"person": model.GroupDeployers, "key": model.GroupUsers} {
+		s := newSite(t).seed()
+		s.do("POST", inAcme+"/environments/", `{"name": "Vault"}`)
+		s.user("carl", group, "acme")
+		s.join("oidc:ops", group, "acme/Vault")
+
+		// Carl may read all secrets anyway, but the other holders of his key may not.
+		if name == "key" {
+			err := s.db.Update(t.Context(), func(tx *state.Tx) error {
+				org, _ := lookup.OrganizationByName(tx, "acme")
+				carl, _ := account.UserByName(tx, "carl")
+				key := model.ApplicationKey{Name: "ci", Group: model.GroupDeployers}
+				_, err := account.CreateApplicationKey(tx, org.ID, key, model.JobActor{UserID: carl.ID})
+				return err
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		// Once the group has expired, Carl can deploy to Dev but not to Vault.
+		s.setProviderGroups("carl", "ops")
+		if a := s.raw("GET", inAcme+"/environments/Dev", ""); !strings.Contains(a.body, `"isolated":true`) {
+			t.Errorf("%s: Dev is not isolated", name)
+		}
+	}
+}
+
+func TestProviderGroupRestrictsOnlyNewWaysToLogIn(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	clock := s.clock()
+	s.user("dana", "", "")
+	s.setProviderGroups("dana", "staff")
+	s.join("oidc:staff", model.GroupUsers, "acme")
+	s.requireMFA(clock)
+
+	// The next login at the provider would restore the group, and the codes of a thief would then satisfy the policy.
+	clock.add(account.ProviderGroupsLife)
+	s.logIn(clock, "dana").expect(403, "second factor", "POST", "/account/totp", "")
+
+	// Dana has never agreed to join acme, so it must not keep her from replacing a leaked password.
+	s.setProviderGroups("dana", "staff")
+	dana := s.logIn(clock, "dana")
+	dana.expect(403, "second factor", "POST", "/account/totp", "")
+	dana.expect(200, "", "PUT", "/users/dana/password", `{"password": "another long password"}`)
+}
+
+func TestChangingOneTimeCodesEndsOtherSessions(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	clock := s.clock()
+	s.user("dana", "users", "acme")
+	dana := s.logIn(clock, "dana")
+	thief := s.logIn(clock, "dana")
+
+	dana.expect(200, "", "POST", "/account/totp", "")
+	dana.expect(200, "", "PUT", "/account/totp/_confirm", `{"code": "`+s.code("dana", 0)+`"}`)
+	dana.expect(200, "", "GET", web1, "")
+	thief.expect(401, "has ended", "GET", web1, "")
+
+	lostPhone := s.logIn(clock, "dana")
+	s.do("DELETE", "/users/dana/totp", "")
+	lostPhone.expect(401, "has ended", "GET", web1, "")
+}
+
+func TestLoggingOutEndsSignInCodes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.user("dana", "users", "acme")
+	dana := s.logIn(s.clock(), "dana")
+	verifier := oauth2.GenerateVerifier()
+	approval := `{"challenge": "` + oauth2.S256ChallengeFromVerifier(verifier) + `"}`
+	forCLI := dana.expect(200, "", "POST", "/account/_cli_code", approval).stringField("code")
+	forBrowser := dana.expect(200, "", "POST", "/account/_signin_code", "").body
+
+	dana.expect(204, "", "DELETE", "/account/sessions/current", "")
+	guest := loginSession{s, []string{"Authorization", ""}}
+	guest.expect(401, "", "POST", "/login/token", `{"code": "`+forCLI+`", "verifier": "`+verifier+`"}`)
+	guest.expect(401, "", "POST", "/login/code", forBrowser)
 }

@@ -248,8 +248,8 @@ func userEndpoints() map[string]endpoint {
 			clusterAdmin: true,
 			secrets:      noSecrets,
 			prepare:      confirmPassword,
-			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
-				return nil, account.EndTOTP(tx, user.ID)
+			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				return nil, account.EndTOTP(tx, user.ID, c.caller.session)
 			}),
 		},
 		"users.sessions.list": {

@@ -114,17 +114,28 @@ func localRoots(r state.Reader, orgID string) map[localRoot]bool {
 		add(id, fromMemberships(r, groups), nil)
 	}
 
+	// Provider groups expire without a transaction, so the grants that a person will have then count already.
+	afterExpiry := map[string]Grants{}
 	for userID, providerMembers := range providerMembersByUser(r, memberships) {
-		groups := slices.Clone(memberships[userID])
+		var provided []account.Membership
 		for _, id := range providerMembers {
-			groups = append(groups, memberships[id]...)
+			provided = append(provided, memberships[id]...)
 		}
 
-		add(userID, fromMemberships(r, groups), providerMembers)
+		direct := memberships[userID]
+		afterExpiry[userID] = fromMemberships(r, slices.Concat(direct, account.AfterExpiry(provided, direct)))
+		add(userID, fromMemberships(r, slices.Concat(direct, provided)), providerMembers)
+		add(userID, afterExpiry[userID], providerMembers)
 	}
 
-	for _, id := range state.Keys[model.ApplicationKeyRow](r, model.ObjectsOf(orgID)) {
-		add(id, GrantsOf(r, model.JobActor{KeyID: id}, orgID), nil)
+	for _, key := range state.List[model.ApplicationKeyRow](r, model.ObjectsOf(orgID)) {
+		grants := GrantsOf(r, model.JobActor{KeyID: key.ID}, orgID)
+		add(key.ID, grants, nil)
+		for _, k := range account.KeyLineage(r, key) {
+			if owner, expires := afterExpiry[k.UserID]; expires {
+				add(key.ID, grants.Intersect(owner), nil)
+			}
+		}
 	}
 
 	return roots

@@ -51,14 +51,16 @@ func UseEnrollmentLink(
 	return row.Secret, link.IssuerID, state.Put(tx, row)
 }
 
-// ConfirmEnrollment calls ConfirmTOTP for a user, whose session may be nil. If that session has used an enrollment
-// link, the link also authorizes this step, and the code counts as the session's second factor.
+// ConfirmEnrollment calls ConfirmTOTP for a user, whose session may be nil, and ends their other sessions. If that
+// session has used an enrollment link, the link also authorizes this step, and the code counts as the session's second
+// factor.
 func ConfirmEnrollment(tx *state.Tx, userID string, session *model.SessionRow, code string, step CodeStep) error {
 	link, hasLink := pendingLink(tx, userID)
 	if err := ConfirmTOTP(tx, userID, code, step); err != nil {
 		return err
 	}
 
+	deleteOtherSessions(tx, userID, session)
 	if !hasLink || session == nil || link.SessionID != session.ID {
 		return nil
 	}

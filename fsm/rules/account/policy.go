@@ -104,10 +104,22 @@ func Satisfies(policy *model.LoginPolicyRow, userID string, login model.Authenti
 	return userID == policy.EmergencyUserID && login.MFA && hasAlerted
 }
 
-// OrganizationsWithPolicy returns the IDs of a user's organizations that don't accept every login.
+// OrganizationsWithPolicy returns the IDs of a user's organizations that don't accept every login. Provider groups
+// count even if they have expired, because the user's next login at the provider restores them.
 func OrganizationsWithPolicy(r state.Reader, userID string) []string {
+	memberships := directMemberships(r, userID)
+	if user, ok := state.Get[model.UserRow](r, userID); ok {
+		for _, group := range matchingGroups(r, user, "") {
+			memberships = append(memberships, Membership{group.Owner, group.Name})
+		}
+	}
+
+	return organizationsWithPolicy(r, memberships)
+}
+
+func organizationsWithPolicy(r state.Reader, memberships []Membership) []string {
 	var ids []string
-	for _, membership := range Memberships(r, userID) {
+	for _, membership := range memberships {
 		ids = append(ids, membership.Owner.OrgID)
 	}
 
@@ -117,32 +129,45 @@ func OrganizationsWithPolicy(r state.Reader, userID string) []string {
 	})
 }
 
-// ChangedLogins returns the IDs of the users for whom a transaction changes the password, the one-time codes or the
-// OpenID identities. It omits users that the transaction creates or deletes, and changes that an administrator has
-// authorized with an enrollment link.
-func ChangedLogins(tx *state.Tx) []string {
-	var ids []string
+// PoliciesOfChangedLogins returns the IDs that select the policies which must allow a transaction's changes of
+// passwords, one-time codes and OpenID identities. It disregards users that the transaction creates or deletes, and
+// changes that an administrator has authorized with an enrollment link.
+//
+// Any organization can add a provider group without asking its members. Such an organization therefore has no say in
+// changes that cannot help anyone to satisfy its policy: a new password, and turning off one-time codes.
+func PoliciesOfChangedLogins(tx *state.Tx) (orgIDs []string) {
+	const administrators = ""
+	add := func(userID string, canSatisfyPolicy bool) {
+		if _, exists := state.Get[model.UserRow](tx, userID); !exists {
+			return
+		}
+
+		own := organizationsWithPolicy(tx, directMemberships(tx, userID))
+		if canSatisfyPolicy {
+			own = OrganizationsWithPolicy(tx, userID)
+		}
+
+		orgIDs = slices.Concat(orgIDs, own, []string{administrators})
+	}
+
 	for _, change := range state.Changed[model.UserRow](tx) {
 		if change.Old != nil && change.New != nil && change.Old.PasswordHash != change.New.PasswordHash {
-			ids = append(ids, change.New.ID)
+			add(change.New.ID, false)
 		}
 	}
 
 	for _, change := range state.Changed[model.IdentityRow](tx) {
-		ids = append(ids, cmp.Or(change.New, change.Old).UserID)
+		add(cmp.Or(change.New, change.Old).UserID, true)
 	}
 
 	for _, change := range state.Changed[model.TOTPRow](tx) {
 		userID := cmp.Or(change.New, change.Old).UserID
 		if !slices.Contains(state.Notes[linkedEnrollment](tx), linkedEnrollment{userID}) {
-			ids = append(ids, userID)
+			add(userID, change.New != nil)
 		}
 	}
 
-	return slices.DeleteFunc(model.Union(ids), func(id string) bool {
-		_, exists := state.Get[model.UserRow](tx, id)
-		return !exists
-	})
+	return orgIDs
 }
 
 // AlertEmergencyUse reports a login to the audit log and the notification channels of each organization whose emergency

@@ -58,33 +58,45 @@ func checkProviderMember(member string) error {
 
 // providerMemberships returns the groups that a user is in through the OpenID provider, in one organization or in all
 // of them if orgID is empty. direct holds the groups that list the user by name.
-func providerMemberships(r state.Reader, userID, orgID string, direct []Membership) []Membership {
+func providerMemberships(r state.Reader, userID, orgID string, direct []Membership) (out []Membership) {
 	user, ok := state.Get[model.UserRow](r, userID)
 	if !ok || len(user.ProviderGroups) == 0 {
 		return nil
 	}
 
-	isExpired := r.Now().Sub(user.ProviderLogin) >= ProviderGroupsLife
-	var out []Membership
+	var provided []Membership
 	for _, group := range matchingGroups(r, user, orgID) {
-		membership := Membership{group.Owner, group.Name}
-		if isExpired && group.Name != model.GroupNoAccess {
-			// The innermost level decides, so dropping a membership in an environment could uncover wider permissions in the
-			// organization. An expiry must only take permissions away.
-			hasDirect := slices.ContainsFunc(direct, func(m Membership) bool { return m.Owner == group.Owner })
-			if group.Owner.Level == model.LevelOrganization || hasDirect {
-				continue
-			}
+		provided = append(provided, Membership{group.Owner, group.Name})
+	}
 
-			membership.Group = model.GroupNoAccess
-		}
+	if r.Now().Sub(user.ProviderLogin) >= ProviderGroupsLife {
+		provided = AfterExpiry(provided, direct)
+	}
 
+	for _, membership := range provided {
 		if !slices.Contains(direct, membership) && !slices.Contains(out, membership) {
 			out = append(out, membership)
 		}
 	}
 
 	return out
+}
+
+// AfterExpiry returns what remains of a user's memberships through the OpenID provider once those have expired. direct
+// holds the groups that list the user by name.
+//
+// The innermost level decides, so dropping a membership in an environment could uncover wider permissions in the
+// organization. An expiry must only take permissions away, so such a membership turns into "no access".
+func AfterExpiry(provided, direct []Membership) (remaining []Membership) {
+	for _, membership := range provided {
+		hasDirect := slices.ContainsFunc(direct, func(m Membership) bool { return m.Owner == membership.Owner })
+		hidesOuterLevel := membership.Owner.Level != model.LevelOrganization && !hasDirect
+		if membership.Group == model.GroupNoAccess || hidesOuterLevel {
+			remaining = append(remaining, Membership{membership.Owner, model.GroupNoAccess})
+		}
+	}
+
+	return remaining
 }
 
 // matchingGroups returns the groups that list one of a user's provider groups, possibly more than once.

@@ -220,7 +220,8 @@ func SessionDoc(r state.Reader, s *model.SessionRow) model.Session {
 	}
 }
 
-// DeleteSession ends a session of a user. It returns a NotFound error if the user has no such session.
+// DeleteSession ends a session of a user, and the user's sign-in codes, which that session may have created. It returns
+// a NotFound error if the user has no such session.
 func DeleteSession(tx *state.Tx, userID, id string) error {
 	s, ok := state.Get[model.SessionRow](tx, id)
 	if !ok || s.UserID != userID {
@@ -228,7 +229,18 @@ func DeleteSession(tx *state.Tx, userID, id string) error {
 	}
 
 	dropSession(tx, id)
+	for _, other := range state.List[model.SessionRow](tx, model.SessionsOf(userID)) {
+		if other.Kind == codeSession {
+			dropSession(tx, other.ID)
+		}
+	}
+
 	return nil
+}
+
+// deleteOtherSessions ends all of a user's sessions except for own, which may be nil.
+func deleteOtherSessions(tx *state.Tx, userID string, own *model.SessionRow) {
+	DeleteSessions(tx, userID, cmp.Or(own, &model.SessionRow{}).ID)
 }
 
 // DeleteSessions ends all of a user's sessions except the one with the ID keep, which may be empty.

@@ -158,8 +158,8 @@ func TestCodesAreTakenOnce(t *testing.T) {
 	w.refused(model.Unauthenticated, "not right", use(6, "wrong"))
 	w.do(use(6, "right"))
 	w.refused(model.Unauthenticated, "used already", use(6, "right"))
-	w.do(func(tx *state.Tx) error { return account.EndTOTP(tx, anna) })
-	w.refused(model.NotFound, "no one-time codes", func(tx *state.Tx) error { return account.EndTOTP(tx, anna) })
+	w.do(func(tx *state.Tx) error { return account.EndTOTP(tx, anna, nil) })
+	w.refused(model.NotFound, "no one-time codes", func(tx *state.Tx) error { return account.EndTOTP(tx, anna, nil) })
 }
 
 // A registration becomes a user only when it is confirmed, which works once and only before it expires. Registering

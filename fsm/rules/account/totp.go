@@ -79,10 +79,16 @@ func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 		"the one-time code is not right, or was used already: wait for the next one")
 }
 
-// EndTOTP turns one-time codes off. It returns a NotFound error if there are none.
-func EndTOTP(tx *state.Tx, userID string) error {
-	if _, ok := state.Get[model.TOTPRow](tx, userID); !ok {
+// EndTOTP turns one-time codes off. Their device may have been stolen, so it also ends the user's sessions except for
+// the caller's, which may be nil. It returns a NotFound error if there are no codes.
+func EndTOTP(tx *state.Tx, userID string, caller *model.SessionRow) error {
+	row, ok := state.Get[model.TOTPRow](tx, userID)
+	if !ok {
 		return model.Errorf(model.NotFound, "there are no one-time codes")
+	}
+
+	if row.Confirmed {
+		deleteOtherSessions(tx, userID, caller)
 	}
 
 	state.Delete[model.TOTPRow](tx, userID)
