@@ -365,6 +365,11 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 		plan.Confirm = selection.Confirm
 		plan.Warnings = selection.Warnings
 		plan.Operations = selection.Operations
+
+		// An action is tried only on its first hosts. It has a revision if it edits the desired state.
+		if c.gates.isReview && c.rollout != nil && len(c.rollout.Revisions) > 0 {
+			plan.AddUnknownSecrets(selection.Selected[max(0, len(selection.Selected)-selection.LeftOut):])
+		}
 	}
 
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)

@@ -150,7 +150,14 @@ func approvalCounts(c *call, r state.Reader, at scope) bool {
 		return false
 	}
 
+	// The review may have relied on any of the approver's permissions, and not only on the one of the route.
 	approver := scope{grants: access.GrantsOf(r, model.JobActor{UserID: row.ApproverID}, at.org.ID)}
+	for place, permissions := range permissionsAtRequest(approver.grants, row) {
+		if row.ApproverPermissions[place]&^permissions != 0 {
+			return false
+		}
+	}
+
 	mayUseRoute := c.endpoint.need == "" || approver.grants.AtOwner(r, at.owner).Has(c.endpoint.need)
 	return mayUseRoute && approver.mayAtRequest(row, model.PermOperate)
 }
@@ -447,6 +454,7 @@ func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 // would run, and the digest of its effects.
 func reviewWrite(c *call, tx *state.Tx, at scope) (err error) {
 	if c.gates.isReview {
+		orchestrate.NoteReview(tx)
 		c.gates.source = document.Source(tx, at.org.ID, at.sees(tx.Untracked(), true))
 	}
 

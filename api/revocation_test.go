@@ -89,6 +89,10 @@ func TestApprovalLapsesWhenItsApproverLosesAccess(t *testing.T) {
 		"disabled":   func(g gatedSite) { g.ask("admin", "PUT", "/users/bob", `{"disabled": true}`, 200, "") },
 		"offboarded": func(g gatedSite) { g.ask("admin", "PUT", inAcme+"/members/bob/_offboard", "", 200, "") },
 		"demoted":    func(g gatedSite) { g.join("bob", "operators", "acme/Dev") },
+		"no longer a deployer": func(g gatedSite) {
+			g.join("bob", "operators", "acme/Dev")
+			g.join("bob", "authors", "acme/Dev")
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGatedSite(t, 1, `{"approvalAbove": 0}`)

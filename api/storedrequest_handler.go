@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/access"
 	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -46,6 +47,17 @@ func ownsRequest(c *call, r state.Reader, row *model.StoredRequestRow) bool {
 func (at scope) mayAtRequest(row *model.StoredRequestRow, action model.Permission) bool {
 	return at.grants.At(row.EnvID, row.HostID).Has(action) &&
 		((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
+}
+
+// permissionsAtRequest returns someone's permissions wherever a stored request applies, in the form of
+// model.StoredRequestRow.ApproverPermissions.
+func permissionsAtRequest(grants access.Grants, row *model.StoredRequestRow) map[string]model.Permissions {
+	permissions := map[string]model.Permissions{"": grants.At(row.EnvID, row.HostID)}
+	for _, id := range row.Gated {
+		permissions[id] = grants.At(id, "")
+	}
+
+	return permissions
 }
 
 // visibleRequest returns the request in the path. It returns a NotFound error if there is none or the caller may not
@@ -221,7 +233,8 @@ func approveRequest(c *call, tx *state.Tx, at scope, planID string) (any, error)
 		return nil, err
 	}
 
-	if row, err = gate.Approve(tx, row.Key(), c.caller.asActor(), planID); err != nil {
+	row, err = gate.Approve(tx, row.Key(), c.caller.asActor(), permissionsAtRequest(at.grants, row), planID)
+	if err != nil {
 		return nil, err
 	}
 

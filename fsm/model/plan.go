@@ -15,8 +15,8 @@ type Plan struct {
 	Hosts []PlanHost `json:"hosts"` // hosts that would receive changes
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
-	// Unchecked is, for a site, how many of LeftOut were not checked for steps that are known to fail. Refused has those
-	// that failed.
+	// Unchecked is, for a site, a promotion or a stored request, how many of LeftOut were not checked for steps that are
+	// known to fail. Refused has those that failed.
 	Unchecked int `json:"unchecked,omitempty"`
 	// NoAccessToAllResources is whether further hosts are hidden from the caller.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
@@ -28,6 +28,7 @@ type Plan struct {
 	// Gates says why the write, or its hosts, would have to wait.
 	Gates []string `json:"gates,omitempty"`
 	// NewSecrets lists the secrets that the hosts in Hosts would receive and don't have today, apart from their own.
+	// For a site, a promotion or a stored request, it also covers the hosts that are left out.
 	NewSecrets []PlanSecret `json:"newSecrets,omitempty"`
 	// SiteWarnings names the changed objects and settings that a site owns. The site's next apply undoes the change.
 	SiteWarnings []string `json:"siteWarnings,omitempty"`
@@ -54,6 +55,13 @@ type PlanGroup struct {
 	Hosts   []string     `json:"hosts"`             // ENVIRONMENT/HOST
 	Changes []PlanChange `json:"changes,omitempty"` // with the numbers of the first host
 	Reason  string       `json:"reason,omitempty"`  // what these hosts have in common
+}
+
+// AddUnknownSecrets says that hosts were not checked for new secrets, so that nobody takes NewSecrets for complete.
+func (p *Plan) AddUnknownSecrets(hosts []string) {
+	if len(hosts) > 0 {
+		p.NewSecrets = append(p.NewSecrets, PlanSecret{Name: "unknown secrets, if any (not checked)", Hosts: hosts})
+	}
 }
 
 // PlanSecret is a secret with the hosts that would gain it.

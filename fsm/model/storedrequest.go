@@ -62,6 +62,10 @@ type StoredRequestRow struct {
 	Rollout    string    `json:"rollout,omitempty"`
 	Pipeline   string    `json:"pipeline,omitempty"`
 	Run        string    `json:"run,omitempty"`
+
+	// ApproverPermissions holds what the approver was allowed to do when they approved: in each of Gated, and under the
+	// empty key at the request's own object.
+	ApproverPermissions map[string]Permissions `json:"approverPermissions,omitempty"`
 }
 
 // Table names the table of stored requests.

@@ -1,14 +1,21 @@
 package revisions
 
 import (
+	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/access"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // lastRevert returns the request that reverts the newest revision.
@@ -300,5 +307,135 @@ func TestExactStorageUseNeedsAccessToAllSecrets(t *testing.T) {
 	s.user = "dana"
 	if used := get[model.QuotaUse](s.cluster, org+"/quota").Used.Bytes; used != step {
 		t.Errorf("someone who may not see Prod's secrets sees %d bytes, want %d", used, step)
+	}
+}
+
+func TestRevertInSeveralStepsKeepsTheMarkOfASecret(t *testing.T) {
+	s := newTeam(t)
+	marking := markingApplication("login", secretSchema())
+	marking["name"] = "vault"
+	s.do(createApplication(marking))
+	s.do(set(org, "login", stripeKey))
+	s.do(promoteFrom(prod, "Staging"))
+
+	// Both revisions belong to one rollout, so its revert restores the parameter and then deletes it again.
+	s.user = "dana"
+	s.hold(site(createApplication(markingApplication("login", secretSchema())), set(staging, "v", "v2")))
+	id := s.do(site(unset(org, "login"), deleteApplication("trap"), set(staging, "v", "v3")))
+	s.do(control(id, "resume"))
+	s.do(deleteApplication("vault"))
+	s.do(control(id, "revert"))
+
+	s.expectHidden("dana", request{"GET", org + "/settings/login", nil}, stripeKey)
+	for _, row := range list[model.Revision](s.cluster, org+"/revisions/") {
+		diff := get[json.RawMessage](s.cluster, org+"/revisions/"+strconv.Itoa(row.Number)+"/diff")
+		if strings.Contains(string(diff), stripeKey) {
+			t.Errorf("revision %d reveals the secret: %s", row.Number, diff)
+		}
+	}
+
+	s.user = "admin"
+	s.expectSetting(org, "login", stripeKey)
+}
+
+func TestTokenStopsWhenItsMachinesWouldChangeAnotherEnvironment(t *testing.T) {
+	for name, restrict := range map[string]func(s *shop){
+		"host list": func(s *shop) { s.addBalancer("env:Prod,Staging " + webSelector) },
+		"gate":      func(s *shop) { s.write("PUT", staging, object{"gates": object{"approvalAbove": 0}}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTeam(t)
+			envID := get[model.Environment](s.cluster, staging).UUID
+			dana := model.JobActor{UserID: get[model.User](s.cluster, "/users/dana").UUID, Name: "dana"}
+			s.update(func(tx *state.Tx) error {
+				_, err := enrollment.CreateEnrollToken(tx, envID, "old", rulestest.KeyOf("old"), 0, time.Time{}, "dana")
+				return errors.Join(err, access.RecordOwners(tx, dana))
+			})
+			enroll := func(name string) error {
+				return s.db.Update(t.Context(), func(tx *state.Tx) error {
+					_, err := enrollment.Enroll(tx, rulestest.Enrollment("old", name, name))
+					return err
+				})
+			}
+
+			s.must(enroll("s2"))
+			restrict(s)
+			if err := enroll("s3"); model.CodeOf(err) != model.Forbidden {
+				t.Fatalf("enrolling with the old token returned %v, want Forbidden", err)
+			}
+		})
+	}
+}
+
+func TestApprovalDoesNotCoverLaterEditsOfWhatARequestAssigns(t *testing.T) {
+	dormant := addFile("tool", object{"name": "evil", "path": "/etc/evil", "when": `${v == "v2"}`})
+	for name, test := range map[string]struct{ proposal, edit request }{
+		"new role":        {createRole("future", "label.tier:future", "tool"), setTemplate("tool", "evil")},
+		"wider role":      {updateRole("staged", "label.tier:future", "tool"), setTemplate("tool", "evil")},
+		"setting of role": {updateRole("staged", "label.tier:future", "tool"), set(rolePath("staged"), "x", "evil")},
+		"installation":    {request{"POST", prod + "/hosts/p1/applications/", object{"application": "tool"}}, dormant},
+		"action":          {action("name:p1", "install", object{"application": "tool"}), dormant},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTeam(t)
+			s.do(site(append(readingApplication("tool", "T ${x}"), createRole("staged", "env:Staging", "tool"))...))
+			stored := s.propose("dana", test.proposal)
+			s.sourceOf("admin", stored)
+
+			s.doAs("dana", test.edit)
+			s.expectConflict(request{"PUT", stored + "/_approve", nil}, "send it again")
+			s.approve("admin", s.propose("dana", test.proposal))
+		})
+	}
+}
+
+func TestRolloutPausesWhenItsApproverLosesAccess(t *testing.T) {
+	for name, r := range map[string]request{
+		"edit":   set(prod, "v", "v2"),
+		"action": action("env:Prod", "set", object{"key": "v", "value": "v2"}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTeam(t)
+			s.join("max", model.GroupDeployers, prod)
+			s.write("PUT", prod, object{"gates": object{"approvalAbove": 0, "windows": []string{nightWindow}}})
+			stored := s.propose("pat", r)
+			s.approve("max", stored)
+			id := get[model.StoredRequest](s.cluster, stored).Rollout
+
+			s.write("PUT", "/users/max", object{"disabled": true})
+			s.openWindow()
+			s.expectState(id, model.RolloutPaused)
+			s.expectUntouched(s.p1, s.p2, s.p3)
+
+			s.approve("admin", s.propose("pat", control(id, "resume")))
+			s.expectFile("web", "T1 v2 w1", s.p1, s.p2, s.p3)
+		})
+	}
+}
+
+func TestApproverSeesNewSecretsOfHostsThatThePlanOmits(t *testing.T) {
+	s := newBillingShop(t)
+	for i := range 100 {
+		s.enroll("Prod", "a"+strconv.Itoa(i), nil)
+	}
+
+	s.settle()
+	s.addDana()
+	edit := setTemplate("motd", `M2<#if _host.name == "p3"> ${api_token}</#if>`)
+	for name, test := range map[string]struct {
+		proposal request
+		want     string
+	}{
+		"edit":   {edit, "Prod/api_token"},
+		"action": {action("env:Prod", "install", object{"application": "billing"}), "unknown secrets"},
+	} {
+		stored := s.propose("dana", test.proposal)
+		s.sourceOf("admin", stored)
+		secrets := get[model.StoredRequest](s.cluster, stored).Plan.NewSecrets
+		if !slices.ContainsFunc(secrets, func(secret model.PlanSecret) bool {
+			return strings.Contains(secret.Name, test.want) && slices.Contains(secret.Hosts, "Prod/p3")
+		}) {
+			t.Errorf("%s: the new secrets are %.300v, want %s for p3", name, secrets, test.want)
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -153,11 +152,7 @@ func deniedTargets(tx *state.Tx, orgID string, grants Grants) (targets, error) {
 		err = all.addSecretGains(tx, grants)
 	}
 
-	all.organization = all.organization && !grants.At("", "").Has(model.PermDeploy)
-	maps.DeleteFunc(all.environments, func(id string, _ bool) bool { return grants.Throughout(id).Has(model.PermDeploy) })
-	maps.DeleteFunc(all.hosts, func(host Level, _ bool) bool {
-		return grants.At(host.EnvID, host.HostID).Has(model.PermDeploy)
-	})
+	all.removeAllowed(grants)
 	return all, err
 }
 

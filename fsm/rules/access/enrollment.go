@@ -21,10 +21,9 @@ func (t *targets) addEnrollments(tx *state.Tx, orgID string) {
 	}
 
 	for _, envID := range model.Union(envIDs) {
-		readers := revision.ReadersOfEnvironment(tx.Before(), orgID, envID)
-		t.environments[envID] = true
-		maps.Copy(t.environments, readers.Environments)
-		t.addHosts(tx, slices.Collect(maps.Keys(readers.Hosts))...)
+		affected := targetsOfNewMachine(tx, orgID, envID)
+		maps.Copy(t.environments, affected.environments)
+		maps.Copy(t.hosts, affected.hosts)
 	}
 }
 
@@ -55,7 +54,7 @@ func openedEnvironments(tx *state.Tx) (ids []string) {
 // request could not return a token's secret.
 func checkUngatedEnrollment(tx *state.Tx, orgID string, grants Grants) error {
 	for _, envID := range model.Union(openedEnvironments(tx)) {
-		if id := bypassedGate(tx, orgID, envID, grants); id != "" {
+		if id := bypassedGate(tx, orgID, targetsOfNewMachine(tx, orgID, envID), grants); id != "" {
 			return model.Errorf(model.Forbidden, "new machines would change %s without approval, so only its "+
 				"administrators can let them enroll. Ask one, or provision the machines instead",
 				environmentName(tx, grants, id))
@@ -65,14 +64,17 @@ func checkUngatedEnrollment(tx *state.Tx, orgID string, grants Grants) error {
 	return nil
 }
 
-// bypassedGate returns the ID of an environment that a new machine in envID would change, and whose approval gate the
-// actor does not administer. It returns "" if there is none.
-func bypassedGate(tx *state.Tx, orgID, envID string, grants Grants) string {
+// targetsOfNewMachine returns an environment, and the hosts that would read a new machine there in their host lists.
+func targetsOfNewMachine(tx *state.Tx, orgID, envID string) targets {
 	readers := revision.ReadersOfEnvironment(tx.Before(), orgID, envID)
 	affected := targets{environments: readers.Environments, hosts: map[Level]bool{}}
 	affected.environments[envID] = true
 	affected.addHosts(tx, slices.Collect(maps.Keys(readers.Hosts))...)
+	return affected
+}
 
+// bypassedGate returns the ID of an affected environment whose approval gate the actor does not administer, or "".
+func bypassedGate(tx *state.Tx, orgID string, affected targets, grants Grants) string {
 	gates := orchestrate.GatesOf(tx, orgID)
 	for _, id := range affected.environmentIDs() {
 		if gates[id].ApprovalAbove != nil && !grants.At(id, "").Has(model.PermAdmin) {
@@ -92,8 +94,18 @@ func enrollmentReason(r state.Reader, owner model.JobActor, orgID, envID string)
 		return ""
 	case !grants.Throughout(envID).Has(model.PermDeploy):
 		return LacksReason(r, owner, orgID, model.PermDeploy)
-	case bypassedGate(state.DryRun(state.Committed(r), ""), orgID, envID, grants) != "":
+	}
+
+	// A gate or a host list may be newer than the token or the rule.
+	dryRun := state.DryRun(state.Committed(r), "")
+	affected := targetsOfNewMachine(dryRun, orgID, envID)
+	if bypassedGate(dryRun, orgID, affected, grants) != "" {
 		return "new machines would bypass an approval gate that " + owner.Name + " does not administer"
+	}
+
+	affected.removeAllowed(grants)
+	if !affected.isEmpty() {
+		return "new machines could enter the host lists of hosts to which " + owner.Name + " may not deploy"
 	}
 
 	return ""

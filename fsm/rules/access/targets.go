@@ -113,6 +113,15 @@ func liveConfiguration(host *model.HostRow) []byte {
 	return model.ToJSON(live)
 }
 
+// removeAllowed removes the targets to which an actor may deploy.
+func (t *targets) removeAllowed(grants Grants) {
+	t.organization = t.organization && !grants.At("", "").Has(model.PermDeploy)
+	maps.DeleteFunc(t.environments, func(id string, _ bool) bool { return grants.Throughout(id).Has(model.PermDeploy) })
+	maps.DeleteFunc(t.hosts, func(host Level, _ bool) bool {
+		return grants.At(host.EnvID, host.HostID).Has(model.PermDeploy)
+	})
+}
+
 func (t *targets) isEmpty() bool { return !t.organization && len(t.environments)+len(t.hosts) == 0 }
 
 // environmentIDs returns the sorted IDs of the environments that are targets or contain one.

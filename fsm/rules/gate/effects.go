@@ -386,6 +386,8 @@ func Binding(tx *state.Tx) (string, error) {
 		parts = append(parts, row.Promotes, row.Undoes)
 	}
 
+	parts = append(parts, assignedContent(tx))
+
 	for _, w := range startedWork(tx) {
 		parts = append(parts, w.InstanceID, w.Do)
 	}

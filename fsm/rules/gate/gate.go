@@ -193,12 +193,19 @@ func Clear(tx *state.Tx, req Request, v Verdict, description string) error {
 	}
 
 	for _, stored := range Rollouts(tx) {
-		// A rollout that is resumed or retried keeps its original clearance, and can only gain the emergency flag.
+		// A rollout that is resumed or retried keeps its original clearance, and can gain the emergency flag.
 		ro := *stored
-		if _, older := state.Get[model.RolloutRow](tx.Before(), ro.Key()); older {
+		old, isOlder := state.Get[model.RolloutRow](tx.Before(), ro.Key())
+		if isOlder {
 			ro.Clearance.Emergency = ro.Clearance.Emergency || clearance.Emergency
 		} else {
 			ro.Clearance = clearance
+		}
+
+		// The approval of a resume covers all remaining hosts, so it can replace one that has lapsed.
+		if !ro.Clearance.Approved && resumed(state.RowChange[model.RolloutRow]{Old: old, New: stored}) {
+			ro.Clearance.Approved = clearance.Approved
+			ro.Clearance.Approver = clearance.Approver
 		}
 
 		if err := state.Put(tx, &ro); err != nil {

@@ -109,6 +109,7 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, verdict Verdict) error {
 	// An earlier approval is no longer enough.
 	row.Approver = ""
 	row.ApproverID = ""
+	row.ApproverPermissions = nil
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
@@ -200,8 +201,11 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 }
 
 // Approve schedules a waiting request. planID identifies the plan that the approver has seen and has permission for,
-// and the request is bound to it unless it already has a plan. It returns the same errors as CheckApprover.
-func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*model.StoredRequestRow, error) {
+// and the request is bound to it unless it already has a plan. permissions becomes the row's ApproverPermissions. It
+// returns the same errors as CheckApprover.
+func Approve(
+	tx *state.Tx, key string, actor model.JobActor, permissions map[string]model.Permissions, planID string,
+) (*model.StoredRequestRow, error) {
 	row, err := editOpen(tx, key)
 	if err == nil {
 		err = CheckApprover(tx, row, actor)
@@ -214,6 +218,7 @@ func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*mo
 	row.State = model.RequestScheduled
 	row.Approver = actor.Name
 	row.ApproverID = actor.UserID
+	row.ApproverPermissions = permissions
 	row.Write.Plan = cmp.Or(row.Write.Plan, planID)
 	return row, state.Put(tx, row)
 }

@@ -24,7 +24,7 @@ import (
 const (
 	maxDryRunHosts = 100              // hosts shown with their steps
 	maxDryRunDiffs = 4 << 20          // total size of all diffs, in bytes
-	maxDryRunCheck = 10 * time.Second // time for checking a site's hosts that are not shown
+	maxDryRunCheck = 10 * time.Second // time for checking the hosts that are not shown
 )
 
 // DryRun describes the effects of a transaction that will not be committed: the objects that it writes, and each host's
@@ -89,14 +89,26 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		return out, err
 	}
 
-	// When a site (a set of YAML files that is applied as a whole) is tried, also look for failures on the hosts that
-	// are not shown.
-	isSite := func(ro *model.RolloutRow) bool { return ro.Site != "" }
-	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx), isSite) {
+	if !needsAllHosts(tx) {
 		return out, nil
 	}
 
 	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
+}
+
+// review is a note that a dry run is for the approver of a stored request.
+type review struct{}
+
+// NoteReview tells DryRun that someone will approve a request because of its plan.
+func NoteReview(tx *state.Tx) { tx.Note(review{}) }
+
+// needsAllHosts reports whether a dry run also checks the hosts that it does not show. That is worth the time if it
+// releases what other people may have written: a site, a promotion or a stored request.
+func needsAllHosts(tx *state.Tx) bool {
+	isSite := func(ro *model.RolloutRow) bool { return ro.Site != "" }
+	isPromotion := func(row *model.RevisionRow) bool { return len(row.Promotes) > 0 }
+	return len(state.Notes[review](tx)) > 0 || slices.ContainsFunc(state.Created[model.RolloutRow](tx), isSite) ||
+		slices.ContainsFunc(state.Created[model.RevisionRow](tx), isPromotion)
 }
 
 // errDiscard makes Tx.Atomic discard the writes of a function that succeeded.
@@ -118,30 +130,36 @@ func runAndDiscard(tx *state.Tx, fn func() error) error {
 	return err
 }
 
-// checkUnshownHosts plans the hosts that a dry run does not show, looking for a step that is certain to fail. It stops
-// after the first batch with such a host, or after maxDryRunCheck. It sets out.Refused to the failures and
-// out.Unchecked to the number of hosts that it did not reach.
+// checkUnshownHosts plans the hosts that a dry run does not show, looking for new secrets and for a step that is
+// certain to fail. It stops after the first batch with such a step, or after maxDryRunCheck. It sets out.Refused to the
+// failures and out.Unchecked to the number of hosts that it did not reach.
 func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
 	const batchSize = 20
 	start := time.Now()
-	out.Unchecked = len(places)
-	for batch := range slices.Chunk(distinctHostsFirst(tx.Untracked(), places), batchSize) {
-		if out.Refused != nil || time.Since(start) > maxDryRunCheck {
-			break
-		}
-
-		if err := runAndDiscard(tx, func() error { return addKnownFailures(ctx, tx, out, batch, see) }); err != nil {
+	places = distinctHostsFirst(tx.Untracked(), places)
+	for len(places) > 0 && out.Refused == nil && time.Since(start) <= maxDryRunCheck {
+		batch := places[:min(len(places), batchSize)]
+		if err := runAndDiscard(tx, func() error { return checkHosts(ctx, tx, out, batch, see) }); err != nil {
 			return err
 		}
 
-		out.Unchecked -= len(batch)
+		places = places[len(batch):]
 	}
 
+	var unchecked []string
+	for _, p := range places {
+		unchecked = append(unchecked, p.env+"/"+p.host.Name)
+	}
+
+	out.Unchecked = len(unchecked)
+	out.AddUnknownSecrets(unchecked)
 	return nil
 }
 
-// addKnownFailures plans the given hosts, and adds to out.Refused each one with a step that is certain to fail.
-func addKnownFailures(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+// checkHosts plans the given hosts. It adds their new secrets to out, and to out.Refused each one with a step that is
+// certain to fail.
+func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	machines := newMachines(tx)
 	for _, p := range places {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -151,6 +169,11 @@ func addKnownFailures(ctx context.Context, tx *state.Tx, out *model.Plan, places
 			return err
 		}
 
+		addNewSecrets(out, p.env+"/"+p.host.Name, &plan.HostPlan{
+			Before:     sentView(tx.Before(), p.host),
+			After:      revision.ViewOf(tx, p.host.ID),
+			NewMachine: machines[p.host.ID] != nil,
+		})
 		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
 			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
 		}

@@ -161,6 +161,11 @@ func checkDefaultWaves(w model.Waves) error {
 // Invalid error if the canary is not affected, and a Conflict error if roles disagree or an emergency would join a
 // rollout.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
+	// The revision must have these marks, or the history would show the values.
+	if err := KeepSecret(tx, revision.UnmarkedRestoredSecrets(tx)); err != nil {
+		return false, err
+	}
+
 	return takeWrite(tx, ro.OrgID).beginRollout(tx, ro, requested)
 }
 

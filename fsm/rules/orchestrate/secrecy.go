@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -42,8 +43,10 @@ func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 		}
 	}
 
+	// A cancel restores rows without a new revision, so BeginRollout has not marked them.
+	exposed = append(exposed, revision.UnmarkedRestoredSecrets(tx)...)
 	slices.SortFunc(exposed, func(a, b *model.SettingRow) int { return strings.Compare(a.Key(), b.Key()) })
-	return exposed
+	return slices.CompactFunc(exposed, func(a, b *model.SettingRow) bool { return a.Key() == b.Key() })
 }
 
 // KeepSecret marks settings from ExposedSettings as secret in their own schemas. The whole value becomes secret, even

@@ -1,6 +1,7 @@
 package revision
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"strconv"
@@ -96,12 +97,39 @@ func putNextVersion(tx *state.Tx, old, current state.Row) error {
 		setting := *old
 		setting.Link = renamedLink(tx, old.Link, old.Anchors)
 		setting.Anchors = nil
+		if len(old.WasSecret) > 0 {
+			tx.Note(restoredSecret{old})
+		}
+
 		setting.WasSecret = nil
 		setting.Version = nextVersion(old, current)
 		return state.Put(tx, &setting)
 	}
 
 	return nil
+}
+
+// restoredSecret is a note that a transaction has restored a setting which a parameter had marked as secret.
+type restoredSecret struct{ setting *model.SettingRow }
+
+// UnmarkedRestoredSecrets returns the settings that a transaction has restored, and that are now less secret than they
+// were in the history. A revert has one step for each revision, so the parameter that covered a setting when it was
+// restored may be gone after a later step. Its reads cause no conflicts.
+func UnmarkedRestoredSecrets(tx *state.Tx) (unmarked []*model.SettingRow) {
+	r := tx.Untracked()
+	for _, restored := range state.Notes[restoredSecret](tx) {
+		current, ok := state.Get[model.SettingRow](r, restored.setting.Key())
+		if !ok || len(current.Value) == 0 || !bytes.Equal(current.Value, restored.setting.Value) {
+			continue
+		}
+
+		secrecy := declaredSecrecy(r, current).Or(model.ParseSecrecy(current.Schema))
+		if !secrecy.Covers(model.ParseSecrecy(restored.setting.WasSecret)) {
+			unmarked = append(unmarked, current)
+		}
+	}
+
+	return unmarked
 }
 
 // nextVersion returns a version number above the numbers of the given rows, any of which may be nil.

@@ -226,6 +226,12 @@ func isSame(r state.Reader, a, b state.Row) bool {
 	return bytes.Equal(model.ToJSON(versionedPart(r, a)), model.ToJSON(versionedPart(r, b)))
 }
 
+// DigestOf returns a digest of a row's key and of the fields that revisions cover. It depends on secret values, so
+// never show it.
+func DigestOf(r state.Reader, row state.Row) string {
+	return state.Digest(model.ToJSON([]any{row.Key(), versionedPart(r, row)}))
+}
+
 // versionedPart returns the fields of a row that revisions cover, or nil if the row is as good as absent.
 func versionedPart(r state.Reader, row state.Row) any {
 	switch row := row.(type) {

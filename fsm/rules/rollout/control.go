@@ -283,6 +283,12 @@ func (s status) resume(tx *state.Tx, ro *model.RolloutRow) error {
 		return err
 	}
 
+	if s.hasLostApprover(tx.Before()) {
+		ro.Clearance.Approved = false
+		ro.Clearance.Approver = ""
+		s.RolloutRow = ro
+	}
+
 	// The remaining hosts must pass their environments' approval rules again.
 	if err := s.declareRemainingHosts(tx, found...); err != nil {
 		return err

@@ -139,6 +139,26 @@ func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
+// hasLostApprover reports whether a rollout has approved work left that its approver could no longer approve. Such work
+// can wait for days, and must not rely on an account that was disabled or demoted in the meantime.
+func (s status) hasLostApprover(r state.Reader) bool {
+	if s.Clearance.Approver == "" || s.isReleased() {
+		return false
+	}
+
+	permission := s.permissionTo(VerbResume)
+	grants := access.GrantsOf(r, model.JobActor{UserID: s.Clearance.Approver}, s.OrgID)
+	if s.Unreleased && !grants.Anywhere().Has(permission) {
+		return true
+	}
+
+	return !grants.Everywhere().Has(permission) &&
+		slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+			host, ok := state.Get[model.HostRow](r, row.HostID)
+			return ok && !grants.OnHost(host).Has(permission)
+		})
+}
+
 // declareRemainingHosts declares the remaining hosts of a rollout to the gates when it continues, so that they count
 // toward the limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
 func (s status) declareRemainingHosts(tx *state.Tx, unlisted ...string) error {

@@ -65,6 +65,13 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
 
+	if ro.Halt == "" && s.hasLostApprover(r) {
+		ro.Halt = model.RolloutPaused
+		ro.Reason = "its approver no longer has the permissions for it: resume the rollout, which may need another " +
+			"approval, or cancel it"
+		return step{rollout: &ro}
+	}
+
 	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
 	if ro.Orchestration != nil {
 		if next, decided := w.nextOperation(r, s); decided {
