@@ -427,7 +427,7 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 	}
 
 	a.clock.advance(r.Epoch, r.Issued)
-	if err := a.problems.record(writeOrder, a.journal.Resync(r.Epoch, a.clock.lastSeen())); err != nil {
+	if err := a.problems.record(writeOrder, a.journal.Resync(r.Position(), a.clock.lastSeen())); err != nil {
 		log.Error("could not journal the new epoch; the sync request will be delivered again", "error", err)
 		return fmt.Errorf("begin epoch %d: %w", r.Epoch, err)
 	}
@@ -482,6 +482,13 @@ func (a *Agent) handleOrder(o wire.Order) error {
 
 	if fence := a.journal.Fence(); !fence.Below(journal.Fence{Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence}) {
 		log.Warn("dropped an order that is not above the fence", "epoch", o.Epoch, "term", o.Term, "sequence", o.Sequence)
+		return nil
+	}
+
+	// Only a cluster that has forgotten orders uses a sequence number twice. It learns that from this agent's position,
+	// which the order must not replace.
+	if position := a.journal.Position(); position.Proof != "" && !position.Before(o.Position()) {
+		log.Warn("dropped an order from a cluster that has forgotten earlier orders", "sequence", o.Sequence)
 		return nil
 	}
 

@@ -380,6 +380,7 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 		Problem:   a.problems.current(),
 		Policy:    a.enforcer.status(),
 		Keys:      a.keys.status(),
+		Position:  a.journal.Position(),
 	}
 
 	if a.inventory != nil {

@@ -216,6 +216,11 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir.Path, err)
 	}
 
+	// Other nodes know this one by its certificate, and would never reach it under another instance.
+	if ident.Instance != ident.id.Certificate().Leaf.Subject.SerialNumber {
+		return nil, fmt.Errorf("%s is damaged, or belongs to other certificates: %s", path, storage.RepairAdvice)
+	}
+
 	if ident.gossipKey, err = pkiDir.Read(gossipKeyFile); err != nil {
 		return nil, fmt.Errorf("reading the gossip key: %w", err)
 	}

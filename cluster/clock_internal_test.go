@@ -12,7 +12,7 @@ func TestClockRunsSlowerWhenAhead(t *testing.T) {
 	for name, often := range map[string]bool{"read occasionally": false, "set again by each read": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &clock{wall: time.Now}
+				c := &clock{wall: func() (time.Time, bool) { return time.Now(), true }}
 				stamped := time.Now().Add(time.Hour)
 				c.set(stamped.UnixNano())
 				latest := stamped
@@ -53,7 +53,7 @@ func TestClockRunsSlowerWhenAhead(t *testing.T) {
 func TestFollowersUseLeaderTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, skew := range []time.Duration{-5 * time.Hour, 0, 5 * time.Hour} {
-			c := &clock{wall: func() time.Time { return time.Now().Add(skew) }}
+			c := &clock{wall: func() (time.Time, bool) { return time.Now().Add(skew), true }}
 			leaderTime := time.Now().Add(-time.Minute)
 			c.set(leaderTime.UnixNano())
 			<-time.After(time.Hour)

@@ -12,8 +12,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Each node has another clock and leads once. Time never goes back when the leadership moves to a node whose
-// clock is behind.
+// Each node has another clock and leads once. The time follows the middle clock, and never goes back.
 func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 	t.Parallel()
 	skews := []time.Duration{0, 5 * time.Hour, -7 * time.Hour}
@@ -81,8 +80,8 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 	}
 
 	lead(1)
-	if d := time.Until(latest) - skews[1]; d.Abs() > time.Minute {
-		t.Errorf("the leader's clock is 5 h ahead, the time is %s from that", d)
+	if d := time.Until(latest); d.Abs() > time.Minute {
+		t.Errorf("only the leader's clock is 5 h ahead, but the time is %s off", d)
 	}
 
 	for _, i := range []int{2, 0} {
@@ -90,7 +89,7 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 		before := see(i)
 		sleep(t, 300*time.Millisecond)
 		if d := see(i).Sub(before); d < 250*time.Millisecond || d > time.Minute {
-			t.Errorf("led by node %d, whose clock is behind what was stamped, %s have passed in 300 ms", i, d)
+			t.Errorf("led by node %d, %s have passed in 300 ms", i, d)
 		}
 	}
 
@@ -132,12 +131,19 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 
 	expectRefusal(f, "not ahead")
 	c.MoveClock(l, month)
-	mustPut(t, c, "x", 1)
-	expectEverywhere(t, c, "x", 1) // all nodes know the wrong time
 	expectProblem("the clock of " + c.Node(l).Name() + " is 30 days ahead")
 	expectRefusal(l, "only 1 of 3 voters confirm")
+	c.MoveClock(f, month)
+	waitForTime(t, c, month)
+	mustPut(t, c, "x", 1)
+	expectEverywhere(t, c, "x", 1) // all nodes know the wrong time
 	c.MoveClock(l, -month)
+	c.MoveClock(f, -month)
 	expectProblem("the cluster's time is 30 days ahead")
+
+	for _, n := range c.Nodes() {
+		poll.Until(t, "the corrected clocks", func() bool { return time.Until(cluster.MajorityClock(n)) < time.Minute })
+	}
 
 	c.Kill(down)
 	if err := c.Node(f).ResetTime(t.Context()); err != nil {
@@ -157,5 +163,80 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 		if d := time.Until(c.Node(i).Store().Now()); d.Abs() > time.Hour {
 			t.Errorf("led by node %d, the time is %s off", i, d)
 		}
+	}
+}
+
+// clusterTimeOffset returns how far the time of a write on the leader is from the right time.
+func clusterTimeOffset(t *testing.T, c *clustertest.Cluster) time.Duration {
+	t.Helper()
+	var stamped time.Time
+	poll.Until(t, "a write", func() bool {
+		leader := c.Leader()
+		err := leader.Update(t.Context(), increment("clock"))
+		stamped = leader.Store().Now()
+		return err == nil
+	})
+
+	return time.Until(stamped)
+}
+
+func waitForTime(t *testing.T, c *clustertest.Cluster, offset time.Duration) {
+	t.Helper()
+	poll.Until(t, "the cluster's time to follow the clocks", func() bool {
+		return (clusterTimeOffset(t, c) - offset).Abs() < time.Minute
+	})
+}
+
+func TestOneWrongClockDoesNotMoveTheTime(t *testing.T) {
+	t.Parallel()
+	for name, offset := range map[string]time.Duration{"ahead": day, "behind": -day} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := clustertest.New(t, 3, clustertest.LongAttempts())
+			expectRightTime := func(when string) {
+				t.Helper()
+				if d := clusterTimeOffset(t, c); d.Abs() > time.Minute {
+					t.Fatalf("%s, the time is %s off", when, d)
+				}
+			}
+
+			wrong, right, dead := leaderAndOthers(c)
+			putAndMark(t, c, 1)
+			c.MoveClock(wrong, offset)
+			expectRightTime("after a step of the leader's clock")
+
+			must(t, c.Node(right).TransferLeadership(t.Context(), c.Node(right).Name()))
+			err := c.Node(right).TransferLeadership(t.Context(), c.Node(wrong).Name())
+			if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "its clock is") {
+				t.Errorf("a transfer to the wrong clock: %v", err)
+			}
+
+			// The node with the wrong clock has the longer log, so it wins the election after the restart.
+			c.Kill(right)
+			expectRightTime("after an election")
+			c.Kill(dead)
+			c.Kill(wrong)
+			c.Restart(wrong)
+			c.Restart(right)
+			expectRightTime("after a start with one right and one wrong clock")
+			if c.LeaderIndex() != wrong {
+				t.Error("the node with the wrong clock does not lead")
+			}
+		})
+	}
+}
+
+func TestTimeFollowsAllClocksAfterLongDowntime(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 3)
+	for i := range 3 {
+		c.Kill(i)
+		c.MoveClock(i, 90*day)
+	}
+
+	c.Restart(0)
+	c.Restart(1)
+	if d := clusterTimeOffset(t, c) - 90*day; d.Abs() > time.Minute {
+		t.Errorf("the first write is %s off", d)
 	}
 }

@@ -36,5 +36,8 @@ func FuzzDataDir(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		checkRoundTrip(t, decodeRecord, text)
 		checkRoundTrip(t, decodeInfo, text)
+		checkRoundTrip(t, decodeMarks, text)
+		checkRoundTrip(t, decodeComparisonRequest, text)
+		checkRoundTrip(t, decodeComparison, text)
 	})
 }

@@ -174,3 +174,20 @@ func SinceLastRead(n *Node) time.Duration {
 	elapsed, _ := n.freshness.sinceLastRead()
 	return elapsed
 }
+
+// StoredMark returns the index that n's disk has recorded for a node, which may be n itself.
+func StoredMark(n, of *Node) uint64 {
+	text, _ := n.disk.ReadMarks()
+	stored, _ := decodeMarks(text)
+	if n == of {
+		return stored.Own.Index
+	}
+
+	return stored.Peers[of.serverID()].Index
+}
+
+// MajorityClock returns the wall clock that the cluster's time would follow if n led.
+func MajorityClock(n *Node) time.Time {
+	clock, _ := n.majorityClock()
+	return clock
+}

@@ -100,8 +100,8 @@ func (p *leadProposer) Propose(ctx context.Context, c *state.Commit) (state.Resu
 	return p.node.proposeWithRetry(ctx, c, p.node.commits.submit, p.isOver)
 }
 
-// watchLeadership starts and stops leaderships as raft reports them, until ctx ends. It also runs restores, with the
-// leadership stopped, so that no duty sees the state being replaced.
+// watchLeadership starts and stops leaderships as raft reports them, until ctx ends. It also runs restores and starts
+// epochs, with the leadership stopped, so that no duty sees the state being replaced.
 func (n *Node) watchLeadership(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
@@ -132,6 +132,14 @@ func (n *Node) watchLeadership(ctx context.Context) {
 			if n.raft.State() == raft.Leader { // if this is a new term, raft reports it as well
 				stop = n.startLeading(ctx)
 			}
+		case request := <-n.epochRequests:
+			if n.leading.Load() != request.lead {
+				continue
+			}
+
+			stop()
+			n.startEpoch(request.after)
+			stop = n.startLeading(ctx) // ends by itself if this node no longer leads
 		}
 	}
 }

@@ -140,6 +140,8 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return json.Marshal(n.info())
 	case opLinks:
 		return []byte(strings.Join(n.unreachableVoters(ctx, strings.Fields(string(body))), " ")), nil
+	case opCompare:
+		return n.handleComparison(peer, body)
 	case opMemberQuery:
 		name, query, _ := strings.Cut(string(body), " ")
 		return n.handleMemberQuery(ctx, name, []byte(query))
@@ -176,6 +178,10 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 			return n.cfg.HandleQuery(ctx, body)
 		}
 	case opTransfer:
+		if err := n.checkSuccessorClock(ctx, string(body)); err != nil {
+			return nil, err
+		}
+
 		return nil, n.handOver(ctx, string(body))
 	case opReplace:
 		return nil, n.removeReplacedMember(ctx, raft.ServerID(body))

@@ -94,6 +94,10 @@ func (n *Node) CheckVoter(ctx context.Context) error {
 		return model.Errorf(model.Unavailable, "this node has no vote yet")
 	}
 
+	if n.lineage.abstains() {
+		return model.Errorf(model.Unavailable, "this node has not caught up with the other nodes since it started")
+	}
+
 	if n.freshness.at.Load() > 0 {
 		return nil
 	}
@@ -301,6 +305,8 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 		switch {
 		case err != nil:
 			problems = append(problems, m.Name+" does not answer")
+		case report.Abstains:
+			problems = append(problems, m.Name+" does not vote until its data is known to be current")
 		case report.LastIndex+maxTrailing < last:
 			problems = append(problems, fmt.Sprintf("%s is %d entries behind", m.Name, last-report.LastIndex))
 		default:

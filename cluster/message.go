@@ -20,6 +20,7 @@ const (
 	opTerm        = 't' // the node's id in raft -> its term
 	opInfo        = 'i' // nothing -> JSON of info
 	opLinks       = 'l' // names of voters, separated by spaces -> those that the node cannot reach
+	opCompare     = 'v' // JSON of comparisonRequest -> JSON of comparison
 	opPeers       = 'h' // JSON list of peers -> the same; while there is no leader
 	opRemove      = 'x' // a name -> nothing; leader only
 	opForceRemove = 'X' // likewise, even if no majority remains

@@ -7,6 +7,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -37,6 +38,7 @@ type Node struct {
 	id       *pki.Holder
 	secret   *joinSecret
 	instance string // see Member.Instance
+	process  string // random; tells this node from another one that runs on a copy of its directory
 	self     peerAddr
 	record   savedRecord // content of node.json
 
@@ -51,23 +53,26 @@ type Node struct {
 	rpc       *rpc
 	gossip    *gossip.Gossip // nil if disabled
 
-	commits   *commitQueue
-	reads     *sharedRequest
-	freshness freshness             // how old the local state may be
-	clocks    atomic.Pointer[clock] // the clock of the current epoch; see Node.clock
-	peers     peerBook
-	seeds     []string // configured addresses at which to look for other members
+	commits    *commitQueue
+	reads      *sharedRequest
+	freshness  freshness             // how old the local state may be
+	clocks     atomic.Pointer[clock] // the clock of the current epoch; see Node.clock
+	peerClocks peerClocks
+	lineage    lineage
+	peers      peerBook
+	seeds      []string // configured addresses at which to look for other members
 
-	leader       knownLeader
-	elections    electionLog
-	leaderClosed chan struct{}          // the leader's last connection was closed
-	goneLeader   atomic.Pointer[string] // the leader's name while this node believes that its process has exited
-	reloadMu     sync.Mutex             // held while raft's configuration is changed
-	leading      atomic.Pointer[Lead]
-	leaderCh     chan bool            // from raft: leadership won or lost
-	restores     chan *restoreRequest // handled by watchLeadership, between two leaderships
-	votersMu     sync.Mutex           // held while the set of voters is changed
-	reconcileNow chan struct{}        // makes the leader reconcile the members at once
+	leader        knownLeader
+	elections     electionLog
+	leaderClosed  chan struct{}          // the leader's last connection was closed
+	goneLeader    atomic.Pointer[string] // the leader's name while this node believes that its process has exited
+	reloadMu      sync.Mutex             // held while raft's configuration is changed
+	leading       atomic.Pointer[Lead]
+	leaderCh      chan bool            // from raft: leadership won or lost
+	restores      chan *restoreRequest // handled by watchLeadership, between two leaderships
+	epochRequests chan epochRequest    // likewise
+	votersMu      sync.Mutex           // held while the set of voters is changed
+	reconcileNow  chan struct{}        // makes the leader reconcile the members at once
 
 	serving   atomic.Pointer[servingPeriod]
 	restoring atomic.Bool // a restore runs on this node
@@ -103,15 +108,17 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	n := &Node{
-		cfg:          cfg,
-		log:          cfg.Log,
-		freshness:    freshness{base: time.Now()},
-		leaderCh:     make(chan bool, 1024),
-		reconcileNow: make(chan struct{}, 1),
-		restores:     make(chan *restoreRequest),
-		done:         make(chan struct{}),
-		raftStopped:  make(chan struct{}),
-		leaderClosed: make(chan struct{}, 1),
+		cfg:           cfg,
+		log:           cfg.Log,
+		process:       rand.Text(),
+		epochRequests: make(chan epochRequest, 1),
+		freshness:     freshness{base: time.Now()},
+		leaderCh:      make(chan bool, 1024),
+		reconcileNow:  make(chan struct{}, 1),
+		restores:      make(chan *restoreRequest),
+		done:          make(chan struct{}),
+		raftStopped:   make(chan struct{}),
+		leaderClosed:  make(chan struct{}, 1),
 	}
 
 	n.serving.Store(newServingPeriod())
@@ -203,6 +210,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 
+	n.loadMarks()
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
@@ -244,6 +252,10 @@ func (n *Node) startBackground(bg context.Context) {
 	} {
 		n.spawn(func() { _ = n.watch(bg, func(v *state.View) (time.Duration, error) { return fetch(bg, v) }) })
 	}
+
+	n.spawn(func() { n.compareRegularly(bg) })
+	n.repeat(bg, n.comparisonInterval(), n.marksSaver())
+	n.repeat(bg, n.comparisonInterval(), n.regainLostEntries)
 
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
@@ -430,7 +442,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Done:             n.done,
 		Log:              hlog,
 		Locate:           n.locate,
-		Stalled:          n.isStalled,
+		Stalled:          func() bool { return n.isStalled() || n.lineage.isDoubted() },
+		Abstains:         n.lineage.abstains,
+		Admit:            n.admitRaftPeer,
 		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
 	})
@@ -616,10 +630,16 @@ func (n *Node) HasLeader() bool {
 
 // Ready is the definition of a working member. It returns nil if this node works, and otherwise an Unavailable error
 // that says why not. A node works if its disk accepts writes, it knows a leader or did until a moment ago, it has all
-// cluster keys, the cluster has finished forming, and it has recently served a linearizable read. Ready never blocks.
+// cluster keys, the cluster has finished forming, it may vote, and it has recently served a linearizable read. Ready
+// never blocks.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
+	}
+
+	// This comes before the check for a leader, because it explains why there is none.
+	if err := n.lineage.checkIntact(); err != nil {
+		return err
 	}
 
 	if reason := n.disk.Disk.Blocked(); reason != "" {
@@ -640,6 +660,10 @@ func (n *Node) Ready() error {
 	}
 
 	if err := n.checkFormed(); err != nil {
+		return err
+	}
+
+	if err := n.lineage.checkCompared(); err != nil {
 		return err
 	}
 

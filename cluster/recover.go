@@ -122,6 +122,11 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 		return nil, fmt.Errorf("recovering (%s): %w", storage.RepairAdvice, err)
 	}
 
+	// The operator has chosen this node's data, so what it is known to have lost no longer matters.
+	if err := os.RemoveAll(storage.MarksPath(filepath.Join(cfg.DataDir, "raft"))); err != nil {
+		return nil, fmt.Errorf("recovering: %w", err)
+	}
+
 	slices.Sort(rec.out.Dropped)
 	return &rec.out, nil
 }

@@ -251,6 +251,10 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 				"%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
 		}
 
+		if err := n.checkClock(n.cfg.Name, n.cfg.Now()); err != nil {
+			return err
+		}
+
 		err := n.TransferLeadership(ctx, n.cfg.Name)
 		if err == nil {
 			err = errors.New("this node does not lead yet")

@@ -40,10 +40,12 @@ type rpc struct {
 }
 
 // linkKey identifies a connection to a node. Commits and large commits have their own connections, so that a
-// request never waits for commits, nor a small commit for large ones.
+// request never waits for commits, nor a small commit for large ones. So do comparisons, which raft depends on: other
+// requests have short timeouts, and close a connection on a link with a high latency.
 type linkKey struct {
 	addr          string
 	commit, large bool
+	comparison    bool
 }
 
 func newRPC(mux *transport.Mux, h handler, maxBytes int, log *slog.Logger) *rpc {
@@ -131,7 +133,12 @@ func (r *rpc) serveConn(c net.Conn) {
 // call sends a request to the node at addr and waits for the response or the end of ctx. The deadline is sent
 // along. An error wraps errNotDone or errUnknown.
 func (r *rpc) call(ctx context.Context, addr string, op byte, body []byte) ([]byte, error) {
-	l, err := r.link(ctx, linkKey{addr: addr, commit: op == opCommit, large: op == opCommit && len(body) > largeCommit})
+	l, err := r.link(ctx, linkKey{
+		addr:       addr,
+		commit:     op == opCommit,
+		large:      op == opCommit && len(body) > largeCommit,
+		comparison: op == opCompare,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotDone, err)
 	}

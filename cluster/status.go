@@ -40,6 +40,7 @@ type info struct {
 	heldKeys
 	Detail         string   `json:"detail,omitempty"`
 	GoneLeader     string   `json:"goneLeader,omitempty"` // see Node
+	Abstains       bool     `json:"abstains,omitempty"`   // see lineage
 	Elections      int      `json:"elections,omitempty"`
 	Warnings       []string `json:"warnings,omitempty"`
 	NotReadyReason string   `json:"fault,omitempty"`       // why it is not ready
@@ -79,6 +80,7 @@ func (n *Node) info() info {
 		CertExpires: n.id.Identity().Expires(),
 		Disk:        n.disk.Disk.Problem(),
 		Elections:   n.elections.count(time.Now()),
+		Abstains:    n.lineage.abstains(),
 		Warnings:    n.Warnings(),
 		Clock:       n.cfg.Now(),
 		Time:        n.now(),

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -107,6 +108,7 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 	}
 
 	clock.pass(2 * day)
+	poll.Until(t, "both clocks to agree", func() bool { return time.Until(cluster.MajorityClock(n)) > day })
 	make(cluster.TokenOptions{Life: time.Hour}) // deletes the old ones
 	if list, err = n.JoinTokens(t.Context()); err != nil || len(list) != 1 {
 		t.Errorf("after two days: %+v, %v", list, err)

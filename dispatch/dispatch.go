@@ -52,6 +52,10 @@ type Config struct {
 	Documents inventory.Retention
 	// BusCA returns the CA that agents pin. It may be nil.
 	BusCA func(state.Reader) model.BusCA
+	// Authenticate returns a message authentication code for a string, with a key that only the cluster has.
+	Authenticate func(r state.Reader, text string) ([]byte, error)
+	// RequestEpoch asks the cluster to start an epoch later than after, which ends this dispatcher. It must not block.
+	RequestEpoch func(after uint64)
 
 	HubsInterval time.Duration // default 1 s
 	// ProbeInterval is the time between tests of a broker, and also how long a failure must last before it is reported.

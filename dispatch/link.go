@@ -103,6 +103,7 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 		if err != nil {
 			return err
 		}
+
 		defer remove()
 
 		log.Info("connected to the broker")
@@ -412,6 +413,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 // followHeartbeat records that an agent is connected, and compares its keys, policy and documents with the state.
 func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agent, hb verifiedHeartbeat) {
 	p := hb.Presence
+	d.checkPosition(a, p.Position)
 	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem)
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)

@@ -406,7 +406,7 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		return
 	}
 
-	body, err := encodeOrder(view, order)
+	body, err := o.d.encodeOrder(view, order)
 	if err != nil {
 		log.Error("cannot encode an order", "error", err)
 		o.failOrder(ctx, log, order)
@@ -432,7 +432,7 @@ func (o *outbox) failOrder(ctx context.Context, log *slog.Logger, order *model.O
 // encodeOrder returns the signed and encrypted message that tells an agent to carry out a change to its host. The
 // message names the change's catalogs (lists of steps), and includes them and their files if they are small. The
 // content depends only on the committed state, so every leader sends the same order.
-func encodeOrder(r state.Reader, order *model.Order) ([]byte, error) {
+func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, error) {
 	change, ok := state.Get[model.Change](r, order.ChangeID)
 	if !ok {
 		return nil, fmt.Errorf("change %s does not exist", order.ChangeID)
@@ -456,8 +456,12 @@ func encodeOrder(r state.Reader, order *model.Order) ([]byte, error) {
 		message.Catalogs = append(message.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
 	}
 
+	var err error
+	if message.Proof, err = d.proofOf(r, order.AgentID, message.Position()); err != nil {
+		return nil, err
+	}
+
 	if !order.Cancel { // contents are not needed: no step will start
-		var err error
 		if message.Contents, err = smallContents(r, change); err != nil {
 			return nil, err
 		}

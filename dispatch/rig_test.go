@@ -5,6 +5,7 @@ import (
 	"crypto/ecdh"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,7 +60,8 @@ type rig struct {
 	stop      context.CancelFunc
 	done      chan error
 
-	dispatcher *dispatch.Dispatcher
+	dispatcher     *dispatch.Dispatcher
+	requestedEpoch atomic.Uint64 // the argument of the last call of RequestEpoch
 }
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -197,7 +199,12 @@ func (r *rig) startDispatch() {
 	}
 
 	d := dispatch.New(dispatch.Config{
-		Term:          r.term,
+		Term:         r.term,
+		RequestEpoch: r.requestedEpoch.Store,
+		Authenticate: func(_ state.Reader, text string) ([]byte, error) {
+			sum := sha256.Sum256([]byte(text))
+			return sum[:], nil
+		},
 		Store:         store,
 		Log:           r.log,
 		HubsInterval:  20 * time.Millisecond,

@@ -85,6 +85,13 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 
 	log := o.d.log.With("agent", agentID)
 	q := wire.SyncRequest{Agent: agentID, Epoch: view.Epoch(), Issued: view.Now(), Above: agents.KnownUpTo(view, a)}
+	proof, err := o.d.proofOf(view, agentID, q.Position())
+	if err != nil {
+		log.Error("cannot make a sync request", "error", err)
+		return
+	}
+
+	q.Proof = proof
 	body, err := seal(view, a, wire.KindSyncRequest, q)
 	if err != nil {
 		log.Error("cannot make a sync request", "error", err)

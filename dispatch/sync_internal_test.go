@@ -61,10 +61,11 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 
 	w.DB.Restore(t, w.DB.Save(t))
 	o := newOutbox(New(Config{
-		Store:      w.DB,
-		Log:        slog.New(slog.DiscardHandler),
-		MinBackoff: time.Hour,
-		MaxBackoff: time.Hour,
+		Store:        w.DB,
+		Log:          slog.New(slog.DiscardHandler),
+		MinBackoff:   time.Hour,
+		MaxBackoff:   time.Hour,
+		Authenticate: func(state.Reader, string) ([]byte, error) { return []byte("code"), nil },
 	}))
 
 	o.findOutOfSync()

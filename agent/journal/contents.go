@@ -84,6 +84,7 @@ type contents struct {
 	arrivals      uint64
 	outstanding   map[uint64]Message
 	fence         Fence
+	position      wire.Position
 	sequence      uint64
 	logins        uint64
 	seen          Seen
@@ -179,6 +180,7 @@ func (c *contents) applyState(r record) error {
 
 	s := r.State
 	c.raiseFence(s.Fence)
+	c.advancePosition(s.Position)
 
 	// A restored orchestrator may have lost alerts. Forgetting what was reported makes the agent report it again.
 	if s.AlertsResetAt > c.alertsResetAt {
@@ -224,6 +226,7 @@ func (c *contents) applyAccepted(r record) error {
 
 	c.history.highest = max(c.history.highest, o.Sequence)
 	c.raiseFence(Fence{o.Epoch, o.Term, o.Sequence})
+	c.advancePosition(o.Position())
 	if r.Seen != nil {
 		c.advanceSeen(*r.Seen)
 	}
@@ -373,6 +376,13 @@ func (c *contents) raiseFence(f Fence) {
 	}
 }
 
+// advancePosition ignores a position without a proof, which the cluster would not accept.
+func (c *contents) advancePosition(p wire.Position) {
+	if p.Proof != "" && c.position.Before(p) {
+		c.position = p
+	}
+}
+
 func (c *contents) advanceSeen(s Seen) {
 	if s.Epoch > c.seen.Epoch || (s.Epoch == c.seen.Epoch && !s.Time.Before(c.seen.Time)) {
 		c.seen = s
@@ -404,6 +414,7 @@ func (c *contents) records() []record {
 		Kind: kindState,
 		State: &state{
 			Fence:         c.fence,
+			Position:      c.position,
 			Sequence:      c.sequence,
 			Logins:        c.logins,
 			Seen:          c.seen,

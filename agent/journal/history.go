@@ -151,16 +151,17 @@ func (j *Journal) ID() string {
 // Resync raises the fence to a new epoch after the orchestrator was restored, so that no order of an earlier epoch can
 // run after SyncState has answered. It also makes LastAlert forget earlier alerts, because the restore may have lost
 // them.
-func (j *Journal) Resync(epoch uint64, seen Seen) error {
+func (j *Journal) Resync(request wire.Position, seen Seen) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	f := Fence{Epoch: epoch}
+	f := Fence{Epoch: request.Epoch}
 	if !j.contents.fence.Below(f) {
 		return nil
 	}
 
-	return j.append(record{Kind: kindState, State: &state{Fence: f, Seen: seen, AlertsResetAt: j.contents.sequence}}, true)
+	next := &state{Fence: f, Position: request, Seen: seen, AlertsResetAt: j.contents.sequence}
+	return j.append(record{Kind: kindState, State: next}, true)
 }
 
 // SyncState tells an orchestrator that was restored from a snapshot which orders (changes) this agent has run. It lists

@@ -130,9 +130,9 @@ func TestResyncRaisesFence(t *testing.T) {
 	j := open(t, dir, Options{})
 	finish(t, j, 1, "o")
 	seen := Seen{Time: issued.Add(time.Hour), Boot: "boot"}
-	check(t, j.Resync(5, seen))
-	check(t, j.Resync(5, seen))
-	check(t, j.Resync(3, seen))
+	check(t, j.Resync(wire.Position{Epoch: 5}, seen))
+	check(t, j.Resync(wire.Position{Epoch: 5}, seen))
+	check(t, j.Resync(wire.Position{Epoch: 3}, seen))
 	check(t, j.Close())
 	j = open(t, dir, Options{})
 	if f := j.Fence(); f != (Fence{Epoch: 5}) || !f.Below(Fence{Epoch: 5, Term: 1, Sequence: 1}) {
@@ -160,9 +160,9 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 		t.Errorf("before the resync, alerts are reset up to %d", got)
 	}
 
-	check(t, j.Resync(5, Seen{Time: issued}))
+	check(t, j.Resync(wire.Position{Epoch: 5}, Seen{Time: issued}))
 	later := alert("/c")
-	check(t, j.Resync(5, Seen{Time: issued}))
+	check(t, j.Resync(wire.Position{Epoch: 5}, Seen{Time: issued}))
 	for opening := range 3 {
 		if j.LastAlert("files", "/a") != "" || j.LastAlert("files", "/b") != "" || j.LastAlert("files", "/c") != "d" {
 			t.Errorf("opening %d: last alerts %q, %q, %q",
@@ -194,8 +194,8 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 func TestEarlierTimeOfALaterEpochIsKept(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, Options{})
-	check(t, j.Resync(5, Seen{Epoch: 5, Time: issued.AddDate(0, 1, 0)}))
-	check(t, j.Resync(6, Seen{Epoch: 6, Time: issued}))
+	check(t, j.Resync(wire.Position{Epoch: 5}, Seen{Epoch: 5, Time: issued.AddDate(0, 1, 0)}))
+	check(t, j.Resync(wire.Position{Epoch: 6}, Seen{Epoch: 6, Time: issued}))
 	check(t, j.Close())
 	if seen := open(t, dir, Options{}).Seen(); !seen.Time.Equal(issued) {
 		t.Errorf("seen %+v", seen)

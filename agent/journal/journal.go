@@ -309,6 +309,13 @@ func (f Fence) Below(g Fence) bool {
 	return f.Sequence < g.Sequence
 }
 
+// Position returns the latest order or sync request that the journal has accepted.
+func (j *Journal) Position() wire.Position {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.contents.position
+}
+
 // Fence returns the current fence, which never decreases.
 func (j *Journal) Fence() Fence {
 	j.mu.Lock()

@@ -53,6 +53,7 @@ type record struct {
 // state is the part of the contents that is kept forever.
 type state struct {
 	Fence         Fence             `json:"fence"`
+	Position      wire.Position     `json:"position,omitzero"`
 	Sequence      uint64            `json:"sequence,omitempty"`
 	Logins        uint64            `json:"logins,omitempty"`
 	Seen          Seen              `json:"seen"`

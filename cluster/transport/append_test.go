@@ -74,7 +74,7 @@ func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
 			tr := newRaft(raft.NewNetworkTransport(layer, 1, rpcTimeout, io.Discard), RaftOptions{})
 			defer tr.Close()
 
-			layer.isLoading = func() bool { return tr.isLoading("b") }
+			layer.allowedSilence = func() time.Duration { return tr.allowedSilence("b") }
 			start := time.Now()
 			for at := time.Second; at < c.heartbeats; at += time.Second {
 				defer time.AfterFunc(at, func() { tr.countHeartbeat("b") }).Stop()
@@ -92,19 +92,14 @@ func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
 // silentLayer connects to a peer that reads everything and never answers.
 type silentLayer struct {
 	failingLayer
-	isLoading func() bool
+	allowedSilence func() time.Duration
 }
 
 func (s *silentLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 	own, peer := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, peer) }()
-	return plainConn{&raftConn{Conn: own, isLoading: s.isLoading}}, nil
+	return newSenderConn(own, own.Close, s.allowedSilence), nil
 }
-
-// plainConn is a raftConn without TLS.
-type plainConn struct{ *raftConn }
-
-func (c plainConn) Close() error { return c.Conn.Close() }
 
 // unreachable returns a transport on which every dial fails.
 func unreachable(t *testing.T) *raft.NetworkTransport {

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"io"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -64,7 +65,7 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 				PrevLogEntry:      last,
 				PrevLogTerm:       3,
 				LeaderCommitIndex: commit,
-				Entries:           make([]*raft.Log, entries),
+				Entries:           slices.Repeat([]*raft.Log{{}}, entries),
 			}
 
 			if f, err := p.AppendEntries(args, &raft.AppendEntriesResponse{}); err != nil || f == nil {

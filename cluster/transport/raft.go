@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -34,8 +33,12 @@ type RaftOptions struct {
 
 	// Locate returns the addresses at which a server of raft's configuration may be now.
 	Locate func(id raft.ServerID) []string
-	// Stalled reports whether this node must not act as a leader, because its log is stuck.
+	// Stalled reports whether this node must not act as a leader, for example because its log is stuck.
 	Stalled func() bool
+	// Abstains reports whether this node must neither vote nor ask for votes. It may be nil.
+	Abstains func() bool
+	// Admit is called for each new connection to a server, before raft uses it. An error closes it. It may be nil.
+	Admit func(ctx context.Context, id raft.ServerID, addr string) error
 	// WaitForEntry waits until the log has an entry after index, and reports whether that happened within the
 	// timeout.
 	WaitForEntry func(index uint64, timeout time.Duration) bool
@@ -43,7 +46,7 @@ type RaftOptions struct {
 	StreamCheckpoint func(dir string) (io.ReadCloser, int64, error)
 }
 
-// RaftTransport is raft's transport over the shared port. It works around three problems of
+// RaftTransport is raft's transport over the shared port. It works around four problems of
 // raft.NetworkTransport:
 //
 // Raft doubles its pause after each failed append, up to ten seconds, even while heartbeats to that peer
@@ -51,33 +54,50 @@ type RaftOptions struct {
 // that was away then gets entries as soon as it is back.
 //
 // Pipelined replication can deadlock, and an idle leader sends messages all the time: see pipeline.
+//
+// A batch of entries can have any size, but its deadline is fixed: see appendInParts and senderConn.
 type RaftTransport struct {
 	*raft.NetworkTransport // embedded, since raft turns pre-vote off if it does not see the method
 	opt                    RaftOptions
+	requests               chan raft.RPC // see filterRequests
 
 	mu            sync.Mutex
-	leadsTerm     func(term uint64) bool      // nil until SetIsLeader
-	heartbeats    map[raft.ServerID]uint64    // answered heartbeats
-	lastHeartbeat map[raft.ServerID]time.Time // the last of them
-	loading       map[raft.ServerID]time.Time // until when a peer may take to load the snapshot that it is sent
+	leadsTerm     func(term uint64) bool          // nil until SetIsLeader
+	heartbeats    map[raft.ServerID]uint64        // answered heartbeats
+	lastHeartbeat map[raft.ServerID]time.Time     // the last of them
+	loading       map[raft.ServerID]time.Duration // how long a peer may take to load the snapshot that it is sent
 }
 
 const (
-	rpcTimeout = 5 * time.Second // for a peer's response
-	// timeoutScale is the number of snapshot bytes allowed per rpcTimeout, so that a peer that has stopped reading is
-	// noticed.
-	timeoutScale = 4 << 20
-	loadFactor   = 12 // extends that time while a live peer loads the snapshot
+	rpcTimeout = 5 * time.Second // for any sign of progress from a peer
+	// A live peer may take loadFactor times rpcTimeout for each loadUnit bytes of a snapshot that it loads.
+	loadFactor = 12
+	loadUnit   = 4 << 20
+
+	// maxAppendBytes limits the entries in one request, unless a single entry is larger.
+	maxAppendBytes = 1 << 20
+	// maxPipelinedBytes is the same limit in a pipeline. It is more than a follower that keeps up ever lacks.
+	maxPipelinedBytes = 4 << 20
 )
 
 // retryCheck is how often a failed append checks whether its peer is back.
 const retryCheck = 20 * time.Millisecond
 
-var errStalled = errors.New("this node's log is stuck, so it must not act as a leader")
+var (
+	errStalled = errors.New("this node's log is stuck or outdated, so it must not act as a leader")
+	errBacklog = errors.New("the follower is too far behind for a pipeline")
+)
 
 // NewRaft returns a transport for raft over m.
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
-	stream := &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}
+	stream := &streamLayer{
+		Listener:  m.Listener(Raft),
+		mux:       m,
+		advertise: address(o.Advertise),
+		locate:    o.Locate,
+		admit:     o.Admit,
+	}
+
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                stream,
 		MaxPool:               3,
@@ -86,9 +106,9 @@ func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 		ServerAddressProvider: byID{},
 	})
 
-	inner.TimeoutScale = timeoutScale
 	t := newRaft(inner, o)
-	stream.isLoading = t.isLoading
+	stream.allowedSilence = t.allowedSilence
+	go t.filterRequests(m.ctx)
 	return t
 }
 
@@ -112,7 +132,8 @@ func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
 		opt:              o,
 		heartbeats:       map[raft.ServerID]uint64{},
 		lastHeartbeat:    map[raft.ServerID]time.Time{},
-		loading:          map[raft.ServerID]time.Time{},
+		loading:          map[raft.ServerID]time.Duration{},
+		requests:         make(chan raft.RPC),
 	}
 }
 
@@ -143,7 +164,7 @@ func (t *RaftTransport) AppendEntries(
 	heartbeatsBefore := t.heartbeatsOf(id)
 	err := errStalled
 	if !t.opt.Stalled() {
-		err = t.NetworkTransport.AppendEntries(id, target, args, resp)
+		err = t.appendInParts(id, target, args, resp)
 	}
 
 	// Raft's heartbeats are requests in which all of these fields are zero.
@@ -156,6 +177,66 @@ func (t *RaftTransport) AppendEntries(
 	}
 
 	return err
+}
+
+// appendInParts sends entries in requests of at most maxAppendBytes, so that the peer stores them as they arrive and a
+// broken connection loses only one part. If it stops after some parts, it shortens args.Entries to what the peer has
+// stored and reports success, because raft continues after the last entry in args.
+func (t *RaftTransport) appendInParts(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
+	if countWithin(args.Entries, maxAppendBytes) == len(args.Entries) {
+		return t.NetworkTransport.AppendEntries(id, target, args, resp)
+	}
+
+	part := *args
+	stored := 0
+	for stored < len(args.Entries) {
+		rest := args.Entries[stored:]
+		part.Entries = rest[:countWithin(rest, maxAppendBytes)]
+		last := part.Entries[len(part.Entries)-1]
+
+		// The peer would otherwise commit entries of an earlier leader that a later part is going to replace.
+		part.LeaderCommitIndex = min(args.LeaderCommitIndex, last.Index)
+
+		var response raft.AppendEntriesResponse
+		err := t.NetworkTransport.AppendEntries(id, target, &part, &response)
+		failed := err != nil || !response.Success
+		if failed && stored > 0 {
+			break // raft's next request runs into the same failure
+		}
+
+		*resp = response
+		if failed {
+			return err
+		}
+
+		stored += len(part.Entries)
+		part.PrevLogEntry = last.Index
+		part.PrevLogTerm = last.Term
+		if t.opt.Stalled() || !t.isLeader(args.Term) {
+			break
+		}
+	}
+
+	args.Entries = args.Entries[:stored]
+	return nil
+}
+
+// countWithin returns how many of the first entries fit into limit bytes. The first one always fits.
+func countWithin(entries []*raft.Log, limit int) int {
+	size := 0
+	for i, entry := range entries {
+		size += len(entry.Data)
+		if i > 0 && size > limit {
+			return i
+		}
+	}
+
+	return len(entries)
 }
 
 // InstallSnapshot sends a snapshot to a peer, and waits until the peer has loaded it. A snapshot that is stored as a
@@ -181,31 +262,36 @@ func (t *RaftTransport) InstallSnapshot(
 		if err != nil {
 			return err
 		}
+
 		defer stream.Close() //nolint:errcheck // read only
 		args.Size = size
 		data = stream
 	}
 
-	// The peer responds only after loading every row. Until this deadline, which grows with the size, reads on its
-	// connection don't time out; see isLoading.
-	t.setLoading(id, time.Now().Add(loadFactor*rpcTimeout*time.Duration(1+args.Size/timeoutScale)))
-	defer t.setLoading(id, time.Time{})
+	// The peer responds only after loading every row; see allowedSilence.
+	t.setLoading(id, loadFactor*rpcTimeout*time.Duration(1+args.Size/loadUnit))
+	defer t.setLoading(id, 0)
 	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
 }
 
-func (t *RaftTransport) setLoading(id raft.ServerID, until time.Time) {
+func (t *RaftTransport) setLoading(id raft.ServerID, limit time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loading[id] = until
+	t.loading[id] = limit
 }
 
-// isLoading reports whether a live peer is still within its time for loading a snapshot. A peer responds to a snapshot
-// only after writing all rows to disk. If raft's timeout applied, raft would send the snapshot again, and a peer with a
+// allowedSilence returns how long a peer may be silent because it is loading a snapshot, or 0 if it isn't loading one
+// or has stopped responding to heartbeats. If rpcTimeout applied, raft would send the snapshot again, and a peer with a
 // slow disk would never catch up.
-func (t *RaftTransport) isLoading(id raft.ServerID) bool {
+func (t *RaftTransport) allowedSilence(id raft.ServerID) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Now().Before(t.loading[id]) && time.Since(t.lastHeartbeat[id]) < rpcTimeout
+
+	if time.Since(t.lastHeartbeat[id]) >= rpcTimeout {
+		return 0
+	}
+
+	return t.loading[id]
 }
 
 // StartElection asks a peer to start an election immediately, even though it has a leader.
@@ -325,6 +411,11 @@ func (p *pipeline) AppendEntries(
 		return nil, errStalled
 	}
 
+	// An error makes raft leave the pipeline, and send the backlog through appendInParts.
+	if countWithin(args.Entries, maxPipelinedBytes) < len(args.Entries) {
+		return nil, errBacklog
+	}
+
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
 	p.last = next
 	p.sent = time.Now()
@@ -343,10 +434,21 @@ func (p *pipeline) Close() error {
 // streamLayer opens and accepts raft's connections.
 type streamLayer struct {
 	net.Listener
-	mux       *Mux
-	advertise address
-	locate    func(id raft.ServerID) []string
-	isLoading func(id raft.ServerID) bool
+	mux            *Mux
+	advertise      address
+	locate         func(id raft.ServerID) []string
+	admit          func(ctx context.Context, id raft.ServerID, addr string) error // may be nil
+	allowedSilence func(id raft.ServerID) time.Duration
+}
+
+// Accept waits for the next raft connection from another node.
+func (s *streamLayer) Accept() (net.Conn, error) {
+	c, err := s.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+
+	return &receiverConn{Conn: c}, nil
 }
 
 // Addr returns the advertised address, which raft sends to other nodes.
@@ -368,13 +470,14 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 		return nil, err
 	}
 
-	// Raft waits for running transfers before it stops, and a snapshot to a peer that no longer reads takes
-	// minutes.
-	return &raftConn{
-		Conn:      c,
-		isLoading: func() bool { return s.isLoading(id) },
-		unhook:    context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) }),
-	}, nil
+	// Raft waits for running transfers before it stops, so close the connection together with the mux.
+	unhook := context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) })
+	hangUp := func() error {
+		unhook()
+		return closePlain(c)
+	}
+
+	return newSenderConn(c, hangUp, func() time.Duration { return s.allowedSilence(id) }), nil
 }
 
 func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {
@@ -391,33 +494,14 @@ func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Durat
 		return nil, fmt.Errorf("%s is the address of %s, not of %s", addr, p.ServerID(), id)
 	}
 
-	return c, nil
-}
-
-// raftConn is closed together with the mux.
-type raftConn struct {
-	net.Conn
-	unhook    func() bool
-	isLoading func() bool
-}
-
-// Read continues after its deadline while the peer loads a snapshot.
-func (d *raftConn) Read(p []byte) (int, error) {
-	for {
-		n, err := d.Conn.Read(p)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || !d.isLoading() {
-			return n, err
-		}
-
-		if err := d.SetReadDeadline(time.Now().Add(rpcTimeout)); err != nil {
-			return 0, err
+	if s.admit != nil {
+		if err := s.admit(s.mux.ctx, id, addr); err != nil {
+			_ = closePlain(c)
+			return nil, fmt.Errorf("connecting to %s: %w", id, err)
 		}
 	}
-}
 
-func (d *raftConn) Close() error {
-	d.unhook()
-	return closePlain(d.Conn)
+	return c, nil
 }
 
 type address string

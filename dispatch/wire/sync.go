@@ -13,8 +13,9 @@ import (
 type SyncRequest struct {
 	Agent  string    `json:"agent"`
 	Epoch  uint64    `json:"epoch"`
-	Issued time.Time `json:"issued"` // by the leader's clock
-	Above  uint64    `json:"above"`  // the cluster knows all orders up to this sequence
+	Issued time.Time `json:"issued"`          // by the leader's clock
+	Above  uint64    `json:"above"`           // the cluster knows all orders up to this sequence
+	Proof  string    `json:"proof,omitempty"` // see Position
 }
 
 // SyncState answers a SyncRequest: it lists the orders that the agent has accepted above a sequence. The

@@ -62,6 +62,7 @@ type Order struct {
 	ChangeNum int       `json:"changeNum"` // Change.orderNum, for the log
 	ChangeID  string    `json:"changeId"`
 	Cancel    bool      `json:"cancel,omitempty"` // start no further step, even if the order is new to the agent
+	Proof     string    `json:"proof,omitempty"`  // see Position
 	Catalogs  []Catalog `json:"catalogs"`
 	// Contents holds the catalogs and files if they are small. Otherwise the agent fetches them.
 	Contents []Content `json:"contents,omitempty"`
@@ -240,6 +241,8 @@ type Presence struct {
 	Policy PolicyStatus `json:"policy,omitzero"`
 	// Keys lets both sides follow the rotations of the other.
 	Keys KeyStatus `json:"keys"`
+	// Position lets the orchestrator notice that it has forgotten orders.
+	Position Position `json:"position,omitzero"`
 }
 
 // MaxProblem is the maximum length of Presence.Problem in bytes.

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"unique"
@@ -49,6 +50,11 @@ func (b *Batch) OpenTerm(term uint64) Result {
 
 // SetEpoch starts the epoch with the given number, or the next one if the number is not above the current epoch.
 func (b *Batch) SetEpoch(value uint64) Result {
+	// As after a restore, events start over. Their readers would take the old ones for events of the new epoch.
+	if b.next.epoch != 0 {
+		b.next.ring = ring{limit: b.next.ring.limit, floor: Version{Index: b.next.index, Pos: math.MaxUint32}}
+	}
+
 	b.next.epoch = max(value, b.next.epoch+1)
 	return Result{Outcome: Applied, Index: b.next.index}
 }

@@ -139,7 +139,7 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	}
 
 	for _, held := range s.Orders {
-		if wrote, err := recordHeldOrder(tx, a, syncRow, held); wrote || err != nil {
+		if wrote, err := recordHeldOrder(tx, a, s.Above, held); wrote || err != nil {
 			return wrote, err
 		}
 	}
@@ -230,7 +230,7 @@ func discardUnreceivedOrder(tx *state.Tx, a *model.Agent, s SyncState, complete 
 // cluster was restored from a snapshot, and reports whether it stored anything. If the snapshot has the order, only the
 // results are added. Otherwise the order is recreated, and so is its change if the snapshot lacks that too. Reports
 // that concern another agent or host are ignored.
-func recordHeldOrder(tx *state.Tx, agent *model.Agent, syncRow *model.AgentSync, held HeldOrder) (did bool, err error) {
+func recordHeldOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held HeldOrder) (did bool, err error) {
 	if o, known := state.Edit[model.Order](tx, held.ID); known {
 		if o.AgentID != agent.ID {
 			return false, nil
@@ -254,8 +254,8 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, syncRow *model.AgentSync,
 	// The change belongs to another host, has already ended, or was sent with a different order.
 	case known && (c.HostID != agent.HostID || c.Done || c.Order != ""):
 		return false, nil
-		// The snapshot had already issued this sequence number, so the change was not lost. It was finished and deleted.
-	case !known && held.Sequence <= syncRow.LastSequence:
+		// The snapshot had the result for this sequence number, so the change was not lost. It was finished and deleted.
+	case !known && held.Sequence <= knownUpTo:
 		return false, nil
 	case !known:
 		if c, err = restoredChange(tx, agent, held); err != nil {

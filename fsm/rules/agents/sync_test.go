@@ -58,6 +58,8 @@ func (r *restoredWorld) queue() *model.Change {
 func (r *restoredWorld) reportSync(highest uint64, held ...agents.HeldOrder) {
 	r.T.Helper()
 	s := agents.SyncState{Epoch: r.DB.Local().Epoch(), Journal: "J", Highest: highest, Complete: true, Orders: held}
+	agent, _ := state.Get[model.Agent](r.DB.Local(), "a1")
+	s.Above = agents.KnownUpTo(r.DB.Local(), agent)
 	for more, n := true, 0; more; n++ {
 		if n > 20 {
 			r.T.Fatal("the sync state is never complete")

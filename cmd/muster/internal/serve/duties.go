@@ -310,6 +310,8 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		AgentPackages: d.cfg.AgentPackages,
 		Documents:     d.cfg.Documents,
 		BusCA:         cluster.BusCA,
+		Authenticate:  cluster.Authenticate,
+		RequestEpoch:  lead.RequestEpoch,
 	})
 
 	d.relay.open(work)
