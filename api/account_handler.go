@@ -35,6 +35,7 @@ func accountEndpoints() map[string]endpoint {
 					UnmetPolicies:  c.caller.unmetPolicies(r),
 					FromProvider:   user.FromProvider,
 					ProviderGroups: user.ProviderGroups,
+					ClusterIsCopy:  c.srv.cfg.IsCopy != nil && c.srv.cfg.IsCopy(),
 				}
 
 				if session := c.caller.session; session != nil {

@@ -79,6 +79,32 @@ func quotaEndpoints() map[string]endpoint {
 	}
 }
 
+// quotaWarnings warns if the request has set a byte quota that exceeds what the node's disk can hold.
+func quotaWarnings(c *call, tx *state.Tx) []string {
+	if c.srv.cfg.Capacity == nil {
+		return nil
+	}
+
+	var warnings []string
+	for _, quota := range state.Changed[model.QuotaRow](tx) {
+		if quota.New == nil {
+			continue
+		}
+
+		org, err := lookup.OrganizationByID(tx, quota.New.OrgID)
+		capacity, ok := c.srv.cfg.Capacity()
+		if err != nil || !ok {
+			continue
+		}
+
+		if warning := orchestrate.QuotaWarning(tx, []*model.OrganizationRow{org}, capacity); warning != "" {
+			warnings = append(warnings, warning)
+		}
+	}
+
+	return warnings
+}
+
 // quotaSeenAt returns the quota of an organization and its use, as a member may see them.
 func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 	doc := orchestrate.DescribeQuota(r, at.org)

@@ -55,7 +55,7 @@ func (s *site) withholdBody(user, method, path, body string) (finish func() int)
 // discardedSnapshots reads an uploaded snapshot, and restores nothing.
 type discardedSnapshots struct{ api.Snapshots }
 
-func (discardedSnapshots) Restore(_ context.Context, _ string, _ []byte, snapshot io.Reader) error {
+func (discardedSnapshots) Restore(_ context.Context, _ api.RestoreOptions, snapshot io.Reader) error {
 	_, err := io.Copy(io.Discard, snapshot)
 	return err
 }

@@ -118,6 +118,12 @@ type Config struct {
 	// Fleet caches the summaries of hosts; nil: the server has its own.
 	Fleet *fleet.Index
 
+	// Capacity returns how many bytes the node's disk can hold, or false if that is not known. It may be nil.
+	Capacity func() (bytes int64, ok bool)
+
+	// IsCopy reports whether the cluster was restored as a copy of another. It may be nil.
+	IsCopy func() bool
+
 	// Hooks runs webhooks for callers; nil: the route returns 503.
 	Hooks Hooks
 

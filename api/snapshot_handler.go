@@ -16,9 +16,15 @@ import (
 type Snapshots interface {
 	// Save streams a snapshot with all writes acknowledged before the call.
 	Save(ctx context.Context, w io.Writer) error
-	// Restore replaces the state of the cluster with this id by a snapshot, and starts a new epoch. keys is the content of
-	// a file of cluster keys, if the snapshot needs one.
-	Restore(ctx context.Context, cluster string, keys []byte, r io.Reader) error
+	// Restore replaces the state of the cluster with a snapshot, and starts a new epoch.
+	Restore(ctx context.Context, options RestoreOptions, r io.Reader) error
+}
+
+// RestoreOptions say where and how a snapshot is restored.
+type RestoreOptions struct {
+	Cluster string // ID of the cluster whose state is replaced
+	Keys    []byte // the content of a file of cluster keys, if the snapshot needs one
+	AsCopy  bool   // the cluster keeps its own identity, and pauses everything that acts outside it
 }
 
 // Timeouts of snapshot streams.
@@ -122,6 +128,8 @@ func restoreSnapshot(c *call, s Snapshots) (any, error) {
 			"cluster: name the cluster whose state is to be replaced, by the id in its status")
 	}
 
+	// A misspelled value must not restore a second production cluster, so only an explicit no turns this off.
+	asCopy := c.flag("as_copy", c.query.Has("as_copy"))
 	body := streamReader{c}
 	keys, err := readKeys(c.query.Get("keys"), body)
 	if err != nil {
@@ -130,7 +138,7 @@ func restoreSnapshot(c *call, s Snapshots) (any, error) {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), restoreWithin)
 	defer cancel()
-	if err := s.Restore(ctx, cluster, keys, body); err != nil {
+	if err := s.Restore(ctx, RestoreOptions{Cluster: cluster, Keys: keys, AsCopy: asCopy}, body); err != nil {
 		return nil, err
 	}
 

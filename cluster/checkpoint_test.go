@@ -321,9 +321,9 @@ func TestClusterRefusesGrowthWhileOneDiskIsLow(t *testing.T) {
 	t.Parallel()
 	var free space
 	c := clustertest.New(t, 3, free.option(nil))
-	refusals := func() (sum int) {
+	refusals := func(bytes int64) (sum int) {
 		for _, n := range c.Nodes() {
-			if model.CodeOf(state.GrowthRefused(n.Local())) == model.Forbidden {
+			if model.CodeOf(state.CheckGrowth(n.Local(), "acme", bytes)) == model.Forbidden {
 				sum++
 			}
 		}
@@ -332,14 +332,20 @@ func TestClusterRefusesGrowthWhileOneDiskIsLow(t *testing.T) {
 	}
 
 	free[1].Store(900 << 20)
-	poll.Until(t, "all nodes to refuse", func() bool { return refusals() == 3 })
+	poll.Until(t, "all nodes to refuse large writes", func() bool { return refusals(1<<20) == 3 })
 	if got := strings.Join(c.Node(1).Warnings(), "; "); !strings.Contains(got, "has 900 MiB free and needs 1024 MiB") {
 		t.Errorf("the node warns: %s", got)
 	}
 
+	if n := refusals(10 << 10); n != 0 {
+		t.Errorf("%d nodes refuse small writes, although the reserve is left", n)
+	}
+
+	free[1].Store(400 << 20)
+	poll.Until(t, "all nodes to refuse small writes", func() bool { return refusals(1) == 3 })
 	update(t, c.Node(1), increment("the rules decide what adds data"))
 	free[1].Store(2 << 30)
-	poll.Until(t, "no node to refuse", func() bool { return refusals() == 0 })
+	poll.Until(t, "no node to refuse", func() bool { return refusals(1<<20) == 0 })
 }
 
 func TestRestoreThatWouldFillADiskIsRefused(t *testing.T) {

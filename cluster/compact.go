@@ -31,7 +31,7 @@ func (n *Node) isSnapshotDue(grown int64) bool {
 	_, written := n.disk.Snapshots.Newest()
 
 	// Old snapshots pin the files of deleted rows, so on a low disk, take snapshots by time as well.
-	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 {
+	if n.IsReclaiming() && time.Since(written) > n.cfg.Timing.Reclaim {
 		return true
 	}
 

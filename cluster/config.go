@@ -130,6 +130,9 @@ type Timing struct {
 	// ContentAge is the minimum age of unreferenced content before it is deleted. It allows content to be stored before
 	// the row that refers to it. The default is 24 h.
 	ContentAge time.Duration
+	// Reclaim replaces Collect and ContentAge while a disk is low on space, and is then also the interval between
+	// snapshots. The default is 40 s, which is longer than a commit can take.
+	Reclaim time.Duration
 	// SegmentBytes is the size of each preallocated file of storage.WAL. The default is 16 MiB.
 	SegmentBytes int
 }
@@ -235,6 +238,7 @@ func (t Timing) withDefaults() Timing {
 	setDefault(&t.SegmentBytes, 16<<20)
 	setDefault(&t.Collect, time.Hour)
 	setDefault(&t.ContentAge, 24*time.Hour)
+	setDefault(&t.Reclaim, 40*time.Second)
 	return t
 }
 

@@ -60,3 +60,22 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 		}
 	}
 }
+
+func TestContentsAreDeletedEarlyWhenAFollowersDiskIsLow(t *testing.T) {
+	t.Parallel()
+	var free space
+	c := clustertest.New(t, 3, free.option(func(timing *cluster.Timing) { timing.Reclaim = 100 * time.Millisecond }))
+	waitKey(t, c)
+	digest, err := state.StageContent(t.Context(), c.Leader(), "acme", []byte("no row refers to this"))
+	must(t, err)
+
+	low := c.FollowerIndex()
+	free[low].Store(900 << 20)
+	poll.Until(t, "the content to be deleted", func() bool { return !state.HasContent(c.Leader().Local(), "acme", digest) })
+
+	deleted := c.Leader().Local().Index()
+	poll.Until(t, "a snapshot without the content", func() bool {
+		status, err := c.Leader().Status(t.Context())
+		return err == nil && status.Members[low].SnapshotIndex > deleted
+	})
+}

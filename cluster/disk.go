@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/cluster/gossip"
 	"github.com/muster-hq/muster/cluster/storage"
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
@@ -19,7 +19,7 @@ func (n *Node) diskChecker() func(context.Context) {
 	lastLogged := ""
 	return func(ctx context.Context) {
 		n.checkSpace()
-		n.store.RefuseGrowth(n.checkClusterSpace())
+		n.limitGrowth()
 		problem := monitor.Problem()
 		if problem == "" {
 			lastLogged = ""
@@ -58,8 +58,7 @@ func (n *Node) checkSpace() {
 		n.log.Info("the disk has enough space again", "data", n.cfg.DataDir)
 	}
 
-	low := free < storage.Needed(n.stateBytes(), total)
-	if changed := n.disk.Disk.SetLow(low); changed && low {
+	if changed := n.disk.Disk.SetSpace(n.stateBytes(), free, total); changed && n.disk.Disk.Low() {
 		n.log.Error(n.lowDiskWarning(), "data", n.cfg.DataDir)
 	} else if changed {
 		n.log.Info("the disk has room for new data again", "data", n.cfg.DataDir)
@@ -68,30 +67,61 @@ func (n *Node) checkSpace() {
 
 func (n *Node) lowDiskWarning() string {
 	free, total, _ := n.cfg.Disk.Space(n.cfg.DataDir) // checkSpace reports an error
+	refused := "large writes"
+	if n.disk.Disk.NoReserve() {
+		refused = "new data"
+	}
+
 	return fmt.Sprintf(
-		"the cluster refuses new data, since this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
-		free>>20, storage.Needed(n.stateBytes(), total)>>20)
+		"the cluster refuses %s, because this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
+		refused, free>>20, storage.Needed(n.stateBytes(), total)>>20)
 }
 
-// checkClusterSpace returns the error that writes which add data should get, or nil if there is room. Every member
-// stores everything, so one running member with a low disk is enough to refuse them. Members that gossip considers dead
-// don't count.
-func (n *Node) checkClusterSpace() error {
-	low := n.disk.Disk.Low()
+// limitGrowth tells the state how much organizations may add to it.
+func (n *Node) limitGrowth() {
+	switch low, noReserve := n.clusterSpace(); {
+	case noReserve:
+		n.store.LimitGrowth(0)
+	case low:
+		_, total, _ := n.cfg.Disk.Space(n.cfg.DataDir) // checkSpace reports an error
+		n.store.LimitGrowth(storage.ReserveShare(total))
+	default:
+		n.store.AllowGrowth()
+	}
+}
+
+// clusterSpace reports whether any member is low on space, and whether any has no room even for small writes. Every
+// member stores everything, so the worst disk decides. Members that gossip considers dead don't count.
+func (n *Node) clusterSpace() (low, noReserve bool) {
+	low = n.disk.Disk.Low()
+	noReserve = n.disk.Disk.NoReserve()
 	for _, m := range n.Members() {
-		if m.LowOnDisk && m.Name != n.cfg.Name {
-			low = low || n.gossip == nil || slices.ContainsFunc(n.gossip.Members(), func(g gossip.Member) bool {
-				return g.Name == m.Name
-			})
+		if !m.LowOnDisk || m.Name == n.cfg.Name {
+			continue
+		}
+
+		isMember := func(g gossip.Member) bool { return g.Name == m.Name }
+		if n.gossip == nil || slices.ContainsFunc(n.gossip.Members(), isMember) {
+			low = true
+			noReserve = noReserve || m.NoReserve
 		}
 	}
 
-	if !low {
-		return nil
-	}
+	return low, noReserve
+}
 
-	return model.Errorf(model.Forbidden, "a node's disk is nearly full, so nothing can be added now, but deleting works: "+
-		"ask a cluster administrator to make room; `muster cluster status` names the node")
+// reclaimPeriod is how long a node keeps freeing space quickly after a disk was low. A deletion ends the shortage as
+// soon as the state shrinks, which is before the snapshots have released its files.
+const reclaimPeriod = 10 * time.Minute
+
+// IsReclaiming reports whether this node's disk is low on space, or was a few minutes ago. Whatever keeps deleted data
+// on the disk should then release it.
+func (n *Node) IsReclaiming() bool { return n.disk.Disk.LowWithin(reclaimPeriod) }
+
+// Capacity returns the size of the largest state that this node's disk can hold, or false if that is not known.
+func (n *Node) Capacity() (bytes int64, ok bool) {
+	_, total, err := n.cfg.Disk.Space(n.cfg.DataDir)
+	return storage.Capacity(total), err == nil
 }
 
 var errNoBetterDisk = errors.New("no other voter with a working disk answers")

@@ -90,6 +90,7 @@ type restoreRequest struct {
 	keys          *seal.Keyring // for reading the backup; nil: this cluster's keys
 	done          chan error    // buffered
 
+	asCopy    bool // see RestoreAsCopy
 	resetTime bool // the new epoch begins at the time of this node's clock
 }
 
@@ -111,6 +112,11 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 // Unavailable if nothing was changed, and Unknown if the restore may have happened or may still happen. In the last
 // case this node may stop; see Done.
 func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyring) error {
+	return n.restore(ctx, r, restoreRequest{keys: keys})
+}
+
+// restore loads and checks the snapshot in r, and runs the request with it.
+func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest) error {
 	allTables, err := tables(n.cfg.Tables)
 	if err != nil {
 		return err
@@ -175,7 +181,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return model.Errorf(model.Invalid, "the snapshot is from a cluster that was not initialized; nothing was changed")
 	}
 
-	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
+	if err := n.checkBackup(backup.View(), request); err != nil {
 		return err
 	}
 
@@ -184,7 +190,20 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return err
 	}
 
-	return n.replaceState(ctx, restoreRequest{backup: backup, releaseBackup: closeBackup, keys: keys})
+	request.backup = backup
+	request.releaseBackup = closeBackup
+	return n.replaceState(ctx, request)
+}
+
+// checkBackup returns an error if the request can't restore the backup in this cluster.
+func (n *Node) checkBackup(backup *state.View, request restoreRequest) error {
+	if request.asCopy {
+		if err := n.checkNotOriginal(backup); err != nil {
+			return err
+		}
+	}
+
+	return n.checkBackupKeys(backup, request.keys)
 }
 
 // replaceState makes this node the leader, has watchLeadership run the restore, and waits until the new epoch serves
@@ -343,6 +362,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 
 	// Epochs are timestamps, but the new one must exceed both earlier ones even if the clock is behind.
 	epoch := max(uint64(now.UnixMilli()), current.Epoch()+1, backup.Epoch()+1)
+	omit, add := q.identityRows()
 	snapshot, err := backup.NewEpoch(state.EpochOptions{
 		Epoch:        epoch,
 		Term:         term,
@@ -350,6 +370,8 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		ResetTime:    q.resetTime,
 		IsClusterRow: clusterRows(),
 		Current:      current,
+		OmitTables:   omit,
+		Add:          add,
 		Rewrap:       n.rewrapper(current, q.keys),
 	})
 	if err != nil {

@@ -45,6 +45,7 @@ type Member struct {
 	Schema      int       `json:"schema"` // the highest schema that the node supports
 	Joined      time.Time `json:"joined"`
 	LowOnDisk   bool      `json:"lowOnDisk,omitempty"` // its disk has less free space than storage.Needed
+	NoReserve   bool      `json:"noReserve,omitempty"` // its disk has no room even for small writes
 }
 
 const allMembers = "all"

@@ -20,6 +20,7 @@ import (
 func siteTables() []state.TableDef {
 	return []state.TableDef{
 		state.Define[site](state.TableOptions[site]{}),
+		state.Define[copyMark](state.TableOptions[copyMark]{}),
 		state.Define[busAuthority](state.TableOptions[busAuthority]{
 			Secret: true,
 			Sealed: func(state.Reader, *busAuthority) string { return state.DomainSite },

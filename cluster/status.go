@@ -70,6 +70,7 @@ func (n *Node) info() info {
 			Version:     n.cfg.Version,
 			Schema:      n.cfg.Schema,
 			LowOnDisk:   n.disk.Disk.Low(),
+			NoReserve:   n.disk.Disk.NoReserve(),
 		},
 		Applied:     n.store.AppliedIndex(),
 		Term:        n.raft.CurrentTerm(),

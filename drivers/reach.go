@@ -26,10 +26,20 @@ type Reach struct {
 	Programs []string
 	// NetworkBoot allows installing any machine that boots from the cluster's network and does not belong to a host.
 	NetworkBoot bool
+	// IsCopy denies everything, because the cluster is a restored copy and the machines belong to the original.
+	IsCopy bool
+}
+
+func errCopy() error {
+	return Final(errors.New("this cluster is a restored copy, so it contacts no platforms: use the original cluster"))
 }
 
 // CheckProgram returns a final error unless the program of a class may be run.
 func (r Reach) CheckProgram(class string) error {
+	if r.IsCopy {
+		return errCopy()
+	}
+
 	if r.Local || slices.Contains(r.Programs, class) {
 		return nil
 	}
@@ -40,6 +50,10 @@ func (r Reach) CheckProgram(class string) error {
 
 // CheckNetworkBoot returns a final error unless machines may be installed over the site's network.
 func (r Reach) CheckNetworkBoot() error {
+	if r.IsCopy {
+		return errCopy()
+	}
+
 	if r.Local || r.NetworkBoot {
 		return nil
 	}
@@ -52,6 +66,8 @@ func (r Reach) CheckNetworkBoot() error {
 // socket".
 func (r Reach) CheckLocal(what string) error {
 	switch {
+	case r.IsCopy:
+		return errCopy()
 	case !r.Local:
 		return Final(
 			fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server "+
@@ -67,6 +83,10 @@ func (r Reach) CheckLocal(what string) error {
 
 // DialContext connects to a TCP address. It returns a final error if the address is not allowed.
 func (r Reach) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if r.IsCopy {
+		return nil, errCopy()
+	}
+
 	if r.Local {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}

@@ -4854,6 +4854,7 @@ func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer, opts ...Option) 
 //
 // Options:
 //   - [WithKeys]: Size in bytes of a file of cluster keys that precedes the snapshot in the body.
+//   - [WithAsCopy]: Keep this cluster's identity, and pause everything that acts outside the cluster.
 func (c *Client) RestoreSnapshot(ctx context.Context, cluster string, body io.Reader, size int64, opts ...Option) (spec.Restored, error) {
 	return result[spec.Restored](ctx, c.request("cluster.snapshot.restore", "", opts, cluster).stream(body, size))
 }
@@ -5141,6 +5142,9 @@ func WithAgents(value bool) Option { return withQuery("agents", value) }
 
 // WithAll sets the query parameter all.
 func WithAll(value bool) Option { return withQuery("all", value) }
+
+// WithAsCopy sets the query parameter as_copy.
+func WithAsCopy(value bool) Option { return withQuery("as_copy", value) }
 
 // WithAt sets the query parameter at.
 func WithAt(value string) Option { return withQuery("at", value) }

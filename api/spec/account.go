@@ -299,6 +299,9 @@ type Account struct {
 	// Suspended lists the caller's suspended organizations. The caller has no permissions in them.
 	Suspended []model.SuspendedOrganization `json:"suspended,omitempty"`
 
+	// ClusterIsCopy is true if the cluster was restored as a copy of another, and so changes no machines.
+	ClusterIsCopy bool `json:"clusterIsCopy,omitempty"`
+
 	// UnmetPolicies lists the login policies that this login does not satisfy. Their organizations are hidden.
 	UnmetPolicies []UnmetPolicy `json:"unmetPolicies,omitempty"`
 	// ConfirmWith says how this session reauthenticates when a request requires a recent login.

@@ -18,6 +18,8 @@ type ClusterStatus struct {
 	// TimeAhead is how far the cluster's time is ahead of the nodes' clocks, if that is more than a minute.
 	TimeAhead int64  `json:"timeAheadMs,omitempty"`
 	Bus       string `json:"bus"` // the message bus in use
+	// CopyOf is the ID of the original cluster, if this cluster was restored as a copy.
+	CopyOf string `json:"copyOf,omitempty"`
 	// Unheard is the number of agents that have not yet reported what they did before a restore. Their hosts receive no
 	// changes.
 	Unheard int      `json:"agentsUnheard,omitempty"`

@@ -835,6 +835,7 @@ func ownSiteRoutes() []Section {
 				Query: []Param{
 					required("cluster", "ID of the cluster whose state is replaced."),
 					param[int]("keys", "Size in bytes of a file of cluster keys that precedes the snapshot in the body."),
+					param[bool]("as_copy", "Keep this cluster's identity, and pause everything that acts outside the cluster."),
 				},
 				Func: "RestoreSnapshot",
 				Doc:  "replaces the whole state with the snapshot in the body, and pauses the rollouts that are open in it.",

@@ -21,6 +21,9 @@ type DiskMonitor struct {
 	lastSlow atomic.Pointer[slowWrite] // the last slow one
 	full     atomic.Pointer[string]    // why the disk is nearly full; nil if it is not
 	low      atomic.Bool               // see Low
+
+	lastLow   atomic.Pointer[time.Time] // when the disk was last found to be low
+	noReserve atomic.Bool               // see NoReserve
 }
 
 type slowWrite struct {
@@ -100,13 +103,41 @@ func NearlyFull(free, total int64) bool { return free < min(64<<20, total/50) }
 // Needed returns how many bytes must stay free on a disk of size total that holds a state of the given size. Receiving
 // or restoring a snapshot writes two more copies of the state, and a compaction at most one. The remainder is for the
 // log.
-func Needed(state, total int64) int64 { return 2*state + min(1<<30, total/10) }
+func Needed(state, total int64) int64 { return 2*state + margin(total) }
 
-// Low reports whether the disk had less than the needed space at the last SetLow.
+func margin(total int64) int64 { return min(1<<30, total/10) }
+
+// Capacity returns the size of the largest state that leaves the Needed space on a disk of size total.
+func Capacity(total int64) int64 { return (total - margin(total)) / 3 }
+
+// ReserveShare returns how many bytes each organization may still add once a disk has less than the Needed space.
+func ReserveShare(total int64) int64 { return margin(total) / 32 }
+
+// HasReserve reports whether a disk that has less than the Needed space can still take small writes.
+func HasReserve(free, total int64) bool { return free >= margin(total)/2 }
+
+// Low reports whether the disk had less than the needed space at the last SetSpace.
 func (w *DiskMonitor) Low() bool { return w.low.Load() }
 
-// SetLow sets the result of Low, and reports whether it has changed.
-func (w *DiskMonitor) SetLow(low bool) (changed bool) { return w.low.Swap(low) != low }
+// LowWithin reports whether the disk was low at any time within the last period.
+func (w *DiskMonitor) LowWithin(period time.Duration) bool {
+	last := w.lastLow.Load()
+	return last != nil && time.Since(*last) < period
+}
+
+// NoReserve reports whether the disk had no room even for small writes at the last SetSpace.
+func (w *DiskMonitor) NoReserve() bool { return w.noReserve.Load() }
+
+// SetSpace sets the results of Low and NoReserve for a state of the given size, and reports whether Low has changed.
+func (w *DiskMonitor) SetSpace(state, free, total int64) (changed bool) {
+	low := free < Needed(state, total)
+	if low {
+		w.lastLow.Store(new(time.Now()))
+	}
+
+	w.noReserve.Store(!HasReserve(free, total))
+	return w.low.Swap(low) != low
+}
 
 // Check updates the free space. It returns why the disk is nearly full, or "", and whether that has changed.
 func (w *DiskMonitor) Check(free, total int64) (full string, changed bool) {

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -61,21 +60,20 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 
 	n.do(pw, "organization", "create", "deleted")
 	ballast := fillDisk(t, disk, 3<<20)
+	poll.Until(t, "the status of a cluster that is low on space", func() bool {
+		status := n.status(pw)
+		return !status.Healthy && strings.Contains(fmt.Sprint(status.Warnings), "no room")
+	})
+
 	poll.Until(t, "the refusal of new data", func() bool {
-		if err = describe("organizations.update", acked+100); err == nil {
-			acked += 100
+		if err = describe("organizations.update", acked+12<<10); err == nil {
+			acked += 12 << 10
 		}
 
 		return err != nil
 	})
 	if model.CodeOf(err) != model.Forbidden || !strings.Contains(err.Error(), "disk is nearly full") {
 		t.Fatalf("adding data to a nearly full disk: %v", err)
-	}
-
-	var status spec.ClusterStatus
-	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy ||
-		!strings.Contains(fmt.Sprint(status.Warnings), "no room") {
-		t.Errorf("the status of a cluster that refuses new data is %+v: %v", status, err)
 	}
 
 	n.do(pw, "organization", "delete", "deleted")

@@ -71,6 +71,10 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 			return fmt.Errorf("read a DHCP request: %w", err)
 		}
 
+		if s.cfg.IsSilent != nil && s.cfg.IsSilent() {
+			continue
+		}
+
 		reply := proxyReply(packet[:n], s.cfg.Address, direct)
 		switch {
 		case reply == nil:

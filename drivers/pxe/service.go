@@ -69,7 +69,8 @@ func ScriptURL(address netip.AddrPort) string { return "http://" + address.Strin
 type ServiceConfig struct {
 	Address   netip.AddrPort // of HTTP; TFTP and DHCP use their standard ports
 	ProxyDHCP bool
-	Dir       string // has BIOSFile and UEFIFile
+	IsSilent  func() bool // while it returns true, DHCP requests are ignored; it may be nil
+	Dir       string      // has BIOSFile and UEFIFile
 	// Script returns the script that starts a machine's installer, or nil if the machine is to boot from its disk.
 	Script func(ctx context.Context, r drivers.BootRequest) ([]byte, error)
 	Log    *slog.Logger
@@ -189,6 +190,7 @@ func (s *Service) sendFile(name string, to io.ReaderFrom) error {
 		s.cfg.Log.Warn("iPXE cannot be read", "error", err)
 		return errors.New("file not found")
 	}
+
 	defer file.Close()
 	_, err = to.ReadFrom(file)
 	return err

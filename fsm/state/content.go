@@ -279,7 +279,7 @@ type Updater interface {
 // StageContent uploads up to MaxContent bytes in several commits, before any row references them, and returns their
 // digest. domain is the organization whose key encrypts them. The content becomes visible all at once. A row must
 // reference it within the age that is passed to CollectContents, or it is deleted again. Existing content is not
-// uploaded a second time, and new content is refused while a disk is nearly full.
+// uploaded a second time, and new content is refused if the disks have no room for it.
 func StageContent(ctx context.Context, u Updater, domain string, content []byte) (digest string, err error) {
 	digest = Digest(content)
 	var packed []byte
@@ -297,12 +297,11 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 			return nil
 		}
 
-		if err := GrowthRefused(tx); err != nil {
+		if packed, err = pack(tx.store(), content); err != nil {
 			return err
 		}
 
-		packed, err = pack(tx.store(), content)
-		return err
+		return CheckGrowth(tx, domain, int64(len(packed)))
 	})
 	if err != nil || stored {
 		return digest, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -30,6 +31,8 @@ type EpochOptions struct {
 	// be in tables on disk.
 	IsClusterRow func(table, key string) bool
 	Current      *View
+	// OmitTables names tables whose rows are deleted and not replaced. They must not be on disk.
+	OmitTables []string
 	// Rewrap wraps a domain's key with another cluster key. Nil leaves the keys unchanged.
 	Rewrap func(w seal.Wrapped, domain string) (seal.Wrapped, error)
 	// Add are additional rows. They cause no events.
@@ -115,7 +118,7 @@ func (s *Store) window() int {
 // set, it also re-encrypts the remaining data keys with it, so that the running cluster can read them.
 func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 	for rec := range pub.memoryTables() {
-		if o.IsClusterRow(rec.table, rec.key) {
+		if o.IsClusterRow(rec.table, rec.key) || slices.Contains(o.OmitTables, rec.table) {
 			t.replace(rec, nil)
 		} else if rec.table == tableDataKeys && o.Rewrap != nil {
 			next, err := rewrap(rec, o.Rewrap)

@@ -63,13 +63,13 @@ type Store struct {
 	enc      *zstd.Encoder // compresses contents; safe for concurrent EncodeAll
 	dec      *zstd.Decoder
 
-	usage      storageUsage
-	growthErr  atomic.Pointer[error] // see RefuseGrowth
-	keys       keyCache
-	tables     *Tables
-	version    string
-	maxSchema  uint32
-	eventBytes int
+	usage       storageUsage
+	growthLimit atomic.Pointer[growthLimit] // nil while the disks have room
+	keys        keyCache
+	tables      *Tables
+	version     string
+	maxSchema   uint32
+	eventBytes  int
 
 	layout    layout // nil without a directory
 	databases *databases

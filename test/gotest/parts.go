@@ -38,6 +38,7 @@ func ciParts() []part {
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
+				load("./test/torture", "TestBriefTorture"),                                // frozen disks, partitions and HAProxy
 			},
 		},
 	}

@@ -90,6 +90,8 @@ type clients struct {
 	largeValues atomic.Bool // createSetting writes large values
 	manyFiles   atomic.Bool // uploadFile fills the write buffer and the log quickly
 
+	lost map[string]bool // acknowledged settings and files that a node has lacked; only for the test's goroutine
+
 	values, reads, writes, unknown, refused atomic.Int64
 
 	mu           sync.Mutex
@@ -97,12 +99,12 @@ type clients struct {
 	all          []*register
 	acknowledged map[string]string // settings that were created once and acknowledged: key to value
 	files        []int64           // numbers of the files whose upload was acknowledged
-	probes       []time.Duration   // when successful writes of probe started, relative to begin
+	probes       []*probe          // in the order in which they started
 }
 
 // newClients creates the organizations and their API keys.
 func newClients(l *lab, org string) *clients {
-	c := &clients{l: l, org: org, begin: time.Now(), acknowledged: map[string]string{}}
+	c := &clients{l: l, org: org, begin: time.Now(), acknowledged: map[string]string{}, lost: map[string]bool{}}
 	c.api = l.newOrganization(org)
 	c.fileAPI = l.newOrganization(c.fileOrg())
 	return c
@@ -131,8 +133,14 @@ func (l *lab) newOrganization(org string) *client.Client {
 
 func (c *clients) now() int64 { return time.Since(c.begin).Nanoseconds() }
 
+// The time between two operations of a client.
+const (
+	fastPace = 15 * time.Millisecond
+	slowPace = 250 * time.Millisecond // leaves most of the processors to others during a long run
+)
+
 // run starts the clients. The returned function stops them and waits for them.
-func (c *clients) run(r *rand.Rand) (stop func()) {
+func (c *clients) run(r *rand.Rand, pace time.Duration) (stop func()) {
 	ended := make(chan struct{})
 	var wg sync.WaitGroup
 	start := func(pace time.Duration, do func(r *rand.Rand)) {
@@ -152,17 +160,15 @@ func (c *clients) run(r *rand.Rand) (stop func()) {
 	}
 
 	for id := range 6 {
-		start(15*time.Millisecond, func(r *rand.Rand) { c.useRegister(id, r) })
+		start(pace, func(r *rand.Rand) { c.useRegister(id, r) })
 	}
 
 	for range 2 {
-		start(25*time.Millisecond, func(*rand.Rand) { c.createSetting() })
+		start(2*pace, func(*rand.Rand) { c.createSetting() })
 	}
 
 	start(30*time.Millisecond, c.uploadFile)
-	for range 3 { // one may hang on a dead node until the load balancer notices
-		start(30*time.Millisecond, func(*rand.Rand) { c.probe() })
-	}
+	start(probeInterval, func(*rand.Rand) { wg.Go(c.probe) })
 
 	return func() {
 		close(ended)
@@ -276,51 +282,6 @@ func (c *clients) createSetting() {
 	}
 }
 
-// probe tries one write with a short timeout.
-func (c *clients) probe() {
-	ctx, cancel := context.WithTimeout(c.l.t.Context(), 500*time.Millisecond)
-	defer cancel()
-	at := time.Since(c.begin)
-	if err := c.put(ctx, "probe", fmt.Sprint(at)); err == nil {
-		c.mu.Lock()
-		c.probes = append(c.probes, at)
-		c.mu.Unlock()
-	}
-}
-
-// firstWrite returns how long after a moment the first successful write started; false if there is none yet.
-func (c *clients) firstWrite(after time.Time) (time.Duration, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	slices.Sort(c.probes)
-	for _, at := range c.probes {
-		if d := at - after.Sub(c.begin); d >= 0 {
-			return d, true
-		}
-	}
-
-	return 0, false
-}
-
-// longestGap returns the longest time between from and to in which no successful write started.
-func (c *clients) longestGap(from, to time.Time) (longest time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	slices.Sort(c.probes)
-	last := from.Sub(c.begin)
-	end := to.Sub(c.begin)
-	for _, at := range append(slices.Clone(c.probes), end) {
-		if at >= last && at <= end {
-			longest = max(longest, at-last)
-			last = at
-		}
-	}
-
-	return longest
-}
-
 // settings returns the organization's settings as a node reports them: the values, and the complete response.
 func (c *clients) settings(node int) (map[string]string, string) {
 	c.l.t.Helper()
@@ -361,6 +322,7 @@ func (c *clients) countLost() (lost, acked int) {
 		for k, v := range before {
 			if have[k] != v {
 				lost++
+				c.lost[k] = true
 				c.l.t.Errorf("%s was acknowledged, but is %.20q on %s", k, have[k], c.l.site.Nodes[i].Name)
 			}
 		}
@@ -434,7 +396,28 @@ func (c *clients) check() {
 	lost, acked := c.countLost()
 	t.Logf("%d histories, %d reads, %d writes, %d of unknown outcome, %d refused; %d settings created, %d lost",
 		len(c.all), c.reads.Load(), c.writes.Load(), c.unknown.Load(), c.refused.Load(), acked, lost)
-	if len(c.all) < 5 || c.reads.Load() < 200 || c.writes.Load() < 200 || acked < 200 {
-		t.Error("too few operations were done for a meaningful test")
+}
+
+// waitForEnough waits until the clients have done enough operations for a meaningful test.
+func (c *clients) waitForEnough() {
+	c.l.waitFor("enough operations", func(context.Context) (bool, error) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return len(c.all) >= 5 && len(c.acknowledged) >= 100 && c.reads.Load() >= 200 && c.writes.Load() >= 200, nil
+	})
+}
+
+// acknowledgedWrites returns how many writes of all kinds have succeeded.
+func (c *clients) acknowledgedWrites() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	sum := int(c.writes.Load()) + len(c.acknowledged) + len(c.files)
+	for _, p := range c.probes {
+		if p.succeeded {
+			sum++
+		}
 	}
+
+	return sum
 }

@@ -4,10 +4,22 @@ package torture
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // kill ends nodes with SIGKILL. The returned function starts them again.
@@ -150,82 +162,140 @@ func (l *lab) unplug(i int) (end func() int) {
 	}
 }
 
-func faults() []fault {
-	return []fault{
-		{"kill -9 of the leader", func(l *lab, _ *clients) func() int {
-			x, _, _ := l.leader()
-			return l.kill(x)
-		}},
-		{"kill -9 of a follower", func(l *lab, _ *clients) func() int {
-			_, a, _ := l.leader()
-			return l.kill(a)
-		}},
-		{"kill -9 of the majority", func(l *lab, _ *clients) func() int {
-			x, a, _ := l.leader()
-			return l.kill(x, a)
-		}},
-		{"SIGSTOP of the leader", func(l *lab, _ *clients) func() int {
-			x, _, _ := l.leader()
-			return l.pause(x)
-		}},
-		{"SIGSTOP of the majority", func(l *lab, _ *clients) func() int {
-			x, a, _ := l.leader()
-			return l.pause(a, x)
-		}},
-		{"the leader is cut off from the followers", func(l *lab, _ *clients) func() int {
-			x, a, b := l.leader()
-			return l.dropPackets(bothWays([2]int{x, a}, [2]int{x, b})...)
-		}},
-		{"the leader is unplugged", func(l *lab, _ *clients) func() int {
-			x, _, _ := l.leader()
-			return l.unplug(x)
-		}},
-		{"leader and one follower cannot connect", func(l *lab, _ *clients) func() int {
-			x, a, _ := l.leader()
-			return l.dropPackets(bothWays([2]int{x, a})...)
-		}},
-		{"the followers cannot connect", func(l *lab, _ *clients) func() int {
-			_, a, b := l.leader()
-			end := l.dropPackets(bothWays([2]int{a, b})...)
+// freezeDisk freezes the file system of node i, so that every write hangs.
+func (l *lab) freezeDisk(i int) (end func() int) {
+	// The shell thaws the disk when its input closes, which also happens if this process is killed.
+	cmd := exec.Command("sh", "-c", `fsfreeze -f "$0" || exit; echo; read -r _; fsfreeze -u "$0"`, l.disks[i].dir)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, inputErr := cmd.StdinPipe()
+	output, outputErr := cmd.StdoutPipe()
+	l.must(inputErr, outputErr, cmd.Start())
+	thaw := sync.OnceValue(func() error { return errors.Join(input.Close(), cmd.Wait()) })
+	l.t.Cleanup(func() { _ = thaw() })
 
-			// While there is a leader the followers may have nothing to tell each other. This attempt shows that they
-			// could not.
-			_ = l.hosts[a].Command("timeout", "1", "bash", "-c", ": </dev/tcp/"+l.hosts[b].Address+"/9").Run()
-			return end
-		}},
-		{"messages from the leader are lost", func(l *lab, _ *clients) func() int {
-			x, a, b := l.leader()
-			return l.dropPackets([2]int{x, a}, [2]int{x, b})
-		}},
-		{"messages to the leader are lost", func(l *lab, _ *clients) func() int {
-			x, a, b := l.leader()
-			return l.dropPackets([2]int{a, x}, [2]int{b, x})
-		}},
-		{"the leader is cut off repeatedly", func(l *lab, _ *clients) func() int {
-			x, a, b := l.leader()
-			return l.dropRepeatedly(bothWays([2]int{x, a}, [2]int{x, b})...)
-		}},
-		{"20% of the packets are lost", func(l *lab, _ *clients) func() int { return l.dropShare(20, 0, 1, 2) }},
-		{"the leader's network is slow", func(l *lab, _ *clients) func() int {
-			x, _, _ := l.leader()
-			return l.limitRate(x)
-		}},
-		{"the leader's disk is slow", func(l *lab, _ *clients) func() int {
-			x, _, _ := l.leader()
-			return l.slowDisk(8, x)
-		}},
-		{"a follower's disk is slow", func(l *lab, _ *clients) func() int {
-			_, a, _ := l.leader()
-			return l.slowDisk(8, a)
-		}},
-		{"the leader's disk is full", func(l *lab, c *clients) func() int {
-			x, _, _ := l.leader()
-			return l.fillDisk(c, x)
-		}},
-		{"a follower's disk is full", func(l *lab, c *clients) func() int {
-			_, a, _ := l.leader()
-			return l.fillDisk(c, a)
-		}},
+	_, err := output.Read(make([]byte, 1))
+	l.must(err)
+	return func() int {
+		l.must(thaw())
+		return 1
+	}
+}
+
+// blockLog stops reading the output of node i until its pipe is full. Then it restarts the node other, if that is not
+// i, so that raft has something to log.
+func (l *lab) blockLog(i, other int) (end func() int) {
+	log := l.logs[i]
+	log.stalled.Lock()
+	unblock := sync.OnceFunc(log.stalled.Unlock)
+	l.t.Cleanup(unblock)
+
+	unread := 0
+	l.waitFor("the log's pipe to fill", func(context.Context) (_ bool, err error) {
+		unread, err = log.unread()
+		return unread > logPipeSize*3/4, err
+	})
+
+	if other != i {
+		l.kill(other)()
+	}
+
+	return func() int {
+		unblock()
+		return unread
+	}
+}
+
+func (l *lab) clockFile(i int) string { return filepath.Join(filepath.Dir(l.disks[i].dir), "clock") }
+
+// shiftClock makes the clock of node i jump.
+func (l *lab) shiftClock(i int, offset time.Duration) (end func() int) {
+	l.must(atomicfile.Write(l.clockFile(i), []byte(offset.String())))
+	return func() int {
+		// The cluster's report shows that the node has used the wrong clock.
+		l.waitFor("a warning about the clock", func(ctx context.Context) (bool, error) {
+			status, err := l.site.Status(ctx)
+			return strings.Contains(fmt.Sprint(status.Warnings), "the clock of "+l.node(i).Name), err
+		})
+
+		l.must(os.Remove(l.clockFile(i)))
+		return 1
+	}
+}
+
+// copyDirectory copies the cluster's directory of node i, and then lets the cluster write for a while. The returned
+// function puts the copy in place of the directory, and must be called while the node is stopped.
+func (l *lab) copyDirectory(c *clients, i int) (rollBack func()) {
+	dir := filepath.Join(l.disks[i].dir, "cluster")
+	old := filepath.Join(filepath.Dir(l.disks[i].dir), "old")
+	start := l.kill(i)
+	l.must(run(exec.Command("cp", "-a", dir, old), ""))
+	start()
+	l.waitReady()
+	l.waitForWrite(c, time.Now().Add(rollbackWindow))
+	return func() {
+		l.must(os.RemoveAll(dir), run(exec.Command("cp", "-a", old, dir), ""), os.RemoveAll(old))
+	}
+}
+
+// rollbackWindow is how long the cluster writes after a directory was copied. The nodes need a part of that time to
+// record each other's progress.
+const rollbackWindow = 5 * time.Second
+
+// restartOnOldCopy restarts node i on an old copy of its directory.
+func (l *lab) restartOnOldCopy(c *clients, i int) (end func() int) {
+	rollBack := l.copyDirectory(c, i)
+	start := l.kill(i)
+	rollBack()
+	start()
+	return func() int { return 1 }
+}
+
+// outvoteWithOldCopy lets only the leader and one follower acknowledge some writes, and kills both. That follower
+// returns on an old copy of its directory, and forms a majority with the other one. Neither has the writes, so they
+// must wait for the old leader, which the returned function starts.
+func (l *lab) outvoteWithOldCopy(c *clients, follower int) (end func() int) {
+	rollBack := l.copyDirectory(c, follower)
+	leader, other, second := l.leader()
+	if leader == follower { // there was an election in the meantime
+		leader = second
+	} else if other == follower {
+		other = second
+	}
+
+	startOther := l.kill(other)
+	l.waitForWrite(c, time.Now().Add(time.Second))
+	startLeader := l.kill(leader)
+	startFollower := l.kill(follower)
+	rollBack()
+	startFollower()
+	startOther()
+	return startLeader
+}
+
+// catchUpSlowly lets node i miss large uploads, and starts it behind a link of 30 Mbit/s. The returned function waits
+// until the node has caught up over that link.
+func (l *lab) catchUpSlowly(c *clients, i int) (end func() int) {
+	const bitsPerSecond = 30_000_000
+	start := l.kill(i)
+	for range 10 {
+		l.waitFor("the upload of a large file", func(ctx context.Context) (bool, error) {
+			err := c.upload(ctx, c.values.Add(1), 4_000_000)
+			return err == nil, err
+		})
+	}
+
+	port := l.hosts[i].Port
+	l.must(run(l.net.Command("tc", "qdisc", "add", "dev", port, "root", "tbf", "rate", strconv.Itoa(bitsPerSecond),
+		"burst", "64kb", "latency", "100ms"), ""))
+	start()
+	return func() int {
+		// The node may need a snapshot of the whole state, which is smaller than what another node has on its disk.
+		free, total, err := storage.DiskSpace(l.disks[(i+1)%3].dir)
+		transfer := time.Duration((total-free)*8/bitsPerSecond) * time.Second
+		l.must(err, poll.Wait(l.t.Context(), l.node(i).Name+" to catch up", limit+transfer,
+			func(ctx context.Context) (bool, error) { return l.answersReady(ctx, i), nil }))
+		l.must(run(l.net.Command("tc", "qdisc", "del", "dev", port, "root"), ""))
+		return 1
 	}
 }
 

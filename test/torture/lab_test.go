@@ -2,7 +2,8 @@
 
 // Package torture injects faults into a cluster of real processes and checks that no acknowledged write is lost
 // and that the clients' operations are linearizable. Each node runs in a network namespace and on a disk of its
-// own; clients connect through HAProxy. The package also runs nodes of two versions in one cluster.
+// own; clients connect through HAProxy. It also checks that writes resume, that agents receive changes, and that the
+// cluster's status is truthful. The package also runs nodes of two versions in one cluster.
 package torture
 
 import (
@@ -16,9 +17,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -42,6 +43,8 @@ type lab struct {
 	net       *guest.Network
 	hosts     []*guest.Host
 	disks     []*disk
+	logs      []*logPipe
+	agents    []*agent
 	site      *site.Site
 	http      *http.Client // connects from the network's namespace
 	frontAddr string       // address of the load balancer
@@ -61,7 +64,7 @@ type disk struct {
 func newLab(t *testing.T, bin string) *lab {
 	t.Helper()
 	l := &lab{t: t, net: guest.NewNetwork(t)}
-	for _, tool := range []string{"haproxy", "nft", "tc", "mkfs.ext4"} {
+	for _, tool := range []string{"haproxy", "nft", "tc", "ss", "mkfs.ext4", "fsfreeze"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			guest.Skip(t, tool+" is not installed (scripts/setup-lab installs it)")
 		}
@@ -71,6 +74,7 @@ func newLab(t *testing.T, bin string) *lab {
 	for i := range 3 {
 		l.hosts = append(l.hosts, l.net.NewHost(t))
 		l.disks = append(l.disks, newDisk(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "data"), l.hosts[i].Name))
+		l.logs = append(l.logs, newLogPipe(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "log")))
 	}
 
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) }
@@ -84,10 +88,12 @@ func newLab(t *testing.T, bin string) *lab {
 		Bin:   bin,
 		Dir:   dir,
 		Nodes: 3,
-		Args:  []string{"--raft-multiplier", "1", "--raft-snapshot-mib", "1"},
+		Args:  []string{"--raft-snapshot-mib", "4"},
 		Dial:  dial,
 		Place: func(i int) site.Place {
-			return site.Place{Host: l.hosts[i].Address, Prefix: l.disks[i].prefix(l.hosts[i])}
+			clock := []string{"env", "MUSTER_TEST_CLOCK_FILE=" + l.clockFile(i)}
+			prefix := slices.Concat(clock, l.logs[i].prefix(), l.disks[i].prefix(l.hosts[i]))
+			return site.Place{Host: l.hosts[i].Address, Prefix: prefix}
 		},
 	})
 	if err != nil {
@@ -98,6 +104,10 @@ func newLab(t *testing.T, bin string) *lab {
 		if t.Failed() {
 			for _, n := range l.site.Nodes {
 				t.Logf("== %s\n%s", n.Name, logTail(n))
+			}
+
+			for _, a := range l.site.Agents {
+				t.Logf("== %s\n%s", a.Host, a.Tail())
 			}
 		}
 
@@ -116,7 +126,16 @@ func (l *lab) saveLogs() {
 		return
 	}
 
+	var all []*site.Process
 	for _, n := range l.site.Nodes {
+		all = append(all, n.Process)
+	}
+
+	for _, a := range l.site.Agents {
+		all = append(all, a.Process)
+	}
+
+	for _, n := range all {
 		text, err := os.ReadFile(n.Log)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, n.Name+".log"), text, 0o600)
@@ -163,7 +182,7 @@ func newDisk(t *testing.T, dir, group string) *disk {
 		t.Fatal(err)
 	}
 
-	for _, argv := range [][]string{{"mkfs.ext4", "-q", "-m", "0", image}, {"mount", "-o", "loop", image, dir}} {
+	for _, argv := range [][]string{{"mkfs.ext4", "-q", "-m", "0", image}, {"mount", "-o", "loop,noatime", image, dir}} {
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
 			guest.Skip(t, fmt.Sprintf("cannot create a disk for a node: %s: %v: %s", strings.Join(argv, " "), err, out))
 		}
@@ -210,6 +229,7 @@ func (d *disk) fill() error {
 	if err != nil {
 		return err
 	}
+
 	defer f.Close() //nolint:errcheck // the content does not matter
 
 	var st unix.Statfs_t
@@ -363,18 +383,8 @@ func (l *lab) leader() (leader, a, b int) {
 // waitReady waits until each node answers a linearizable read.
 func (l *lab) waitReady() {
 	l.t.Helper()
-	var wg sync.WaitGroup
 	for i := range l.site.Nodes {
-		wg.Go(func() {
-			if err := l.site.WaitReady(l.t.Context(), i); err != nil {
-				l.t.Error(err)
-			}
-		})
-	}
-
-	wg.Wait()
-	if l.t.Failed() {
-		l.t.FailNow()
+		l.must(l.site.WaitReady(l.t.Context(), i))
 	}
 }
 

@@ -57,7 +57,7 @@ func (c *clients) upload(ctx context.Context, number int64, size int) error {
 
 // uploadFile uploads a file and records that. It mostly does nothing, unless manyFiles is set.
 func (c *clients) uploadFile(r *rand.Rand) {
-	if !c.manyFiles.Load() && r.IntN(16) > 0 {
+	if !c.manyFiles.Load() && r.IntN(64) > 0 {
 		return
 	}
 
@@ -92,6 +92,7 @@ func (c *clients) checkFiles(last int) {
 			})
 
 			if !bytes.Equal(got, fileContent(n, fileSize)) {
+				c.lost[fmt.Sprint("a", n)] = true
 				c.l.t.Errorf("the file of a%d was acknowledged, but is %.20q on %s", n, got, node.Name)
 			}
 		}
@@ -217,9 +218,10 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 		return !n.Running(), nil
 	})
 
-	if log, err := os.ReadFile(n.Log); err != nil || !strings.Contains(string(log[len(before):]), storage.RepairAdvice) {
-		l.t.Errorf("%s does not say how to replace it: %v\n%s", n.Name, err, logTail(n))
-	}
+	l.waitFor(n.Name+" to say how to replace it", func(context.Context) (bool, error) {
+		log, err := os.ReadFile(n.Log)
+		return err == nil && strings.Contains(string(log[len(before):]), storage.RepairAdvice), err
+	})
 
 	return func() int {
 		var token spec.JoinToken
@@ -243,30 +245,35 @@ func overwrite(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// storeFaults returns the faults that concern the rows on disk.
+// storeFaults returns the faults that concern the rows on disk. They choose their nodes themselves.
 func storeFaults() []fault {
-	list := []fault{
-		{"kill -9 during a flush", func(l *lab, c *clients) func() int { return l.killWhen(c, "store/*/flush-*") }},
-		{"kill -9 during a snapshot", func(l *lab, c *clients) func() int {
-			return l.killWhen(c, "raft/snapshots/*.tmp/checkpoint/MANIFEST-*")
-		}},
+	killWhen := func(pattern string) action {
+		return func(l *lab, c *clients, _ roles) func() int { return l.killWhen(c, pattern) }
 	}
+
+	list := ofKind("crash", []fault{
+		{name: "kill -9 during a flush", do: killWhen("store/*/flush-*")},
+		{name: "kill -9 during a snapshot", do: killWhen("raft/snapshots/*.tmp/checkpoint/MANIFEST-*")},
+	})
 
 	if !testenv.IsLong() {
 		return list
 	}
 
-	return append(list,
-		fault{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int {
-			return l.killDuringTransfer(c, false)
-		}},
-		fault{"kill -9 of the sender of a transfer", func(l *lab, c *clients) func() int {
-			return l.killDuringTransfer(c, true)
-		}},
-		fault{"stored rows are altered", func(l *lab, c *clients) func() int { return l.damage(c, overwrite) }},
-		fault{"stored rows are truncated", func(l *lab, c *clients) func() int {
-			return l.damage(c, func(path string) error { return os.Truncate(path, 100) })
-		}},
-		fault{"stored rows are missing", func(l *lab, c *clients) func() int { return l.damage(c, os.Remove) }},
-	)
+	killDuringTransfer := func(sender bool) action {
+		return func(l *lab, c *clients, _ roles) func() int { return l.killDuringTransfer(c, sender) }
+	}
+
+	damage := func(how func(path string) error) action {
+		return func(l *lab, c *clients, _ roles) func() int { return l.damage(c, how) }
+	}
+
+	return slices.Concat(list, ofKind("crash", []fault{
+		{name: "kill -9 of the receiver of a transfer", do: killDuringTransfer(false)},
+		{name: "kill -9 of the sender of a transfer", stopsWrites: true, do: killDuringTransfer(true)},
+	}), ofKind("damaged files", []fault{
+		{name: "stored rows are altered", do: damage(overwrite)},
+		{name: "stored rows are truncated", do: damage(func(path string) error { return os.Truncate(path, 100) })},
+		{name: "stored rows are missing", do: damage(os.Remove)},
+	}))
 }

@@ -162,7 +162,7 @@ func TestMixedVersions(t *testing.T) {
 func (u *upgrade) run() {
 	t := u.t
 	c := newClients(u.lab, "upgrade")
-	stop := c.run(rand.New(rand.NewPCG(1, 2)))
+	stop := c.run(rand.New(rand.NewPCG(1, 2)), fastPace)
 	defer func() { stop() }()
 
 	check := func(what string) {
@@ -206,6 +206,7 @@ func (u *upgrade) run() {
 	check("schema raised")
 	u.downgrade(c)
 	check("after the downgrade")
+	c.waitForEnough()
 	stop()
 	stop = func() {}
 	c.check()
@@ -237,7 +238,7 @@ func (u *upgrade) downgrade(c *clients) {
 func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 	u := newUpgrade(t, "nomsgpack")
 	c := newClients(u.lab, "upgrade")
-	stop := sync.OnceFunc(c.run(rand.New(rand.NewPCG(1, 2))))
+	stop := sync.OnceFunc(c.run(rand.New(rand.NewPCG(1, 2)), fastPace))
 	defer stop()
 
 	for _, step := range []struct {
@@ -260,12 +261,7 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 		})
 	}
 
-	u.waitFor("enough operations", func(context.Context) (bool, error) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return len(c.all) >= 5 && len(c.acknowledged) >= 200 && c.reads.Load() >= 200 && c.writes.Load() >= 200, nil
-	})
-
+	c.waitForEnough()
 	stop()
 	c.check()
 	u.refuseUnknownFormat(u.node(2))

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -9,7 +10,7 @@ import (
 )
 
 // checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent
-// transactions may together exceed it by what they add. While the disk of a node is nearly full, it refuses all growth.
+// transactions may together exceed it by what they add. It also returns Forbidden if the disks have no room.
 func checkByteQuota(tx *state.Tx) error {
 	if len(state.Notes[historyOnly](tx)) > 0 {
 		return nil
@@ -20,7 +21,7 @@ func checkByteQuota(tx *state.Tx) error {
 			continue
 		}
 
-		if err := state.GrowthRefused(tx); err != nil {
+		if err := state.CheckGrowth(tx, org, more); err != nil {
 			return err
 		}
 
@@ -35,9 +36,10 @@ func checkByteQuota(tx *state.Tx) error {
 	return nil
 }
 
-// RemainingBytes returns how many more bytes an organization may store.
+// RemainingBytes returns how many more bytes of bulk data, such as command output and inventory, an organization may
+// store. It returns 0 while a disk is low on space, because the reserve is for small changes.
 func RemainingBytes(r state.Reader, org string) int64 {
-	if state.GrowthRefused(r) != nil {
+	if _, isLimited := state.GrowthRoom(r, org); isLimited {
 		return 0
 	}
 
@@ -64,4 +66,27 @@ func deletesPart(tx *state.Tx) bool {
 		func(app state.RowChange[model.ApplicationRow]) bool {
 			return app.Old != nil && app.New != nil && count(app.New) < count(app.Old)
 		})
+}
+
+// QuotaWarning returns a warning if the byte quota of any of the organizations exceeds capacity, which is how many
+// bytes the disks hold. Otherwise it returns "".
+func QuotaWarning(r state.Reader, orgs []*model.OrganizationRow, capacity int64) string {
+	var names []string
+	for _, org := range orgs {
+		if int64(QuotaOf(r, org.ID).Bytes) > capacity {
+			names = append(names, org.Name)
+		}
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+
+	who := names[0]
+	if len(names) > 1 {
+		who = fmt.Sprintf("%s and %d more", who, len(names)-1)
+	}
+
+	return fmt.Sprintf("the byte quota of %s exceeds the %d MiB that the disks can hold, so one organization can use up "+
+		"the space of all: lower the quota, or enlarge the disks", who, capacity>>20)
 }

@@ -2,6 +2,7 @@ package orchestrate_test
 
 import (
 	"bytes"
+	cryptorand "crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -131,5 +132,48 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 	collectContents(&rulestest.World{T: t, DB: db}) // the rows of its revisions are stored as contents
 	if n := state.StoredBytes(db.Local(), ids["corp"]); n != 0 {
 		t.Errorf("%d bytes of a deleted organization are left", n)
+	}
+}
+
+func TestLowDiskRefusesLargeWritesFirstAndOnlyOneOrganizationRunsOut(t *testing.T) {
+	t.Parallel()
+	const share = 2 << 20
+	db := statetest.New(t, orchestrate.Tables()...)
+	add := func(org string, size int) error {
+		db.Store().LimitGrowth(share) // a node repeats this every second
+		content := make([]byte, size)
+		_, _ = cryptorand.Read(content)
+		return db.Update(t.Context(), func(tx *state.Tx) error {
+			if _, err := state.PutContent(tx, org, content); err != nil {
+				return err
+			}
+
+			return orchestrate.CheckQuota(tx)
+		})
+	}
+
+	if err := add("greedy", 1<<20); model.CodeOf(err) != model.Forbidden {
+		t.Fatalf("a large write: %v", err)
+	}
+
+	for _, size := range []int{100 << 10, 10 << 10, 1 << 10} {
+		accepted := 0
+		for ; add("greedy", size) == nil; accepted++ {
+			if stored := state.StoredBytes(db.Local(), "greedy"); stored > share {
+				t.Fatalf("writes of %d bytes have added %d bytes", size, stored)
+			}
+		}
+
+		if accepted == 0 {
+			t.Errorf("the larger writes left no room for %d bytes", size)
+		}
+	}
+
+	if err := add("modest", 100<<10); err != nil {
+		t.Errorf("another organization's write: %v", err)
+	}
+
+	if room := orchestrate.RemainingBytes(db.Local(), "modest"); room != 0 {
+		t.Errorf("command output and inventory may take %d bytes of the reserve", room)
 	}
 }

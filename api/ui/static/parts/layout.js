@@ -106,11 +106,16 @@ function StaleNotice() {
   return html`<p class="notice drift">The cluster does not answer. The data below is from ${clock(since)}. The page keeps trying.</p>`;
 }
 
+function CopyNotice() {
+  if (!account.value.clusterIsCopy) return null;
+  return html`<p class="notice drift">This cluster is a restored copy. Changes reach no machines, and host states are from the snapshot.</p>`;
+}
+
 /** Layout puts the navigation around a screen. */
 export const Layout = ({ children }) => html`
   <div class="app">
     <${Topbar} />
     <${Sidebar} />
-    <main><${StaleNotice} />${children}</main>
+    <main><${CopyNotice} /><${StaleNotice} />${children}</main>
   </div>
 `;

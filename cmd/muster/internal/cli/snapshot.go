@@ -63,6 +63,8 @@ It contains secrets: protect it like a password.`,
 				run:   restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("yes", false, "do not ask")
+					f.Bool("as-copy", false, "rehearse a restore: keep this cluster's identity, and pause agents, jobs, "+
+						"webhooks, mail, platforms, backups and the audit export")
 					keyFileFlags(f, ", of the cluster that the snapshot is of")
 				},
 				long: `Replace the state of the running cluster by a snapshot, on all nodes at the same time. The
@@ -154,6 +156,10 @@ func restoreSnapshot(s *session) error {
 
 	// The ID makes the server refuse the request if it reaches another cluster than the one just confirmed.
 	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {status.Cluster}}}
+	if s.on("as-copy") {
+		op.Query.Set("as_copy", "true")
+	}
+
 	var keys []byte
 	if keyring != nil {
 		// The keys precede the snapshot in the request body, and this parameter says where they end.
@@ -165,6 +171,7 @@ func restoreSnapshot(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 
 	progress := s.meter(io.Discard, "sent")
@@ -266,6 +273,7 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 	if err != nil {
 		return nil, nil, err
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 
 	var sealed []*state.DataKeys

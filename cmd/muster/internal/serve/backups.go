@@ -30,18 +30,20 @@ import (
 // Most snapshots are checkpoints: cheap directories that share their files with the live state through hard links.
 // Damage to a shared file would ruin all of them, so one snapshot a day is a self-contained file.
 type backups struct {
-	dir      string
-	interval time.Duration // 0: no snapshots
-	keep     int
-	age      time.Duration // older snapshots are deleted, except the newest; 0: no limit
-	probe    string        // a file of the node, to find out whether dir can have hard links to such files
-	name     string        // of this node
-	node     snapshotSaver
-	space    func(dir string) (free, total int64, err error)
-	size     func() int64 // returns the bytes of the state
-	log      *slog.Logger
-	last     atomic.Pointer[spec.Backup]
-	local    func() *state.View // returns this node's state, which has the result of backups to S3
+	dir          string
+	interval     time.Duration // 0: no snapshots
+	keep         int
+	age          time.Duration // older snapshots are deleted, except the newest; 0: no limit
+	probe        string        // a file of the node, to find out whether dir can have hard links to such files
+	name         string        // of this node
+	node         snapshotSaver
+	space        func(dir string) (free, total int64, err error)
+	size         func() int64 // returns the bytes of the state
+	isReclaiming func() bool  // reports whether the disk with the state is short of space
+	isPaused     func() bool  // reports whether the cluster is a copy, whose dir may have the original's snapshots
+	log          *slog.Logger
+	last         atomic.Pointer[spec.Backup]
+	local        func() *state.View // returns this node's state, which has the result of backups to S3
 }
 
 // snapshotSaver writes snapshots of the cluster.
@@ -63,6 +65,9 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 		space:    storage.DiskSpace,
 		log:      log,
 		local:    n.Local,
+
+		isReclaiming: n.IsReclaiming,
+		isPaused:     n.IsCopy,
 	}
 
 	b.size = func() int64 { return n.Stats().StateBytes }
@@ -107,15 +112,69 @@ func (b *backups) run(ctx context.Context) {
 
 	timer := time.NewTimer(min(wait, b.interval))
 	defer timer.Stop()
+
+	reclaim := time.NewTicker(reclaimInterval)
+	defer reclaim.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		}
+			next := b.interval
+			if !b.isPaused() {
+				next = b.runOnce(ctx)
+			}
 
-		timer.Reset(b.runOnce(ctx))
+			timer.Reset(next)
+		case <-reclaim.C:
+			if err := b.reclaim(ctx); err != nil && ctx.Err() == nil {
+				b.log.Warn("checkpoints with deleted data could not be replaced", "directory", b.dir, "error", err)
+			}
+		}
 	}
+}
+
+// reclaimInterval is how often a node that is short of space looks for checkpoints that keep deleted data.
+const reclaimInterval = 30 * time.Second
+
+// minOversized is the size below which a checkpoint isn't worth replacing.
+const minOversized = 1 << 20
+
+// reclaim frees deleted data while the disk is short of space. Checkpoints keep the files of such data until they
+// expire, so it replaces those that are much larger than the state with a new one. Checkpoints from before the state
+// grew are kept, and so are all snapshot files.
+func (b *backups) reclaim(ctx context.Context) error {
+	if !b.isReclaiming() || b.isPaused() || !b.canLink() {
+		return nil
+	}
+
+	if len(b.oversized(max(b.size(), minOversized))) == 0 || b.checkSpace(false, true) != nil {
+		return nil
+	}
+
+	written, err := b.write(ctx, false)
+	if err != nil {
+		return err
+	}
+
+	b.last.Store(written)
+
+	// The size of the state is only an estimate, and may be so low that the new checkpoint would be deleted too.
+	for _, old := range b.oversized(max(b.size(), int64(written.Bytes))) {
+		b.log.Warn("deleting a checkpoint that keeps deleted data, because the disk is short of space", "file", old.path)
+		if err := b.remove(old); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// oversized returns the checkpoints that are more than a quarter larger than size.
+func (b *backups) oversized(size int64) []snapshotFile {
+	return slices.DeleteFunc(b.list(), func(f snapshotFile) bool {
+		return !f.isCheckpoint() || int64(f.status().Bytes) <= size+size/4
+	})
 }
 
 // runOnce writes one snapshot, deletes old ones, records the result for the status, and returns the delay until the
@@ -392,13 +451,9 @@ func (b *backups) prune(now time.Time) error {
 	file := newestFile(all)
 	var errs []error
 	for i, old := range all[:max(len(all)-1, 0)] {
-		switch expired := len(all)-i > max(b.keep, 1) || (b.age > 0 && now.Sub(old.at) > b.age); {
-		case !expired || old == file:
-		case old.isCheckpoint(): // renamed first, so that it is never seen incomplete
-			unfinished := filepath.Join(b.dir, b.tempPrefix()+strconv.FormatInt(old.at.UnixMilli(), 10))
-			errs = append(errs, os.Rename(old.path, unfinished), os.RemoveAll(unfinished))
-		default:
-			errs = append(errs, os.Remove(old.path))
+		expired := len(all)-i > max(b.keep, 1) || (b.age > 0 && now.Sub(old.at) > b.age)
+		if expired && old != file {
+			errs = append(errs, b.remove(old))
 		}
 	}
 
@@ -407,6 +462,16 @@ func (b *backups) prune(now time.Time) error {
 	}
 
 	return nil
+}
+
+// remove deletes a snapshot. A checkpoint is renamed first, so that it is never seen incomplete.
+func (b *backups) remove(f snapshotFile) error {
+	if !f.isCheckpoint() {
+		return os.Remove(f.path)
+	}
+
+	unfinished := filepath.Join(b.dir, b.tempPrefix()+strconv.FormatInt(f.at.UnixMilli(), 10))
+	return errors.Join(os.Rename(f.path, unfinished), os.RemoveAll(unfinished))
 }
 
 // backupTargets returns the state of each target of scheduled snapshots that is configured, also before the first one.

@@ -3,6 +3,7 @@ package serve
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -225,5 +226,46 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 	b.runOnce(t.Context())
 	if len(b.list()) != 1 {
 		t.Errorf("to keep fewer has no effect on a full disk: %v", b.list())
+	}
+}
+
+func TestCheckpointsWithDeletedDataAreReplacedWhenTheDiskIsLow(t *testing.T) {
+	isLow := false
+	b := &backups{
+		dir:   t.TempDir(),
+		probe: filepath.Join(t.TempDir(), "lock"),
+		name:  "n1",
+		node:  emptyState{t},
+		log:   slog.New(slog.DiscardHandler),
+		space: storage.DiskSpace,
+		size:  sized(1 << 20),
+
+		isReclaiming: func() bool { return isLow },
+		isPaused:     func() bool { return false },
+	}
+
+	small, smallErr := b.write(t.Context(), false)
+	large, largeErr := b.write(t.Context(), false)
+	if err := errors.Join(smallErr, largeErr); err != nil {
+		t.Fatal(err)
+	}
+
+	err := errors.Join(os.WriteFile(b.probe, nil, 0o600),
+		os.WriteFile(filepath.Join(large.File, "deleted.sst"), make([]byte, 2<<20), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err := b.reclaim(t.Context()); err != nil || !exists(large.File) {
+		t.Fatalf("a checkpoint was deleted although the disk has room: %v", err)
+	}
+
+	isLow = true
+	if err := errors.Join(b.reclaim(t.Context()), b.reclaim(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+
+	if exists(large.File) || !exists(small.File) || len(b.list()) != 2 {
+		t.Errorf("the small checkpoint and one new checkpoint must remain, but there are %v", b.list())
 	}
 }

@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math"
 	"os"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
@@ -22,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
@@ -91,16 +94,14 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		out.Warnings = append(out.Warnings, w)
 	}
 
-	brokerProblems := agents.BrokerProblems(c.n.Local())
-	out.Warnings = append(out.Warnings, brokerProblems...)
-	out.Healthy = out.Healthy && len(brokerProblems) == 0
-	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
-	out.AuditExport = c.m.cfg.Audit.status(c.n.Local())
-	out.Warnings = append(out.Warnings, auditWarnings(out.AuditExport, time.Now())...)
-	if c.m.cfg.Backup.exportDue(st.Key) {
-		out.Warnings = append(out.Warnings,
-			"the cluster key "+st.Key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
-				"run muster cluster key export on a node")
+	if c.n.IsCopy() {
+		describeCopy(&out, c.n.CopyOf())
+	} else {
+		c.describeServices(&out, st.Key)
+	}
+
+	if w := quotaWarning(c.n.Local(), st.Members); w != "" {
+		out.Warnings = append(out.Warnings, w)
 	}
 
 	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
@@ -116,6 +117,35 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	}
 
 	return out, nil
+}
+
+// describeServices adds the state of brokers, backups and the audit export to the status.
+func (c clusterAPI) describeServices(out *spec.ClusterStatus, key cluster.KeyStatus) {
+	brokerProblems := agents.BrokerProblems(c.n.Local())
+	out.Warnings = append(out.Warnings, brokerProblems...)
+	out.Healthy = out.Healthy && len(brokerProblems) == 0
+	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
+	out.AuditExport = c.m.cfg.Audit.status(c.n.Local())
+	out.Warnings = append(out.Warnings, auditWarnings(out.AuditExport, time.Now())...)
+	if c.m.cfg.Backup.exportDue(key) {
+		out.Warnings = append(out.Warnings,
+			"the cluster key "+key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
+				"run muster cluster key export on a node")
+	}
+}
+
+// quotaWarning returns a warning if an organization's byte quota exceeds what the smallest disk can hold, or "".
+func quotaWarning(r state.Reader, members []cluster.MemberStatus) (warning string) {
+	capacity := int64(math.MaxInt64)
+	for _, m := range members {
+		if m.DiskTotal > 0 {
+			capacity = min(capacity, storage.Capacity(m.DiskTotal))
+		}
+	}
+
+	// The status must also work on a node that can't decrypt the organizations yet.
+	_ = catchUnreadable(func() { warning = orchestrate.QuotaWarning(r, lookup.Organizations(r), capacity) })
+	return warning
 }
 
 func electionWarning(st *cluster.Status, multiplier int) string {

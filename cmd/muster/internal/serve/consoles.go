@@ -35,6 +35,10 @@ func (d *duties) handleQuery(ctx context.Context, question []byte) ([]byte, erro
 
 	var q consoleQuestion
 	if json.Unmarshal(question, &q) != nil || q.Host == "" {
+		if n := d.node.Load(); n != nil && n.IsCopy() { // the relay would wait for a dispatcher that never starts
+			return nil, errCopy()
+		}
+
 		return d.relay.handleQuery(ctx, question)
 	}
 

@@ -327,7 +327,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 		Addresses:        func() (string, []string) { return d.installs(n).addresses() },
 		ClusterID:        n.ClusterID,
 		View:             n.View,
-		Reach:            d.cfg.reachOf,
+		Reach:            d.cfg.reachUnlessCopy(n),
 		Memory:           d.platformMemory,
 		DialHypervisor:   d.dialHypervisor,
 		Boots:            bootNetwork{n, &d.boots},

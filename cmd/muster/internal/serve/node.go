@@ -335,7 +335,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Bootstrap:        boot,
 		Secret:           m.keys.Secret,
 		PreviousSecret:   m.keys.Previous,
-		Duties:           duties.list(),
+		Duties:           duties.pausedOnCopy(duties.list()),
 		HandleQuery:      duties.handleQuery,
 		Log:              m.log.With("part", "cluster"),
 		RaftStore:        m.cfg.RaftStore,
@@ -344,6 +344,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 			Multiplier:    m.cfg.RaftMultiplier,
 			SnapshotBytes: uint64(m.cfg.RaftSnapshotMiB) << 20,
 		},
+		Now:               wallClock(),
 		CertLife:          m.cfg.CertificateLife,
 		GossipKeyLife:     m.cfg.GossipKeyLife,
 		Detail:            func() string { return busState(hubs.Load(), m.cfg.Bus) },
@@ -371,6 +372,10 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
+	if login.Mail != nil {
+		login.Mail = mailUnlessCopy{login.Mail, node}
+	}
+
 	installs := m.installs(node)
 	machines := duties.queries(node)
 	sessions, err := m.serveSessions(coreCtx, c, duties.streams)
@@ -386,7 +391,9 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Cluster:     clusterAPI{m, node},
 		Snapshots:   snapshotAPI{node},
 		EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
-		Hooks:       webhook.NewSender(allow),
+		Hooks:       hooksUnlessCopy{webhook.NewSender(allow), node},
+		IsCopy:      node.IsCopy,
+		Capacity:    node.Capacity,
 		Agents:      agentAPI{node},
 		AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		LiveOutput:  agentAPI{node}.live,

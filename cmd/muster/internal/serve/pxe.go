@@ -57,8 +57,13 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 		Address:   netip.MustParseAddrPort(cfg.Listen),
 		ProxyDHCP: cfg.DHCP == "proxy",
 		Dir:       cfg.Dir,
+		IsSilent:  c.cluster.IsCopy,
 		Log:       m.log.With("part", "pxe"),
 		Script: func(ctx context.Context, r drivers.BootRequest) ([]byte, error) {
+			if c.cluster.IsCopy() {
+				return nil, nil // the machine boots from its disk
+			}
+
 			return machines.BootScript(ctx, c.cluster, cfg.Organization, r)
 		},
 	})

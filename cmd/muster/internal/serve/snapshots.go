@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -20,24 +21,27 @@ func (s snapshotAPI) Save(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// Restore replaces the cluster's state with the snapshot read from r. As a safeguard, id must be this cluster's current
-// ID, or Restore returns Conflict. keys is the exported key file of the snapshot's cluster, and may be empty if this
-// cluster's own keys can read the snapshot.
-func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.Reader) error {
-	if id != s.n.ClusterID() {
-		return model.Errorf(model.Conflict, "this is the cluster %s, not %s: nothing was changed", s.n.ClusterID(), id)
+// Restore replaces the cluster's state with the snapshot read from r. As a safeguard, the options must name this
+// cluster's current ID, or Restore returns Conflict.
+func (s snapshotAPI) Restore(ctx context.Context, options api.RestoreOptions, r io.Reader) error {
+	if options.Cluster != s.n.ClusterID() {
+		return model.Errorf(model.Conflict, "this is the cluster %s, not %s: nothing was changed",
+			s.n.ClusterID(), options.Cluster)
 	}
 
-	if len(keys) == 0 {
-		return s.n.RestoreSnapshot(ctx, r)
+	var ring *seal.Keyring
+	if len(options.Keys) > 0 {
+		var err error
+		if ring, err = seal.ParseKeyring(options.Keys); err != nil {
+			return model.Errorf(model.Invalid, "the file of cluster keys: %v; nothing was changed", err)
+		}
 	}
 
-	ring, err := seal.ParseKeyring(keys)
-	if err != nil {
-		return model.Errorf(model.Invalid, "the file of cluster keys: %v; nothing was changed", err)
+	if options.AsCopy {
+		return s.n.RestoreAsCopy(ctx, r, ring)
 	}
 
-	if err := s.n.RestoreSealed(ctx, r, ring); err != nil {
+	if err := s.n.RestoreSealed(ctx, r, ring); err != nil || ring == nil {
 		return err
 	}
 
