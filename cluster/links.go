@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// unreachableVoters handles opLinks. It returns those of the named voters that don't respond to this node, sorted.
+// unreachableVoters handles opLinks. It tests the named voters, and returns the sorted names of any that don't respond.
 func (n *Node) unreachableVoters(ctx context.Context, names []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()

@@ -50,7 +50,7 @@ tests:
               summary: Several nodes lead, so they are separate clusters with different data.
               runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
 
-  - name: "MusterMemberUnhealthy: a restart is no alert, a frozen disk is, also across an election"
+  - name: "MusterMemberUnhealthy: it ignores a restart, and continues across an election"
     interval: 1m
     input_series:
       - {series: 'muster_cluster_member_healthy{job="muster",instance="n1",member="n3"}', values: 1 0 1 1 0 0 stale}
