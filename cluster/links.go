@@ -112,7 +112,7 @@ func (n *Node) setFailureTolerance(ctx context.Context, s *Status) {
 	}
 
 	quorum := s.Voters/2 + 1
-	s.FailureTolerance = links.connected() - quorum
+	s.FailureTolerance = max(links.connected()-quorum, -1)
 	if s.Leader == "" {
 		s.FailureTolerance = min(s.FailureTolerance, 0)
 	}

@@ -246,7 +246,7 @@ type Status struct {
 	// TimeAhead is how far the cluster's time is ahead of the members' clocks, if that is a problem.
 	TimeAhead time.Duration `json:"timeAhead,omitempty"`
 	// FailureTolerance is how many more voters can fail without losing the quorum. Only healthy voters that reach each
-	// other count. It is negative if they are not a quorum.
+	// other count. It is -1 if they are not a quorum.
 	FailureTolerance int `json:"failureTolerance"`
 	// Elections is the highest number of elections that any member has seen within ElectionsWindow.
 	Elections int            `json:"elections"`
