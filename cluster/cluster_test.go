@@ -419,7 +419,7 @@ func TestStatusShowsDeadMembers(t *testing.T) {
 			}
 		}
 
-		return s.Leader != "" && alive == 2
+		return s.Leader != "" && alive == 2 && s.FailureTolerance >= 0 // both need a moment to become healthy
 	})
 
 	if s.FailureTolerance != 0 || s.Voters != 3 || s.Term == 0 || s.Epoch == 0 {

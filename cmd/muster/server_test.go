@@ -115,7 +115,8 @@ func TestThreeNodesJoin(t *testing.T) {
 	}
 
 	first.waitVoters(pw, 3)
-	if st := nodes[2].status(pw); st.Node != "n3" || len(st.Members) != 3 || st.Tolerance != 1 {
+	poll.Until(t, "three healthy voters", func() bool { return nodes[2].status(pw).Tolerance == 1 })
+	if st := nodes[2].status(pw); st.Node != "n3" || len(st.Members) != 3 {
 		t.Errorf("the status on n3 is %+v", st)
 	}
 
