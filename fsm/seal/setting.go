@@ -16,11 +16,15 @@ import (
 	"filippo.io/age"
 )
 
-// A sealed setting has the form GENERATION.BASE64. The base64 part is an age file that contains the path of the
-// setting, a zero byte, and the value.
+// A sealed setting has the form GENERATION.BASE64. The base64 part is an age file that contains zero bytes as padding,
+// the path of the setting, a zero byte, and the value.
 
 // MaxSetting is the size of the largest value that can be sealed, in bytes.
 const MaxSetting = 64 << 10
+
+// paddingBlock hides the length of a password from the readers of its sealed form. The value and its padding together
+// are a multiple of this many bytes.
+const paddingBlock = 64
 
 // The errors that OpenSetting returns. They reveal nothing about the value.
 var (
@@ -65,10 +69,12 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 			MaxSetting)
 	}
 
+	padding := strings.Repeat("\x00", paddingBlock-len(value)%paddingBlock)
+
 	var file bytes.Buffer
 	w, err := age.Encrypt(&file, to)
 	if err == nil {
-		_, err = io.WriteString(w, path+"\x00"+value)
+		_, err = io.WriteString(w, padding+path+"\x00"+value)
 		err = errors.Join(err, w.Close())
 	}
 
@@ -115,7 +121,7 @@ func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 	}
 
 	// The plaintext starts with the setting's path, so that a sealed value cannot be copied to another setting.
-	value, ok := strings.CutPrefix(string(plain), path+"\x00")
+	value, ok := strings.CutPrefix(strings.TrimLeft(string(plain), "\x00"), path+"\x00")
 	if !ok {
 		return "", ErrOtherPlace
 	}

@@ -47,6 +47,26 @@ func TestSealedSettingOpensOnlyWithItsKeyAtItsPath(t *testing.T) {
 	}
 }
 
+func TestSealedSettingHidesTheLengthOfAPassword(t *testing.T) {
+	secret := []byte("secret")
+	recipient, err := SettingRecipient(secret, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := len(sealedSetting(t, "secret", 0))
+	for _, value := range []string{"", "\x00", strings.Repeat("x", paddingBlock-1)} {
+		text, err := SealSetting(recipient, 0, sealedPath, value)
+		if err != nil || len(text) != want {
+			t.Errorf("sealing %q: got %d bytes and %v, want %d bytes", value, len(text), err, want)
+		}
+
+		if got, err := OpenSetting([][]byte{secret}, sealedPath, text); got != value || err != nil {
+			t.Errorf("got %q and %v, want %q", got, err, value)
+		}
+	}
+}
+
 func FuzzOpenSetting(f *testing.F) {
 	f.Add(sealedSetting(f, "secret", 0))
 	f.Add("0.")

@@ -439,3 +439,34 @@ func TestApproverSeesNewSecretsOfHostsThatThePlanOmits(t *testing.T) {
 		}
 	}
 }
+
+func TestEditOfATriggeredOrchestrationNeedsApproval(t *testing.T) {
+	running := func(command string) object {
+		return object{
+			"name":                   "notify",
+			"query":                  "env:Prod",
+			"applicationsOperations": []object{{"action": "command", "argv": []string{command}}},
+		}
+	}
+
+	const path = org + "/orchestrations/notify"
+	s := newShop(t)
+	s.join("ann", model.GroupUsers, org)
+	s.write("PUT", prod, object{"gates": object{"approvalAbove": 0}})
+
+	// Without a trigger, the gates see each run instead.
+	s.doAs("ann", request{"POST", org + "/orchestrations/", running("announce")})
+
+	stored := s.propose("ann", request{"POST", path + "/handlers/", object{"name": "on-v", "triggers": []string{"v"}}})
+	if source := s.sourceOf("admin", stored); !strings.Contains(source, "triggers") {
+		t.Errorf("the reviewer doesn't see the new trigger: %s", source)
+	}
+
+	s.approve("admin", stored)
+	s.doAs("ann", request{"PUT", path, object{"description": "Tells the team"}})
+
+	stored = s.propose("ann", request{"PUT", path, running("evil")})
+	if source := s.sourceOf("admin", stored); !strings.Contains(source, "evil") {
+		t.Errorf("the reviewer doesn't see the new command: %s", source)
+	}
+}
