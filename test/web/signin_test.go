@@ -43,7 +43,7 @@ func TestSessionIsRenewedWithOneTimeCodeBeforeItEnds(t *testing.T) {
 	p.See("Your session ends soon")
 	p.Axe()
 	secret := decodeAs[struct{ Secret string }](t, s.Do("POST", "/account/totp", nil)).Secret
-	s.Do("PUT", "/account/totp/_confirm", map[string]string{"code": oneTimeCode(t, secret, 0)})
+	p.Eval(confirmCodes(oneTimeCode(t, secret, 0)))
 	p.Fill("Password", s.Password)
 	p.Click("Sign in")
 	p.See("One-time code")
@@ -51,6 +51,12 @@ func TestSessionIsRenewedWithOneTimeCodeBeforeItEnds(t *testing.T) {
 	p.Click("Sign in")
 	p.Wait(`!document.querySelector("dialog")`)
 	p.See("Get started", "Live")
+}
+
+// confirmCodes returns a script that turns on one-time codes in the page's own session. Doing that anywhere else would
+// end the session.
+func confirmCodes(code string) string {
+	return call(`((code) => fetch("/api/account/totp/_confirm", { method: "PUT", body: JSON.stringify({ code }) }))`, code)
 }
 
 func TestLoginPolicyIsSetAndAUserEnrollsWithALink(t *testing.T) {
@@ -62,7 +68,7 @@ func TestLoginPolicyIsSetAndAUserEnrollsWithALink(t *testing.T) {
 	memberPage := member.Open("/")
 
 	secret := decodeAs[struct{ Secret string }](t, owner.Do("POST", "/account/totp", nil)).Secret
-	owner.Do("PUT", "/account/totp/_confirm", map[string]string{"code": oneTimeCode(t, secret, 0)})
+	p.Eval(confirmCodes(oneTimeCode(t, secret, 0)))
 	p.Go("/o/Policy/quota") // the page reads the account when it loads
 	p.See("Login policy")
 
