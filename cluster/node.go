@@ -219,6 +219,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	// Authorization reads raft's configuration and the member rows, so it can begin only now.
 	n.membership.Store(membershipOf(n.Local()))
 	n.authorizing.Store(true)
+	n.rpc.start()
 
 	// Background work outlives ctx. It ends when the node stops.
 	bg, cancel := context.WithCancel(context.Background())

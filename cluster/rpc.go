@@ -51,9 +51,12 @@ type linkKey struct {
 func newRPC(mux *transport.Mux, h handler, maxBytes int, log *slog.Logger) *rpc {
 	r := &rpc{mux: mux, handle: h, max: int64(maxBytes), log: log, links: map[linkKey]*link{}}
 	r.ctx, r.stop = context.WithCancel(context.Background())
-	r.wg.Go(func() { r.serve(mux.Listener(transport.Forward)) })
 	return r
 }
+
+// start begins to handle requests. It is separate from newRPC because a handler may make calls of its own, and so must
+// not run before the caller has stored r.
+func (r *rpc) start() { r.wg.Go(func() { r.serve(r.mux.Listener(transport.Forward)) }) }
 
 func (r *rpc) close() {
 	r.stop()

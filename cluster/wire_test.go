@@ -145,6 +145,7 @@ func TestRPC(t *testing.T) {
 
 			return append([]byte(peer.Name+":"), body...), nil
 		}, 1<<20, slog.New(slog.DiscardHandler))
+		r.start()
 
 		t.Cleanup(func() {
 			_ = mux.Close()

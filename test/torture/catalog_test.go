@@ -14,7 +14,7 @@ type fault struct {
 	kind string // for the counts
 	// at is the node that the fault affects. The zero value is for faults that affect several nodes, or choose one.
 	at role
-	// stopsWrites is true if the cluster doesn't promise to accept writes: there is no working majority, or a disk is full.
+	// stopsWrites is true if the cluster doesn't promise steady writes, usually because there is no working majority.
 	stopsWrites bool
 	do          action
 }
@@ -91,9 +91,13 @@ func partitions() []fault {
 		{name: "the leader is unplugged", at: theLeader, do: func(l *lab, _ *clients, n roles) func() int {
 			return l.unplug(n.leader)
 		}},
-		{name: "the leader is cut off repeatedly", at: theLeader, do: func(l *lab, _ *clients, n roles) func() int {
-			return l.dropRepeatedly(bothWays(n.peers()...)...)
-		}},
+		{
+			name: "the leader is cut off repeatedly",
+			at:   theLeader,
+			// The node works about half of the time, so the load balancer keeps using it, and some writes time out.
+			stopsWrites: true,
+			do:          func(l *lab, _ *clients, n roles) func() int { return l.dropRepeatedly(bothWays(n.peers()...)...) },
+		},
 		{name: "leader and follower cannot connect", at: aFollower, do: func(l *lab, _ *clients, n roles) func() int {
 			return l.dropPackets(bothWays([2]int{n.leader, n.follower})...)
 		}},

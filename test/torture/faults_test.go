@@ -4,13 +4,13 @@ package torture
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -144,11 +144,19 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 
 // limitRate limits the bandwidth of what a node sends, which also delays it.
 func (l *lab) limitRate(i int) (end func() int) {
-	l.must(run(l.hosts[i].Command("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate",
-		"2mbit", "burst", "16kb", "latency", "300ms"), ""))
+	return l.shape(l.hosts[i].Command, "eth0", 2_000_000)
+}
+
+// shape limits the bandwidth of what a device sends. command runs a program in the device's namespace. The returned
+// function ends this, and returns how often a packet had to wait.
+func (l *lab) shape(command func(...string) *exec.Cmd, device string, bitsPerSecond int) (end func() int) {
+	l.must(run(command("tc", "qdisc", "add", "dev", device, "root", "tbf", "rate", fmt.Sprint(bitsPerSecond, "bit"),
+		"burst", "16kb", "latency", "300ms"), ""))
 	return func() int {
-		l.must(run(l.hosts[i].Command("tc", "qdisc", "del", "dev", "eth0", "root"), ""))
-		return 1
+		var qdiscs []struct{ Overlimits int }
+		out, err := command("tc", "-s", "-j", "qdisc", "show", "dev", device).Output()
+		l.must(err, json.Unmarshal(out, &qdiscs), run(command("tc", "qdisc", "del", "dev", device, "root"), ""))
+		return qdiscs[0].Overlimits
 	}
 }
 
@@ -284,9 +292,7 @@ func (l *lab) catchUpSlowly(c *clients, i int) (end func() int) {
 		})
 	}
 
-	port := l.hosts[i].Port
-	l.must(run(l.net.Command("tc", "qdisc", "add", "dev", port, "root", "tbf", "rate", strconv.Itoa(bitsPerSecond),
-		"burst", "64kb", "latency", "100ms"), ""))
+	unshape := l.shape(l.net.Command, l.hosts[i].Port, bitsPerSecond)
 	start()
 	return func() int {
 		// The node may need a snapshot of the whole state, which is smaller than what another node has on its disk.
@@ -294,8 +300,7 @@ func (l *lab) catchUpSlowly(c *clients, i int) (end func() int) {
 		transfer := time.Duration((total-free)*8/bitsPerSecond) * time.Second
 		l.must(err, poll.Wait(l.t.Context(), l.node(i).Name+" to catch up", limit+transfer,
 			func(ctx context.Context) (bool, error) { return l.answersReady(ctx, i), nil }))
-		l.must(run(l.net.Command("tc", "qdisc", "del", "dev", port, "root"), ""))
-		return 1
+		return unshape()
 	}
 }
 
