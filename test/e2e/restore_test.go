@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
@@ -148,4 +150,68 @@ func (r *rig) waitForChangeCount(host string, n int) []model.ChangeView {
 	}
 
 	return all
+}
+
+// TestAllNodesStartOnOlderCopies returns every node to a copy from before a change that the machine has received. Only
+// the agent knows about the change, and the host must not count as in sync with the older setting.
+func TestAllNodesStartOnOlderCopies(t *testing.T) {
+	t.Parallel()
+	r := &killRig{rig: startSite(t, site.Config{Nodes: 3})}
+	var err error
+	r.agent, err = r.site.StartAgent(site.AgentConfig{
+		Host:      "victim",
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root"),
+	})
+	r.must(err)
+
+	r.waitState("victim", model.HostReady)
+	r.application(killApplication())
+	r.install("victim", "lines")
+	set := func(round string) {
+		r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", round)
+	}
+
+	r.set("context", "settings.create", r.params("host", "victim", "app", "lines"), "round", "0")
+	r.waitForChanges("victim")
+
+	// restartAll changes the directories of the nodes while all of them are stopped.
+	restartAll := func(change func(dir string)) {
+		for _, n := range r.site.Nodes {
+			n.Kill()
+		}
+
+		for _, n := range r.site.Nodes {
+			change(filepath.Join(n.Dir, "data", "cluster"))
+			r.must(n.Start())
+		}
+
+		for i := range r.site.Nodes {
+			r.must(r.site.WaitReady(r.ctx, i))
+		}
+	}
+
+	restartAll(func(dir string) { r.must(exec.CommandContext(r.ctx, "cp", "-a", dir, dir+".copy").Run()) })
+	set("1")
+	changes := r.waitForChanges("victim")
+	r.check(1)
+
+	restartAll(func(dir string) {
+		r.must(os.RemoveAll(dir))
+		r.must(os.Rename(dir+".copy", dir))
+	})
+
+	r.waitForChangeCount("victim", len(changes))
+	r.until("the host to be behind its desired state", func() bool {
+		var host model.Host
+		err := r.callAnyNode(client.Op{Name: "hosts.show", Params: r.params("host", "victim")}, &host)
+		return err == nil && host.Sync == model.SyncNotApplied
+	})
+
+	r.check(1)
+	set("2")
+	r.waitForChangeCount("victim", len(changes)+1)
+	if r.lines()["2 0"] != 1 {
+		t.Error("a later change has not reached the machine")
+	}
 }
