@@ -455,7 +455,8 @@ func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 func reviewWrite(c *call, tx *state.Tx, at scope) (err error) {
 	if c.gates.isReview {
 		orchestrate.NoteReview(tx)
-		c.gates.source = document.Source(tx, at.org.ID, at.sees(tx.Untracked(), true))
+		introduced := gate.IntroducedApplications(tx, c.gates.stored.Gated)
+		c.gates.source = document.Source(tx, at.org.ID, introduced, at.sees(tx.Untracked(), true))
 	}
 
 	for _, ro := range gate.Rollouts(tx) {

@@ -68,10 +68,10 @@ type RevisionDiff struct {
 
 // RevisionObject is an object or a file that a revision changes.
 type RevisionObject struct {
-	Name   string `json:"name"`                                  // such as "setting port of environment Prod"
-	Action string `json:"action" enum:"created,updated,deleted"` // what the revision does to it
-	Diff   string `json:"diff,omitempty"`                        // unified diff from the earlier version
-	Note   string `json:"note,omitempty"`                        // what the diff does not show
+	Name   string `json:"name"`                                            // such as "setting port of environment Prod"
+	Action string `json:"action" enum:"created,updated,deleted,installed"` // what the revision does to it
+	Diff   string `json:"diff,omitempty"`                                  // unified diff from the earlier version
+	Note   string `json:"note,omitempty"`                                  // what the diff does not show
 }
 
 // HostRevisions says how a host differs from the released state.

@@ -470,3 +470,31 @@ func TestEditOfATriggeredOrchestrationNeedsApproval(t *testing.T) {
 		t.Errorf("the reviewer doesn't see the new command: %s", source)
 	}
 }
+
+func TestReviewerSeesTheSourceOfAnApplicationThatIsNewToProd(t *testing.T) {
+	for name, proposal := range map[string]request{
+		"role":         createRole("future", "label.tier:future", "tool"),
+		"installation": {"POST", prod + "/hosts/p1/applications/", object{"application": "tool"}},
+		"action":       action("name:p1", "install", object{"application": "tool"}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTeam(t)
+			s.do(site(readingApplication("tool", `T<#if v == "v2"> dormant</#if>`)...))
+			if source := s.sourceOf("admin", s.propose("dana", proposal)); !strings.Contains(source, "dormant") {
+				t.Errorf("the reviewer sees only %s", source)
+			}
+		})
+	}
+}
+
+func TestEditOfAnApplicationThatAnOpenActionInstallsNeedsApproval(t *testing.T) {
+	s := newTeam(t)
+	s.do(site(readingApplication("tool", "T")...))
+	s.doAs("dana", setTemplate("tool", "harmless"))
+
+	s.start(action("name:p1", "install", object{"application": "tool"}))
+	s.user = "dana"
+	if got := s.try(setTemplate("tool", "evil")); got.status != http.StatusForbidden {
+		t.Fatalf("got %d %.200s, want 403", got.status, got.body)
+	}
+}

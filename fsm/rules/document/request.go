@@ -3,6 +3,7 @@ package document
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,7 +15,9 @@ import (
 // Source returns the source of everything that the dry run tx edits, for a reviewer. A plan is not enough for a review,
 // because it omits what takes effect only later and what a masked secret hides. see decides which environments and
 // hosts are described. Shared objects always are, because they reach the reviewer's hosts. Secrets are masked.
-func Source(tx *state.Tx, orgID string, see plan.See) model.RequestSource {
+//
+// introduced holds existing applications that are new to the reviewer's hosts. They are shown in full.
+func Source(tx *state.Tx, orgID string, introduced []*model.ApplicationRow, see plan.See) model.RequestSource {
 	r := tx.Untracked()
 	seeShared := func(owner model.Owner, secret bool) bool {
 		isShared := owner.Level == model.LevelOrganization || owner.Level == model.LevelRole ||
@@ -44,11 +47,26 @@ func Source(tx *state.Tx, orgID string, see plan.See) model.RequestSource {
 		remainingBytes: maxRevisionBytes,
 	}
 
-	objects := live.compareLiveObjects(tx)
+	objects := slices.Concat(live.compareLiveObjects(tx), live.showApplications(introduced))
 	listed := min(len(objects), maxRevisionObjects)
 	source.Objects = append(source.Objects, objects[:listed]...)
 	source.MoreObjects += len(objects) - listed
 	return source
+}
+
+// showApplications returns the whole source of some applications, in the form of diffs that create them.
+func (c *RevisionChanges) showApplications(apps []*model.ApplicationRow) (objects []model.RevisionObject) {
+	c.secretKeys = map[string]bool{}
+	c.addSecretParameters(c.before)
+	for _, app := range apps {
+		c.addSecrets(app)
+		for _, object := range c.compareRows("application "+app.Name, nil, app) {
+			object.Action = "installed"
+			objects = append(objects, object)
+		}
+	}
+
+	return objects
 }
 
 // compareLiveObjects returns the diffs of the edited objects that revisions don't cover.

@@ -80,10 +80,7 @@ func (c *RevisionChanges) findSecrets() {
 	c.secretSettings = map[state.RowName]bool{}
 	names := c.diff.Names()
 	for _, version := range append(revision.Versions(c.latest, c.row.OrgID), c.before, c.after) {
-		for key := range lookup.SecretParameters(version, c.row.OrgID) {
-			c.secretKeys[key] = true
-		}
-
+		c.addSecretParameters(version)
 		for _, name := range names {
 			row, _ := state.GetRow(version, name.Table, name.Key)
 			c.addSecrets(row)
@@ -100,6 +97,12 @@ func (c *RevisionChanges) findSecrets() {
 		if later.ID == c.row.ID {
 			break
 		}
+	}
+}
+
+func (c *RevisionChanges) addSecretParameters(r state.Reader) {
+	for key := range lookup.SecretParameters(r, c.row.OrgID) {
+		c.secretKeys[key] = true
 	}
 }
 

@@ -1,6 +1,8 @@
 package gate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/revision"
@@ -11,9 +13,48 @@ import (
 // That content doesn't reach the gated hosts yet, so its author could still edit it after the review, in ways that no
 // plan shows. An approval therefore covers the content as it was when the request was stored.
 
-// assignedContent returns the sorted digests of the existing applications and role settings that a transaction may
-// assign to more hosts.
+// assignment is an existing application or role setting that a transaction may assign to more hosts.
+type assignment struct {
+	row  state.Row
+	from state.Reader // the version of the state that the row belongs to
+}
+
+// assignedContent returns the sorted digests of a transaction's assignments.
 func assignedContent(tx *state.Tx) (digests []string) {
+	for _, assigned := range assignmentsOf(tx) {
+		digests = append(digests, revision.DigestOf(assigned.from, assigned.row))
+	}
+
+	return model.Union(digests)
+}
+
+// IntroducedApplications returns the existing applications that a transaction assigns to more hosts, and that one of
+// some environments doesn't have yet. Nobody there has reviewed their source.
+func IntroducedApplications(tx *state.Tx, envIDs []string) (apps []*model.ApplicationRow) {
+	seen := map[string]bool{}
+	for _, assigned := range assignmentsOf(tx) {
+		app, ok := assigned.row.(*model.ApplicationRow)
+		if !ok || seen[app.ID] {
+			continue
+		}
+
+		seen[app.ID] = true
+		installedIn := map[string]bool{}
+		for _, installed := range state.List[model.ContextRow](tx.Before(), model.ContextsOfApplication(app.ID)) {
+			if host, ok := state.Get[model.HostRow](tx.Before(), installed.HostID); ok {
+				installedIn[host.EnvID()] = true
+			}
+		}
+
+		if slices.ContainsFunc(envIDs, func(id string) bool { return !installedIn[id] }) {
+			apps = append(apps, app)
+		}
+	}
+
+	return apps
+}
+
+func assignmentsOf(tx *state.Tx) (all []assignment) {
 	for _, row := range state.Created[model.RevisionRow](tx) {
 		// A promotion names its revisions, and an action records no rows.
 		if row.EditsTrack() || row.Before == "" {
@@ -23,7 +64,7 @@ func assignedContent(tx *state.Tx) (digests []string) {
 		head := revision.Head(tx.Before(), row.Track)
 		diff := revision.LoadDiff(tx.Untracked(), row.OrgID, row.Before, row.After)
 		for _, name := range diff.Names() {
-			digests = append(digests, contentOf(head, diff.After.Row(tx.Untracked(), name))...)
+			all = append(all, assignedBy(head, diff.After.Row(tx.Untracked(), name))...)
 		}
 	}
 
@@ -33,15 +74,15 @@ func assignedContent(tx *state.Tx) (digests []string) {
 		}
 
 		if app, err := lookup.ByName[model.ApplicationRow](tx.Before(), ro.OrgID, ro.Action.Application); err == nil {
-			digests = append(digests, revision.DigestOf(tx.Before(), app))
+			all = append(all, assignment{app, tx.Before()})
 		}
 	}
 
-	return model.Union(digests)
+	return all
 }
 
-// contentOf returns the digests of what a role or an installation assigns in r. Other rows assign nothing.
-func contentOf(r state.Reader, row state.Row) (digests []string) {
+// assignedBy returns what a role or an installation assigns in r. Other rows assign nothing.
+func assignedBy(r state.Reader, row state.Row) (all []assignment) {
 	var appIDs []string
 	switch row := row.(type) {
 	case *model.ContextRow:
@@ -49,15 +90,15 @@ func contentOf(r state.Reader, row state.Row) (digests []string) {
 	case *model.RoleRow:
 		appIDs = row.AppIDs
 		for _, setting := range lookup.SettingRows(r, row.ID) {
-			digests = append(digests, revision.DigestOf(r, setting))
+			all = append(all, assignment{setting, r})
 		}
 	}
 
 	for _, id := range appIDs {
 		if app, ok := state.Get[model.ApplicationRow](r, id); ok {
-			digests = append(digests, revision.DigestOf(r, app))
+			all = append(all, assignment{app, r})
 		}
 	}
 
-	return digests
+	return all
 }

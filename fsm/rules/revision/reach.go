@@ -229,6 +229,31 @@ func (b *reachBuilder) addApplication(id string) {
 				b.addEnvironments(role.Query)
 			}
 		}
+
+		if app, ok := state.Get[model.ApplicationRow](r, id); ok {
+			b.addPendingInstallations(app.Name)
+		}
+	}
+}
+
+// addPendingInstallations adds the hosts of the open actions that install an application. Each host gets the version
+// that has this name in its turn, so an edit would otherwise travel on the action's approval.
+func (b *reachBuilder) addPendingInstallations(name string) {
+	for _, ro := range state.List[model.RolloutRow](b.latest, model.ActiveRolloutsOf(b.orgID)) {
+		if ro.Action == nil || ro.Action.Action != "install" || ro.Action.Application != name {
+			continue
+		}
+
+		selected, err := state.DecodedContent[[]string](b.latest, b.orgID, ro.Selected)
+		if err != nil {
+			// The hosts are unknown, so any of them may be affected.
+			b.addEnvironments("")
+			continue
+		}
+
+		for _, id := range *selected {
+			b.Hosts[id] = true
+		}
 	}
 }
 
