@@ -35,6 +35,7 @@ func accountEndpoints() map[string]endpoint {
 					UnmetPolicies:  c.caller.unmetPolicies(r),
 					FromProvider:   user.FromProvider,
 					ProviderGroups: user.ProviderGroups,
+					ClusterIsCopy:  c.srv.cfg.IsCopy != nil && c.srv.cfg.IsCopy(),
 				}
 
 				if session := c.caller.session; session != nil {
@@ -108,7 +109,7 @@ func accountEndpoints() map[string]endpoint {
 							"a cluster administrator can do that without a code", spec.HeaderTOTP)
 				}
 
-				return nil, account.EndTOTP(tx, user.ID)
+				return nil, account.EndTOTP(tx, user.ID, c.caller.session)
 			}),
 		},
 

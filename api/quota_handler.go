@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// usageStep is the multiple to which the stored bytes are rounded up for callers who may not see secrets.
+// usageStep is the multiple to which the stored bytes are rounded up for callers who may not see all secrets.
 const usageStep = 1 << 20
 
 // quotaEndpoints returns the endpoints for quotas. Members can see their organization's quota and metrics, and cluster
@@ -79,10 +79,38 @@ func quotaEndpoints() map[string]endpoint {
 	}
 }
 
+// quotaWarnings warns if the request has set a byte quota that exceeds what the node's disk can hold.
+func quotaWarnings(c *call, tx *state.Tx) []string {
+	if c.srv.cfg.Capacity == nil {
+		return nil
+	}
+
+	var warnings []string
+	for _, quota := range state.Changed[model.QuotaRow](tx) {
+		if quota.New == nil {
+			continue
+		}
+
+		org, err := lookup.OrganizationByID(tx, quota.New.OrgID)
+		capacity, ok := c.srv.cfg.Capacity()
+		if err != nil || !ok {
+			continue
+		}
+
+		if warning := orchestrate.QuotaWarning(tx, []*model.OrganizationRow{org}, capacity); warning != "" {
+			warnings = append(warnings, warning)
+		}
+	}
+
+	return warnings
+}
+
 // quotaSeenAt returns the quota of an organization and its use, as a member may see them.
 func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 	doc := orchestrate.DescribeQuota(r, at.org)
-	if !at.permissions.Has(model.PermSecrets) { // the length of a rendered file may depend on a secret
+
+	// The total includes the secrets of every environment, and files whose length depends on them.
+	if !at.grants.Everywhere().Has(model.PermSecrets) {
 		doc.Used.Bytes = (doc.Used.Bytes + usageStep - 1) / usageStep * usageStep
 	}
 

@@ -55,7 +55,7 @@ func (s *site) withholdBody(user, method, path, body string) (finish func() int)
 // discardedSnapshots reads an uploaded snapshot, and restores nothing.
 type discardedSnapshots struct{ api.Snapshots }
 
-func (discardedSnapshots) Restore(_ context.Context, _ string, _ []byte, snapshot io.Reader) error {
+func (discardedSnapshots) Restore(_ context.Context, _ api.RestoreOptions, snapshot io.Reader) error {
 	_, err := io.Copy(io.Discard, snapshot)
 	return err
 }
@@ -89,6 +89,10 @@ func TestApprovalLapsesWhenItsApproverLosesAccess(t *testing.T) {
 		"disabled":   func(g gatedSite) { g.ask("admin", "PUT", "/users/bob", `{"disabled": true}`, 200, "") },
 		"offboarded": func(g gatedSite) { g.ask("admin", "PUT", inAcme+"/members/bob/_offboard", "", 200, "") },
 		"demoted":    func(g gatedSite) { g.join("bob", "operators", "acme/Dev") },
+		"no longer a deployer": func(g gatedSite) {
+			g.join("bob", "operators", "acme/Dev")
+			g.join("bob", "authors", "acme/Dev")
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGatedSite(t, 1, `{"approvalAbove": 0}`)

@@ -100,15 +100,25 @@ func (p *leadProposer) Propose(ctx context.Context, c *state.Commit) (state.Resu
 	return p.node.proposeWithRetry(ctx, c, p.node.commits.submit, p.isOver)
 }
 
-// watchLeadership starts and stops leaderships as raft reports them, until ctx ends. It also runs restores, with the
-// leadership stopped, so that no duty sees the state being replaced.
+// watchLeadership starts and stops leaderships as raft reports them, until ctx ends. It also runs restores and starts
+// epochs, with the leadership stopped, so that no duty sees the state being replaced.
 func (n *Node) watchLeadership(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
+
+	tick := time.NewTicker(healthInterval)
+	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-tick.C:
+			// Raft reports a lost leadership from its main goroutine, which may hang in a write to the disk. The duties must
+			// stop anyway, or they would keep taking the agents' messages away from the new leader.
+			if n.IsLeader() && n.raft.State() != raft.Leader {
+				stop()
+				stop = func() {}
+			}
 		case leads := <-n.leaderCh: // may be late, so openTerm checks raft's state again
 			stop()
 			stop = func() {}
@@ -122,6 +132,14 @@ func (n *Node) watchLeadership(ctx context.Context) {
 			if n.raft.State() == raft.Leader { // if this is a new term, raft reports it as well
 				stop = n.startLeading(ctx)
 			}
+		case request := <-n.epochRequests:
+			if n.leading.Load() != request.lead {
+				continue
+			}
+
+			stop()
+			n.startEpoch(request.after)
+			stop = n.startLeading(ctx) // ends by itself if this node no longer leads
 		}
 	}
 }
@@ -266,7 +284,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	}
 
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
-		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
+		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
 		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},

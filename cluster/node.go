@@ -7,9 +7,9 @@ package cluster
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -38,10 +38,12 @@ type Node struct {
 	id       *pki.Holder
 	secret   *joinSecret
 	instance string // see Member.Instance
+	process  string // random; tells this node from another one that runs on a copy of its directory
 	self     peerAddr
 	record   savedRecord // content of node.json
 
-	lock      io.Closer        // of the data directory
+	lock      *storage.DirLock // of the data directory
+	files     *storage.OpenFiles
 	disk      *storage.Storage // nil until it is open
 	store     *state.Store
 	transfers transfers
@@ -51,23 +53,30 @@ type Node struct {
 	rpc       *rpc
 	gossip    *gossip.Gossip // nil if disabled
 
-	commits   *commitQueue
-	reads     *sharedRequest
-	freshness freshness             // how old the local state may be
-	clocks    atomic.Pointer[clock] // the clock of the current epoch; see Node.clock
-	peers     peerBook
-	seeds     []string // configured addresses at which to look for other members
+	commits    *commitQueue
+	reads      *sharedRequest
+	freshness  freshness             // how old the local state may be
+	clocks     atomic.Pointer[clock] // the clock of the current epoch; see Node.clock
+	peerClocks peerClocks
+	lineage    lineage
+	peers      peerBook
+	seeds      []string // configured addresses at which to look for other members
 
-	leader       knownLeader
-	elections    electionLog
-	leaderClosed chan struct{}          // the leader's last connection was closed
-	goneLeader   atomic.Pointer[string] // the leader's name while this node believes that its process has exited
-	reloadMu     sync.Mutex             // held while raft's configuration is changed
-	leading      atomic.Pointer[Lead]
-	leaderCh     chan bool            // from raft: leadership won or lost
-	restores     chan *restoreRequest // handled by watchLeadership, between two leaderships
-	votersMu     sync.Mutex           // held while the set of voters is changed
-	reconcileNow chan struct{}        // makes the leader reconcile the members at once
+	leader        knownLeader
+	elections     electionLog
+	leaderClosed  chan struct{}          // the leader's last connection was closed
+	goneLeader    atomic.Pointer[string] // the leader's name while this node believes that its process has exited
+	reloadMu      sync.Mutex             // held while raft's configuration is changed
+	leading       atomic.Pointer[Lead]
+	leaderCh      chan bool            // from raft: leadership won or lost
+	restores      chan *restoreRequest // handled by watchLeadership, between two leaderships
+	epochRequests chan epochRequest    // likewise
+	votersMu      sync.Mutex           // held while the set of voters is changed
+	reconcileNow  chan struct{}        // makes the leader reconcile the members at once
+
+	serving   atomic.Pointer[servingPeriod]
+	restoring atomic.Bool // a restore runs on this node
+	stopping  atomic.Bool // set by AnnounceStop
 
 	membership  atomic.Pointer[membership]
 	authorizing atomic.Bool              // set once raft runs, so that other nodes can be authorized
@@ -99,17 +108,20 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	n := &Node{
-		cfg:          cfg,
-		log:          cfg.Log,
-		freshness:    freshness{base: time.Now()},
-		leaderCh:     make(chan bool, 1024),
-		reconcileNow: make(chan struct{}, 1),
-		restores:     make(chan *restoreRequest),
-		done:         make(chan struct{}),
-		raftStopped:  make(chan struct{}),
-		leaderClosed: make(chan struct{}, 1),
+		cfg:           cfg,
+		log:           cfg.Log,
+		process:       rand.Text(),
+		epochRequests: make(chan epochRequest, 1),
+		freshness:     freshness{base: time.Now()},
+		leaderCh:      make(chan bool, 1024),
+		reconcileNow:  make(chan struct{}, 1),
+		restores:      make(chan *restoreRequest),
+		done:          make(chan struct{}),
+		raftStopped:   make(chan struct{}),
+		leaderClosed:  make(chan struct{}, 1),
 	}
 
+	n.serving.Store(newServingPeriod())
 	if n.lock, err = storage.Lock(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -194,6 +206,11 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 
+	if n.files, err = n.disk.OpenFiles(n.lock, recordPath(n.cfg.DataDir), n.cfg.keyDir().Path); err != nil {
+		return err
+	}
+
+	n.loadMarks()
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
@@ -202,6 +219,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	// Authorization reads raft's configuration and the member rows, so it can begin only now.
 	n.membership.Store(membershipOf(n.Local()))
 	n.authorizing.Store(true)
+	n.rpc.start()
 
 	// Background work outlives ctx. It ends when the node stops.
 	bg, cancel := context.WithCancel(context.Background())
@@ -236,9 +254,15 @@ func (n *Node) startBackground(bg context.Context) {
 		n.spawn(func() { _ = n.watch(bg, func(v *state.View) (time.Duration, error) { return fetch(bg, v) }) })
 	}
 
+	n.spawn(func() { n.compareRegularly(bg) })
+	n.repeat(bg, n.comparisonInterval(), n.marksSaver())
+	n.repeat(bg, n.comparisonInterval(), n.regainLostEntries)
+
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
-	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
+	n.repeat(bg, n.cfg.Timing.DiskCheck, n.directoryChecker())
+	n.repeat(bg, healthInterval, n.readChecker())
+	n.repeat(bg, healthInterval, n.commitChecker())
 
 	if n.forming.Load() {
 		n.spawn(func() { n.awaitFounders(bg) })
@@ -419,7 +443,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Done:             n.done,
 		Log:              hlog,
 		Locate:           n.locate,
-		Stalled:          n.isStalled,
+		Stalled:          func() bool { return n.isStalled() || n.lineage.isDoubted() },
+		Abstains:         n.lineage.abstains,
+		Admit:            n.admitRaftPeer,
 		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
 	})
@@ -593,7 +619,8 @@ func (n *Node) Fingerprint() string { return n.id.Identity().Fingerprint() }
 // Store returns the node's state, for watches and for reads that may be stale.
 func (n *Node) Store() *state.Store { return n.store }
 
-// IsLeader reports whether this node leads and its term is open. That may have changed when it returns.
+// IsLeader reports whether this node leads and its term is open. The other nodes may already have replaced it; see
+// ConfirmLeadership.
 func (n *Node) IsLeader() bool { return n.leading.Load() != nil }
 
 // HasLeader reports whether this node knows a leader.
@@ -602,12 +629,18 @@ func (n *Node) HasLeader() bool {
 	return id != ""
 }
 
-// Ready returns nil if this node can serve requests, and otherwise an Unavailable error that says why not. A node is
-// ready if its disk works, it knows a leader or did until a moment ago, it has all cluster keys, the cluster has
-// finished forming, and it has applied nearly all committed entries.
+// Ready is the definition of a working member. It returns nil if this node works, and otherwise an Unavailable error
+// that says why not. A node works if its disk accepts writes, it knows a leader or did until a moment ago, it has all
+// cluster keys, the cluster has finished forming, it may vote, and it has recently served a linearizable read. Ready
+// never blocks.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
+	}
+
+	// This comes before the check for a leader, because it explains why there is none.
+	if err := n.lineage.checkIntact(); err != nil {
+		return err
 	}
 
 	if reason := n.disk.Disk.Blocked(); reason != "" {
@@ -631,14 +664,11 @@ func (n *Node) Ready() error {
 		return err
 	}
 
-	committed := n.raft.CommitIndex()
-	applied := n.raft.AppliedIndex()
-	if committed > applied+1024 {
-		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries",
-			applied, committed)
+	if err := n.lineage.checkCompared(); err != nil {
+		return err
 	}
 
-	return nil
+	return n.checkProgress()
 }
 
 // WaitReady waits until a linearizable read succeeds on this node.

@@ -90,6 +90,7 @@ type restoreRequest struct {
 	keys          *seal.Keyring // for reading the backup; nil: this cluster's keys
 	done          chan error    // buffered
 
+	asCopy    bool // see RestoreAsCopy
 	resetTime bool // the new epoch begins at the time of this node's clock
 }
 
@@ -111,6 +112,11 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 // Unavailable if nothing was changed, and Unknown if the restore may have happened or may still happen. In the last
 // case this node may stop; see Done.
 func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyring) error {
+	return n.restore(ctx, r, restoreRequest{keys: keys})
+}
+
+// restore loads and checks the snapshot in r, and runs the request with it.
+func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest) error {
 	allTables, err := tables(n.cfg.Tables)
 	if err != nil {
 		return err
@@ -175,7 +181,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return model.Errorf(model.Invalid, "the snapshot is from a cluster that was not initialized; nothing was changed")
 	}
 
-	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
+	if err := n.checkBackup(backup.View(), request); err != nil {
 		return err
 	}
 
@@ -184,7 +190,20 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return err
 	}
 
-	return n.replaceState(ctx, restoreRequest{backup: backup, releaseBackup: closeBackup, keys: keys})
+	request.backup = backup
+	request.releaseBackup = closeBackup
+	return n.replaceState(ctx, request)
+}
+
+// checkBackup returns an error if the request can't restore the backup in this cluster.
+func (n *Node) checkBackup(backup *state.View, request restoreRequest) error {
+	if request.asCopy {
+		if err := n.checkNotOriginal(backup); err != nil {
+			return err
+		}
+	}
+
+	return n.checkBackupKeys(backup, request.keys)
 }
 
 // replaceState makes this node the leader, has watchLeadership run the restore, and waits until the new epoch serves
@@ -251,6 +270,10 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 				"%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
 		}
 
+		if err := n.checkClock(n.cfg.Name, n.cfg.Now()); err != nil {
+			return err
+		}
+
 		err := n.TransferLeadership(ctx, n.cfg.Name)
 		if err == nil {
 			err = errors.New("this node does not lead yet")
@@ -275,6 +298,9 @@ var (
 // background tasks runs and this node serves neither reads nor writes. An error that wraps errNotDone can be retried,
 // and a *model.Error is final. After any other error, the outcome is unknown.
 func (n *Node) runRestore(q *restoreRequest) error {
+	n.restoring.Store(true)
+	defer n.restoring.Store(false)
+
 	// A change of the voters would add a log entry, and make restoreOnce start over.
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
@@ -284,6 +310,7 @@ func (n *Node) runRestore(q *restoreRequest) error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", errNotDone, err)
 		}
+
 		defer resume()
 	}
 
@@ -335,6 +362,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 
 	// Epochs are timestamps, but the new one must exceed both earlier ones even if the clock is behind.
 	epoch := max(uint64(now.UnixMilli()), current.Epoch()+1, backup.Epoch()+1)
+	omit, add := q.identityRows()
 	snapshot, err := backup.NewEpoch(state.EpochOptions{
 		Epoch:        epoch,
 		Term:         term,
@@ -342,6 +370,8 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		ResetTime:    q.resetTime,
 		IsClusterRow: clusterRows(),
 		Current:      current,
+		OmitTables:   omit,
+		Add:          add,
 		Rewrap:       n.rewrapper(current, q.keys),
 	})
 	if err != nil {
@@ -452,26 +482,6 @@ func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err 
 	})
 
 	return err
-}
-
-// epochChecker returns a periodic task that confirms this node's epoch with the leader, after the start and after each
-// change of epoch. If the leader is in an earlier epoch, this node holds a restore that was never committed, and
-// catchUp stops it. The leader's entries usually reveal that too, but not if raft has no entry to compare them with and
-// keeps rejecting them.
-func (n *Node) epochChecker() func(context.Context) {
-	confirmed := uint64(0)
-	return func(ctx context.Context) {
-		epoch := n.store.Epoch()
-		if epoch == confirmed || !n.HasLeader() {
-			return
-		}
-
-		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
-		defer cancel()
-		if _, err := n.catchUp(ctx, 0); err == nil {
-			confirmed = epoch
-		}
-	}
 }
 
 // checkBackupKeys checks, before a restore changes anything, that the backup can be decrypted. Its rows are encrypted

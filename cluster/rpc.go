@@ -40,18 +40,23 @@ type rpc struct {
 }
 
 // linkKey identifies a connection to a node. Commits and large commits have their own connections, so that a
-// request never waits for commits, nor a small commit for large ones.
+// request never waits for commits, nor a small commit for large ones. So do comparisons, which raft depends on: other
+// requests have short timeouts, and close a connection on a link with a high latency.
 type linkKey struct {
 	addr          string
 	commit, large bool
+	comparison    bool
 }
 
 func newRPC(mux *transport.Mux, h handler, maxBytes int, log *slog.Logger) *rpc {
 	r := &rpc{mux: mux, handle: h, max: int64(maxBytes), log: log, links: map[linkKey]*link{}}
 	r.ctx, r.stop = context.WithCancel(context.Background())
-	r.wg.Go(func() { r.serve(mux.Listener(transport.Forward)) })
 	return r
 }
+
+// start begins to handle requests. It is separate from newRPC because a handler may make calls of its own, and so must
+// not run before the caller has stored r.
+func (r *rpc) start() { r.wg.Go(func() { r.serve(r.mux.Listener(transport.Forward)) }) }
 
 func (r *rpc) close() {
 	r.stop()
@@ -131,7 +136,12 @@ func (r *rpc) serveConn(c net.Conn) {
 // call sends a request to the node at addr and waits for the response or the end of ctx. The deadline is sent
 // along. An error wraps errNotDone or errUnknown.
 func (r *rpc) call(ctx context.Context, addr string, op byte, body []byte) ([]byte, error) {
-	l, err := r.link(ctx, linkKey{addr: addr, commit: op == opCommit, large: op == opCommit && len(body) > largeCommit})
+	l, err := r.link(ctx, linkKey{
+		addr:       addr,
+		commit:     op == opCommit,
+		large:      op == opCommit && len(body) > largeCommit,
+		comparison: op == opCompare,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotDone, err)
 	}

@@ -301,7 +301,7 @@ func patchesWithoutOtherRights(f *farm) {
 	allow(web1, "patch")
 	allow(f.webs[2], "changes")
 	f.waitHosts(`fact.allow:"inventory,patch","inventory,changes"`, "web1 web3")
-	f.contains(f.muster("reboot", "-l", "*", "--dry-run"),
+	f.contains(f.musterFails("reboot", "-l", "*", "--dry-run"),
 		"production/web3: would fail: the machine does not allow patch")
 
 	const invocation = "systemctl show worker -p InvocationID"

@@ -3,6 +3,7 @@ package document
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,7 +15,9 @@ import (
 // Source returns the source of everything that the dry run tx edits, for a reviewer. A plan is not enough for a review,
 // because it omits what takes effect only later and what a masked secret hides. see decides which environments and
 // hosts are described. Shared objects always are, because they reach the reviewer's hosts. Secrets are masked.
-func Source(tx *state.Tx, orgID string, see plan.See) model.RequestSource {
+//
+// introduced holds existing applications that are new to the reviewer's hosts. They are shown in full.
+func Source(tx *state.Tx, orgID string, introduced []*model.ApplicationRow, see plan.See) model.RequestSource {
 	r := tx.Untracked()
 	seeShared := func(owner model.Owner, secret bool) bool {
 		isShared := owner.Level == model.LevelOrganization || owner.Level == model.LevelRole ||
@@ -44,11 +47,26 @@ func Source(tx *state.Tx, orgID string, see plan.See) model.RequestSource {
 		remainingBytes: maxRevisionBytes,
 	}
 
-	objects := live.compareLiveObjects(tx)
+	objects := slices.Concat(live.compareLiveObjects(tx), live.showApplications(introduced))
 	listed := min(len(objects), maxRevisionObjects)
 	source.Objects = append(source.Objects, objects[:listed]...)
 	source.MoreObjects += len(objects) - listed
 	return source
+}
+
+// showApplications returns the whole source of some applications, in the form of diffs that create them.
+func (c *RevisionChanges) showApplications(apps []*model.ApplicationRow) (objects []model.RevisionObject) {
+	c.secretKeys = map[string]bool{}
+	c.addSecretParameters(c.before)
+	for _, app := range apps {
+		c.addSecrets(app)
+		for _, object := range c.compareRows("application "+app.Name, nil, app) {
+			object.Action = "installed"
+			objects = append(objects, object)
+		}
+	}
+
+	return objects
 }
 
 // compareLiveObjects returns the diffs of the edited objects that revisions don't cover.
@@ -113,6 +131,8 @@ func (c *RevisionChanges) liveVersion(r state.Reader, name state.RowName) liveVe
 		doc = c.attachmentFields(r, row.HostID, lookup.OwnerOf(row))
 	case *model.DistributionContextRow:
 		doc = c.attachmentFields(r, row.HostID, lookup.OwnerOf(row))
+	case *model.OrchestrationRow:
+		doc = orchestrationFields(r, row)
 	case *model.EnvironmentRow:
 		if c.see(lookup.OwnerOf(row), false) {
 			doc = row
@@ -154,4 +174,26 @@ func (c *RevisionChanges) attachmentFields(r state.Reader, hostID string, owner 
 
 	settings := lookup.Settings(r, owner, lookup.Show{Obfuscate: true})
 	return map[string]any{"name": templated.Base().Name, "settings": settings}
+}
+
+// orchestrationFields returns what an orchestration does, on which hosts, and which settings trigger it.
+func orchestrationFields(r state.Reader, row *model.OrchestrationRow) map[string]any {
+	doc := Orchestration(r, row, lookup.Show{Obfuscate: true}, nil)
+	var groups, triggers []string
+	for _, ordered := range doc.Hostgroups {
+		groups = append(groups, ordered.Hostgroup.Name)
+	}
+
+	for _, handler := range row.Handlers {
+		triggers = model.Union(triggers, handler.Triggers)
+	}
+
+	return map[string]any{
+		"name":       doc.Name,
+		"operations": doc.Operations,
+		"hostgroups": groups,
+		"query":      doc.Query,
+		"waves":      doc.Waves,
+		"triggers":   triggers,
+	}
 }

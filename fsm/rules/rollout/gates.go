@@ -139,6 +139,26 @@ func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
+// hasLostApprover reports whether a rollout has approved work left that its approver could no longer approve. Such work
+// can wait for days, and must not rely on an account that was disabled or demoted in the meantime.
+func (s status) hasLostApprover(r state.Reader) bool {
+	if s.Clearance.Approver == "" || s.isReleased() {
+		return false
+	}
+
+	permission := s.permissionTo(VerbResume)
+	grants := access.GrantsOf(r, model.JobActor{UserID: s.Clearance.Approver}, s.OrgID)
+	if s.Unreleased && !grants.Anywhere().Has(permission) {
+		return true
+	}
+
+	return !grants.Everywhere().Has(permission) &&
+		slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+			host, ok := state.Get[model.HostRow](r, row.HostID)
+			return ok && !grants.OnHost(host).Has(permission)
+		})
+}
+
 // declareRemainingHosts declares the remaining hosts of a rollout to the gates when it continues, so that they count
 // toward the limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
 func (s status) declareRemainingHosts(tx *state.Tx, unlisted ...string) error {
@@ -179,7 +199,7 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 	}
 
 	access.Propose(tx, ids...)
-	deploysEverywhere := w.Grants.Of(tx, waves.Author, ro.OrgID).Everywhere().Has(model.PermDeploy)
+	deploysEverywhere := w.Grants.Get(tx, waves.Author, ro.OrgID).Everywhere().Has(model.PermDeploy)
 	if deploysEverywhere && len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
@@ -196,11 +216,11 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 // runCheckedAction is like runAction, for a host's real turn. It fails if the rollout's author has lost a permission
 // that the turn requires, or if the action now affects so many hosts that it needs an approval which nobody has given.
 func (w World) runCheckedAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
-	grants := w.Grants.Of(tx, ro.Author, ro.OrgID)
+	grants := w.Grants.Get(tx, ro.Author, ro.OrgID)
 
 	// An approval adds what the author of a proposal lacks, but does not replace an author who has left.
 	if approver := ro.Clearance.Approver; approver != "" && grants.Anywhere().Has(model.PermEdit) {
-		grants = grants.Union(w.Grants.Of(tx, model.JobActor{UserID: approver}, ro.OrgID))
+		grants = grants.Union(w.Grants.Get(tx, model.JobActor{UserID: approver}, ro.OrgID))
 	}
 
 	permission := cmp.Or(actionOf(ro).Permission, model.PermEdit) // a revert has no definition

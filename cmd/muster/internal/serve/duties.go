@@ -310,6 +310,8 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		AgentPackages: d.cfg.AgentPackages,
 		Documents:     d.cfg.Documents,
 		BusCA:         cluster.BusCA,
+		Authenticate:  cluster.Authenticate,
+		RequestEpoch:  lead.RequestEpoch,
 	})
 
 	d.relay.open(work)
@@ -325,7 +327,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 		Addresses:        func() (string, []string) { return d.installs(n).addresses() },
 		ClusterID:        n.ClusterID,
 		View:             n.View,
-		Reach:            d.cfg.reachOf,
+		Reach:            d.cfg.reachUnlessCopy(n),
 		Memory:           d.platformMemory,
 		DialHypervisor:   d.dialHypervisor,
 		Boots:            bootNetwork{n, &d.boots},
