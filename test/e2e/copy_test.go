@@ -70,10 +70,10 @@ func TestRestoredCopyLeavesTheOutsideWorldAlone(t *testing.T) {
 	snapshot := filepath.Join(production.dir, "muster.snapshot")
 	keys := filepath.Join(production.dir, "muster.keys")
 	passphrase := production.site.AdminPasswordFile()
-	production.muster("cluster", "snapshot", "save", snapshot)
+	production.muster("backup", "save", snapshot)
 	exportKeys(production, keys, passphrase)
-	spare.muster("cluster", "snapshot", "restore", snapshot, "--as-copy", "--yes",
-		"--key-file", keys, "--passphrase-file", passphrase)
+	spare.muster("backup", "restore", snapshot, "--as-copy", "--yes", "--key-file", keys,
+"--passphrase-file", passphrase)
 
 	// Users now come from the snapshot.
 	password, err := os.ReadFile(production.site.AdminPasswordFile())
