@@ -73,7 +73,7 @@ func TestRestoredCopyLeavesTheOutsideWorldAlone(t *testing.T) {
 	production.muster("backup", "save", snapshot)
 	exportKeys(production, keys, passphrase)
 	spare.muster("backup", "restore", snapshot, "--as-copy", "--yes", "--key-file", keys,
-"--passphrase-file", passphrase)
+		"--passphrase-file", passphrase)
 
 	// Users now come from the snapshot.
 	password, err := os.ReadFile(production.site.AdminPasswordFile())
