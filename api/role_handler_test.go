@@ -301,6 +301,8 @@ func (w *hostileSite) hideSecrets() {
 	o := "/organizations/acme"
 	w.carryOut("printed before", false)
 	w.play([]exchange{
+		// Otherwise the organization's secrets would never reach the host, and its output could not contain them.
+		{"PUT", o + "/environments/Dev/_unisolate", "", 204, ""},
 		{"POST", o + "/settings/?trigger_application_handler=false",
 			`{"key": "orgpw", "value": "0rgonly-1", "schema": {"secret": true}}`, 201, ""},
 		{"POST", o + "/settings/?trigger_application_handler=false",
