@@ -85,7 +85,7 @@ func TestPublishedClientFolders(t *testing.T) {
 
 	// Theirs into the server by ours: as a copy, and again after a host was deleted.
 	n.do(password, "comodit", "import", theirs, "--org", "copy")
-	if out := n.do(password, "job", "show", "night", "--org", "copy", "-o", "jsonpath={.enabled}"); out != "false\n" {
+	if out := n.do(password, "workflow", "show", "night", "--org", "copy", "-o", "jsonpath={.paused}"); out != "true\n" {
 		t.Errorf("the job of the copy is enabled: %s", out)
 	}
 

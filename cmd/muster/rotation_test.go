@@ -67,7 +67,7 @@ files: [{name: conf, path: /conf, template: {name: conf}}]
 parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	admin(`muster org create acme; muster env create Prod; muster env create Writes
 		muster app create -f web.yaml; muster app edit web --upload conf=conf.ftl --detach
-		muster token create --app web --token-only > token`)
+		muster token create --env Prod --app web --token-only > token`)
 	read := func(host, file string) string {
 		text, _ := os.ReadFile(filepath.Join(d.dir, host, file))
 		return string(text)

@@ -71,7 +71,7 @@ func TestSnapshotCommands(t *testing.T) {
 
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
-	for _, verb := range []string{"verify", "inspect"} {
+	for _, verb := range []string{"verify", "show"} {
 		if _, errs, code := muster(t, "backup", verb, bad); code != exitFailed ||
 			!strings.Contains(errs, "the snapshot is damaged ") {
 			t.Errorf("%s of a damaged one: status %d, %s", verb, code, errs)

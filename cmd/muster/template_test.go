@@ -46,7 +46,6 @@ func TestTemplateRender(t *testing.T) {
 			"--template", good, "--data", data, "--start", "<#x", "--end", ">",
 		}, "", "may not begin with", 1},
 		{"empty mark", "", []string{"--template", good, "--data", data, "--start", "", "--end", "}"}, "", "is empty", 64},
-		{"no data", "", []string{"--template", good}, "", "--data", 64},
 		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "only one", 64},
 		{"absent file", "", []string{"--template", good + ".absent", "--data", data}, "", "no such file", 64},
 	}

@@ -29,7 +29,7 @@ func TestDriverChecksFindAProgramThatCreatesTwice(t *testing.T) {
 	for _, c := range []struct{ name, flag, want string }{
 		{"$key.0", "--image=any", "ok  cuts\n"},
 		{"$key.$$", "--image=any", "asked for three times there are 3"},
-		{"$key.0", "--dry-run", "does not take --dry-run"},
+		{"$key.0", "--dry-run", "unknown flag --dry-run"},
 	} {
 		dir := t.TempDir()
 

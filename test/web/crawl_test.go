@@ -227,7 +227,7 @@ func TestUserOfOneEnvironmentSeesNothingOfOthers(t *testing.T) {
 func TestCheckOfCommandsSeesFaults(t *testing.T) {
 	for _, line := range []string{
 		"muster host", "muster host fly", "muster host show", "muster host show a b",
-		"muster host show a --fly", "muster host show 'a", "muster host role list", "muster host show a -E b",
+		"muster host show a --fly", "muster host show 'a", "muster host fly list", "muster host show a -E b",
 	} {
 		if lab.commandFault(t, line) == "" {
 			t.Errorf("%s passes", line)

@@ -252,7 +252,7 @@ func importOrganization(s *session) (err error) {
 func (s *session) notePaused(paths []string) {
 	if len(paths) > 0 {
 		s.note("paused, so that the copy does not act like the original: %s", oneLine(strings.Join(paths, ", ")))
-		s.note("to start them: muster job update NAME --enabled=true, muster notification webhook edit NAME " +
+		s.note("to start them: muster workflow edit NAME --paused=false, muster notification webhook edit NAME " +
 			"--paused=false, muster notification edit NAME --paused=false")
 	}
 }
