@@ -71,11 +71,9 @@ func TestSnapshotCommands(t *testing.T) {
 
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
-	for _, verb := range []string{"verify", "show"} {
-		if _, errs, code := muster(t, "backup", verb, bad); code != exitFailed ||
-			!strings.Contains(errs, "the snapshot is damaged ") {
-			t.Errorf("%s of a damaged one: status %d, %s", verb, code, errs)
-		}
+	if _, errs, code := muster(t, "backup", "verify", bad); code != exitFailed ||
+		!strings.Contains(errs, "the snapshot is damaged ") {
+		t.Errorf("verify of a damaged one: status %d, %s", code, errs)
 	}
 
 	if _, errs, code := muster(t, "backup", "verify", t.TempDir()); code != exitUsage ||

@@ -12,7 +12,6 @@ func newAccessShell(t *testing.T) *shell {
 	sh := newShell(t).seed()
 	sh.ok("user create bob --new-password-file " + sh.file("bob", "bob-password"))
 	sh.prints("group add admin bob", exitDone)
-	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	return sh
 }
 
