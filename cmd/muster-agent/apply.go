@@ -32,22 +32,28 @@ type exitStatus int
 func (e exitStatus) Error() string { return fmt.Sprint("exit status ", int(e)) }
 
 const applyUsage = `Usage:
-  muster-agent apply FILE|DIR [flags]   make this machine as an application describes it
-  muster-agent check FILE|DIR [flags]   show what apply would do; the same as --dry-run
+  muster-agent apply FILE|DIR [flags]   apply an application to this machine
+  muster-agent check FILE|DIR [flags]   show what apply would change; the same as --dry-run
 
-No orchestrator is needed. FILE is an application in JSON or YAML, as for "muster
-app create -f"; - is standard input. DIR is a directory with application.yaml or
-definition.json. A file without content or source is read from files/NAME there.
-The _install handlers run the first time, others when their settings have changed.
+These commands need no server. FILE is an application in YAML or JSON, in the same format as for
+muster app create -f. Specify - to read standard input. DIR is a directory with application.yaml or
+definition.json. If a file has neither content nor source, it is read from files/NAME in that
+directory.
+
+The _install handlers run the first time. Other handlers run when their settings have changed.
 
 Examples:
   muster-agent check ./web --set port=8080 --diff
   muster-agent apply ./web --set port=8080 --secret password=/root/web.password
   muster-agent apply ./web --root ./trial
 
-Exit status of apply: 0 nothing to change; 2 changed; 4 a step failed; 6 changed,
-and a step failed; 1 error, such as invalid input. For check and --dry-run: 0 nothing
-to change; 2 something would change; 1 error. Wrong usage is 64.
+Exit status:
+   0   there was nothing to change
+   1   an error occurred, such as invalid input
+   2   something changed, or would change with check or --dry-run
+   4   a step failed (only apply)
+   6   something changed, and a step failed (only apply)
+  64   the command line is invalid
 
 Flags:
 `
@@ -67,17 +73,19 @@ func parseApply(
 
 	var values, secrets list
 	fs.Var(&values, "set",
-		"`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
+		"set a setting, as `KEY=VALUE`; the value is a string, or a JSON number, boolean, list or object; may be repeated")
 	fs.Var(&secrets, "secret",
-		"`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
-	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
-	fs.BoolVar(&o.RunChecks, "run-checks", false, "in a dry run, run the checks of commands, which may do anything")
+		"read a secret setting from a file, as `KEY=FILE`, and mask it in all output; - reads standard input; "+
+			"may be repeated")
+	fs.BoolVar(&o.DryRun, "dry-run", false, "show what would change, without changing anything")
+	fs.BoolVar(&o.RunChecks, "run-checks", false,
+		"during a dry run, also run the checks of command resources, which could change the machine")
 	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
-	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; "+
-		"skips packages, services and accounts, but commands and handlers' programs run unconfined")
-	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: "+
-		"the agent's state directory (below --root), or ~/.local/state/muster-agent if you are not root")
-	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
+	fs.StringVar(&root, "root", "", "write files below this `DIR`, to try an application without root; packages, "+
+		"services and accounts are skipped, but commands and handlers still run unconfined")
+	fs.StringVar(&o.State, "state", "", "`DIR` that records which handlers have run (default: the agent's state "+
+		"directory below --root, or ~/.local/state/muster-agent if you are not root)")
+	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "maximum `DURATION` of each step")
 	manager.define(fs)
 
 	// The flag package stops at the first argument, so parse repeatedly to allow flags after it.
@@ -98,7 +106,7 @@ func parseApply(
 	}
 
 	if len(paths) != 1 {
-		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export directory")
+		return o, "", usageError(name + " takes one application: specify its YAML or JSON file, or its directory")
 	}
 
 	if o.StepTimeout <= 0 {
@@ -108,7 +116,7 @@ func parseApply(
 	// Refuse --root="", so that an unset shell variable cannot turn a test run into a change of the real machine.
 	fs.Visit(func(f *flag.Flag) {
 		if f.Name == "root" && root == "" {
-			err = usageError("--root is empty: name a directory, or omit the flag")
+			err = usageError("--root is empty: specify a directory, or omit the flag")
 		}
 	})
 	if err != nil {
@@ -145,7 +153,7 @@ func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.S
 		}
 
 		if file == "-" && stdinUsed {
-			return nil, usageError("standard input can be read only once: name a file in place of one -")
+			return nil, usageError("standard input can be read only once: use - for only one file")
 		}
 
 		stdinUsed = stdinUsed || file == "-"

@@ -71,8 +71,7 @@ func collections(
 type managerFlags struct{ packages, services string }
 
 func (m *managerFlags) define(fs *flag.FlagSet) {
-	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: " +
-		"chosen by looking at the machine"
+	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk (default: detected)"
 	fs.Func("package-manager", usage, func(name string) error {
 		m.packages = name
 		if name == "" {
@@ -82,7 +81,7 @@ func (m *managerFlags) define(fs *flag.FlagSet) {
 		return pkgname.CheckManager(name)
 	})
 
-	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs",
+	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv (default: detected)",
 		func(name string) error {
 			m.services = name
 			if !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {

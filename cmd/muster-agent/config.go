@@ -26,7 +26,7 @@ const defaultConfig = "/etc/muster-agent/agent.yaml"
 // missing file is an error only if --config names it.
 func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 	file := set.String("config", defaultConfig,
-		"YAML `FILE` whose keys are the flags of muster-agent run; flags win over it")
+		"YAML `FILE` whose keys are the flags of muster-agent run; flags take precedence over the file")
 	if err := parse(set, args, stderr); err != nil {
 		return err
 	}

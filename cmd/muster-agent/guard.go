@@ -43,9 +43,10 @@ func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard,
 func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	m := risky.Machine{Log: newLog(stderr, slog.LevelInfo), Collections: resource.Set{}}
 	fs := flag.NewFlagSet("muster-agent guard", flag.ContinueOnError)
-	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "state `DIR` of the agent")
-	fs.BoolVar(&m.Standalone, "standalone", false, "the change is one of muster-agent apply")
-	root := fs.String("root", "", "`DIR` that the agent is confined to")
+	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "the agent's state `DIR`")
+	fs.BoolVar(&m.Standalone, "standalone", false,
+		"guard a change made by muster-agent apply instead of by the running agent")
+	root := fs.String("root", "", "`DIR` that the agent treats as the root of the file system")
 	var manager managerFlags
 	manager.define(fs)
 	if err := parse(fs, args, stderr); err != nil {
@@ -56,6 +57,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	defer closeAll()
 
 	for _, c := range all {

@@ -27,8 +27,8 @@ const defaultPluginDir = "/etc/muster-agent/plugins"
 
 func (f *runFlags) definePluginDir(fs *flag.FlagSet) {
 	fs.StringVar(&f.pluginDir, "plugin-dir", "",
-		"`DIR` with the *.cfg files of inventory commands, and optionally the file \""+inventory.AllowedFile+
-			"\" that names those that may run (default: "+defaultPluginDir+", below --root)")
+		"`DIR` with the *.cfg files that define inventory commands, and optionally the file \""+inventory.AllowedFile+
+			"\" that lists the commands that are allowed to run (default: "+defaultPluginDir+", below --root)")
 }
 
 func (f *runFlags) machine() inventory.Linux {
@@ -47,7 +47,7 @@ func (f *runFlags) machine() inventory.Linux {
 func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
-	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
+	fs.StringVar(&f.root, "root", "", "`DIR` that the agent treats as the root of the file system")
 	f.definePluginDir(fs)
 	f.defineAllow(fs)
 	f.defineHypervisor(fs)
@@ -70,6 +70,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if err != nil {
 		return err
 	}
+
 	defer m.Close()
 
 	// The resource types are needed only to ask about the machine's tools and updates, so they get no file contents.
@@ -77,6 +78,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if err != nil {
 		return err
 	}
+
 	defer closeAll()
 
 	// The empty file names here and below keep this command from writing the agent's caches.
@@ -129,7 +131,7 @@ func listCommands(c inventory.Commands, stdout io.Writer) error {
 		return err
 	}
 
-	return errors.New("not loaded:\n" + strings.Join(c.Problems, "\n"))
+	return errors.New("these inventory commands could not be loaded:\n" + strings.Join(c.Problems, "\n"))
 }
 
 // readFacts returns this machine's facts, including the facts about providers and the facts from plugins.
@@ -138,12 +140,14 @@ func (f *runFlags) readFacts(ctx context.Context, log *slog.Logger) (map[string]
 	if err != nil {
 		return nil, fmt.Errorf("open the machine: %w", err)
 	}
+
 	defer m.Close()
 
 	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	defer closeAll()
 
 	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", log)

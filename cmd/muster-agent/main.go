@@ -26,54 +26,56 @@ const (
 	exitRefused = 1  // the organization refused the enrollment
 )
 
-const usage = `muster-agent keeps this machine as your Muster orchestrator describes it.
+const usage = `muster-agent keeps this machine in the desired state that you declare in Muster. To install and
+enroll it, run the command that muster token create prints.
 
 Usage:
   muster-agent run --bus URL [--bus URL ...] --token-file FILE --state DIR
-      Become a member with an enrollment token, then work until stopped. After the
-      first time the token is not needed: the state directory holds the identity.
+      Enroll this machine, and manage it until stopped. The token is needed only the first
+      time, because the state directory then holds the machine's identity.
   muster-agent status [-o table|json]
-      Show the identity of this machine, its unfinished orders and unconfirmed messages,
-      and the checks of doctor.
+      Show this machine's identity, its unfinished work, the messages that the server has
+      not confirmed, and the results of doctor.
   muster-agent doctor [-o table|json]
-      Test name, TCP, proxy, TLS, login and permission of the bus in turn, and say what to
-      do. It works before the enrollment and beside a running agent, and fails if a check does.
+      Troubleshoot the connection to the server: DNS, TCP, proxy, TLS, login and permissions.
+      It works before enrollment and while the agent is running, and fails if any check fails.
   muster-agent pause [--for 2h] [--reason TEXT]
-      Correct no drift for a time, while you work on this machine. It needs no connection.
+      Stop correcting drift while you work on this machine. This works offline.
   muster-agent resume
-      End that pause.
+      Start correcting drift again.
   muster-agent apply FILE|DIR [--set KEY=VALUE] [--dry-run] [--diff]
-      Apply an application to this machine once, without an orchestrator.
+      Apply an application to this machine once, without a server.
   muster-agent check FILE|DIR [--set KEY=VALUE] [--diff]
-      Show how this machine differs from an application. It changes nothing.
+      Show how this machine differs from an application, without changing anything.
   muster-agent plugin list | test NAME|FILE [--set KEY=VALUE] [--apply]
-      List the plugins that add collections and facts, or test one.
+      List the plugins that add resource types and facts, or test a plugin.
   muster-agent inventory [COMMAND] [--plugin-dir DIR]
-      List the inventory commands of this machine and the mistakes in their files, or
-      execute one and print its document. Nothing is sent.
+      List this machine's inventory commands and any mistakes in their files, or run one
+      command and print its output. Nothing is sent to the server.
   muster-agent guard
-      Undo a risky change that is not confirmed in time. The agent starts this by itself.
+      Undo a risky change that is not confirmed in time. The agent runs this automatically.
   muster-agent session
-      Serve one session of muster ssh. The agent starts this by itself.
+      Serve one session of muster ssh. The agent runs this automatically.
   muster-agent providers [-o table|json]
       Show which tools manage packages, services and accounts on this machine, and why.
   muster-agent version
       Print the version.
 
-"muster-agent COMMAND --help" explains the flags of a command.
+To see a command's flags, run "muster-agent COMMAND --help".
 
-An installed agent needs no flags: they are keys of /etc/muster-agent/agent.yaml. To remove it
-with its keys and state: apt-get purge muster-agent, or dnf or zypper remove muster-agent.
+An installed agent needs no flags, because it reads them from /etc/muster-agent/agent.yaml. To
+remove the agent with its keys and state, run apt-get purge muster-agent, or remove the package with
+dnf or zypper.
 
-A first start, as root:
+To start the agent by hand for the first time, as root:
   muster-agent run --bus amqps://muster.example.com:5671 \
       --token-file /root/web.token --state /var/lib/muster-agent
 
-A trial without root, confined to a directory:
-  muster-agent run --bus amqps://127.0.0.1:5671 --token-file t --state ./s --root ./machine
+To try it without root, confined to a directory:
+  muster-agent run --bus amqps://127.0.0.1:5671 --token-file web.token --state ./state --root ./machine
 
-Exit status: 0 stopped as asked; 1 failed, with the reason on standard error; 64 wrong usage.
-apply and check also report changes by their status: see their --help.
+The exit status is 0 after a normal stop, 1 after a failure, and 64 if the command line is invalid.
+The commands apply and check use additional statuses to report changes: see their --help.
 `
 
 func main() {

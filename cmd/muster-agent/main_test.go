@@ -123,9 +123,9 @@ func TestCommandLine(t *testing.T) {
 		code int
 		text string // in what is printed
 	}{
-		"nothing":            {nil, 64, "A first start"},
+		"nothing":            {nil, 64, "for the first time, as root"},
 		"help":               {[]string{"--help"}, 0, "--token-file"},
-		"help of run":        {[]string{"run", "--help"}, 0, "repeat it for more endpoints"},
+		"help of run":        {[]string{"run", "--help"}, 0, "repeat it for each node"},
 		"version":            {[]string{"--version"}, 0, "muster-agent "},
 		"an unknown command": {[]string{"walk"}, 64, `unknown command "walk"`},
 		"an unknown flag":    {[]string{"run", "--fast"}, 64, "-fast"},

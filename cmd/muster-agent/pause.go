@@ -30,7 +30,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	reason := ""
 	if name == "pause" {
 		set.StringVar(&lengthText, "for", lengthText, "`DURATION` of the pause, up to 30d")
-		set.StringVar(&reason, "reason", "", "`TEXT` that others read in the status of the host")
+		set.StringVar(&reason, "reason", "", "`TEXT` that tells others why; it appears in the host's status")
 	}
 
 	if err := parseWithConfig(set, args, stderr); err != nil {
@@ -52,7 +52,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	}
 
 	if id == nil {
-		return fmt.Errorf("%s holds no enrolled agent; name its directory with --state", f.state)
+		return fmt.Errorf("%s holds no enrolled agent: pass the agent's state directory with --state", f.state)
 	}
 
 	if name == "resume" {
@@ -65,7 +65,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	}
 
 	_, err = fmt.Fprintf(stdout,
-		"%s\nNo further correction begins. Changes from the orchestrator still run: muster host pause holds them.\n",
+		"%s\nThe agent will not correct drift. Changes from the server still run: to hold them too, run muster host pause.\n",
 		agent.LocalPause(f.state))
 	return err
 }
@@ -73,7 +73,8 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 func resume(state string, stdout io.Writer) error {
 	if agent.LocalPause(state) == "" {
 		return errors.New(
-			"no pause was begun on this machine, or it has expired; one of the orchestrator ends with muster host resume")
+			"this machine has no local pause, or it has expired; to end a pause that was set on the server, run " +
+				"muster host resume")
 	}
 
 	if err := agent.Resume(state); err != nil {

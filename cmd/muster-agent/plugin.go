@@ -19,18 +19,19 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-const pluginUsage = `A plugin is an executable that adds a collection or facts to this agent:
-  ` + plugin.CollectionDir + `/NAME   the collection plugin.NAME
-  ` + plugin.FactDir + `/NAME         the facts plugin.NAME.KEY
+const pluginUsage = "A plugin is an executable that adds a resource type or facts to this agent:\n" +
+	"  " + plugin.CollectionDir + "/NAME   adds the resource type plugin.NAME\n" +
+	"  " + plugin.FactDir + `/NAME         adds the facts plugin.NAME.KEY
 
-It gets one argument, and {"name": ..., "ensure": ..., "attributes": {...}} on standard input:
+A plugin receives {"name": ..., "ensure": ..., "attributes": {...}} on standard input, and one of
+these arguments:
   describe   print {"schema": {"properties": {"size": {"type": "integer"}}}}
   read       print {"present": true, "size": 3}, or for facts {"size": 3}
-  apply      make the resource so, or remove it if ensure is "absent"
+  apply      create or update the resource, or remove it if ensure is "absent"
 
 Usage:
   muster-agent plugin list
-      List the plugins of this machine, and what is wrong with them.
+      List this machine's plugins, and any problems with them.
   muster-agent plugin test NAME|FILE [--name RESOURCE] [--set KEY=VALUE ...] [--apply]
       Call a plugin as the agent does, and check its responses. Only --apply changes the machine.
 
@@ -43,11 +44,11 @@ Flags:
 func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	trial := plugin.Trial{Out: stdout, Attributes: map[string]any{}}
 	fs := flag.NewFlagSet("muster-agent plugin", flag.ContinueOnError)
-	root := fs.String("root", "", "`DIR` that the agent is confined to")
+	root := fs.String("root", "", "`DIR` that the agent treats as the root of the file system")
 	fs.StringVar(&trial.Name, "name", "muster-test", "name of the `RESOURCE` to test with")
 	fs.BoolVar(&trial.Apply, "apply", false, "apply the resource to this machine, then restore the previous state")
-	fs.BoolVar(&trial.Facts, "facts", false, "the plugin provides facts (default: by its directory)")
-	fs.Func("set", "an attribute as `KEY=VALUE`, with lists and objects as JSON; may be repeated",
+	fs.BoolVar(&trial.Facts, "facts", false, "test the plugin as a provider of facts (default: depends on its directory)")
+	fs.Func("set", "set an attribute, as `KEY=VALUE`, with lists and objects in JSON; may be repeated",
 		func(text string) error {
 			key, value, ok := strings.Cut(text, "=")
 			if !ok {
@@ -81,6 +82,7 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 	if err != nil {
 		return err
 	}
+
 	defer m.Close()
 
 	switch {

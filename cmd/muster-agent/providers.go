@@ -61,7 +61,7 @@ func (m withProviders) Facts() map[string]any {
 func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)
-	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
+	fs.StringVar(&f.root, "root", "", "`DIR` that the agent treats as the root of the file system")
 	f.manager.define(fs)
 	form := fs.String("o", "table", "`FORMAT` of the output: table or json")
 	if err := parseWithConfig(fs, args, stderr); err != nil {
@@ -76,6 +76,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if err != nil {
 		return err
 	}
+
 	defer closeAll()
 
 	if *form == "json" {

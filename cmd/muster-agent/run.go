@@ -88,24 +88,25 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 
 // defineConnection defines the flags that run, status and doctor share.
 func (f *runFlags) defineConnection(fs *flag.FlagSet) {
-	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, "+
-		"which are tried in random order")
-	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrollment token; "+
-		"needed until this machine is enrolled (default: token beside the configuration file)")
+	fs.Var(&f.urls, "bus", "`URL` at which the server accepts agents: amqps://HOST:5671, or amqp:// without TLS; "+
+		"repeat it for each node, and the agent tries them in random order")
+	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrollment token, which is needed until this machine "+
+		"is enrolled (default: the file token next to the configuration file)")
 	fs.StringVar(&f.discovery.Name, "discover", "",
-		"without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
-	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster agent "+
-		"discovery prints, or first-use to trust the first cluster that responds")
+		"ask to join `ORGANIZATION/ENVIRONMENT` without a token, and wait until someone accepts this machine")
+	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover, trust the cluster with this `FINGERPRINT` from "+
+		"muster agent discovery; first-use trusts the first cluster that responds")
 	f.defineState(fs)
 	fs.StringVar(&f.root, "root", "",
-		"`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
-	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
-	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for the bus, like http://HOST:3128 or socks5://HOST:1080, "+
-		"or none; one with a password belongs in the configuration file (default: HTTPS_PROXY and NO_PROXY)")
+		"treat this `DIR` as the root of the file system, to try the agent without root; it is created if necessary")
+	fs.StringVar(&f.name, "name", "", "`NAME` under which this machine enrolls (default: its hostname)")
+	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for connections to the server, such as http://HOST:3128 or "+
+		"socks5://HOST:1080, or none; if it contains a password, put it in the configuration file (default: HTTPS_PROXY "+
+		"and NO_PROXY)")
 }
 
 func (f *runFlags) defineState(fs *flag.FlagSet) {
-	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
+	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` for the agent's keys, journal and desired state")
 }
 
 func (f *runFlags) defineAllow(fs *flag.FlagSet) {
@@ -126,9 +127,9 @@ func (f *runFlags) define(fs *flag.FlagSet) {
 	fs.BoolVar(&f.simulate, "simulate", false,
 		"with --root: write only files and directories, record all other resources, and run no program of an application")
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval,
-		"how often watched resources are checked besides events")
-	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
-	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
+		"`DURATION` between full checks for drift, in addition to the checks that events trigger")
+	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "maximum `DURATION` of each step of a change")
+	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "log `LEVEL`: debug, info, warn or error")
 }
 
 // runCommand implements "muster-agent run". It runs the agent until a signal or a fatal error stops it. The loop
@@ -194,14 +195,14 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 func (f *runFlags) check() error {
 	if len(f.urls) == 0 {
 		return usageError(
-			"--bus is missing: specify the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
+			"--bus is missing: specify the server's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
 				defaultConfig)
 	}
 
 	// Agents with the same list would otherwise all use the first address.
 	rand.Shuffle(len(f.urls), func(i, j int) { f.urls[i], f.urls[j] = f.urls[j], f.urls[i] })
 	if f.discovery.Name == "" && f.discovery.Trust != "" {
-		return usageError("--trust needs --discover; a token says itself whom to trust")
+		return usageError("--trust needs --discover, because a token already identifies its cluster: omit --trust")
 	}
 
 	// Building the token validates --discover and --trust.
@@ -210,15 +211,15 @@ func (f *runFlags) check() error {
 	}
 
 	if f.state == "" {
-		return usageError("--state is empty: name the directory for the agent's keys and journal")
+		return usageError("--state is empty: specify the directory for the agent's keys and journal")
 	}
 
 	if f.interval < time.Second || f.step < time.Second {
-		return usageError("--check-interval and --step-timeout are at least 1s")
+		return usageError("--check-interval and --step-timeout must be at least 1s")
 	}
 
 	if f.root == "" && f.simulate {
-		return usageError("--simulate needs --root: name the directory for the files")
+		return usageError("--simulate needs --root: specify the directory for the simulated machine's files")
 	}
 
 	if f.root == "" {

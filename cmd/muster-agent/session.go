@@ -26,7 +26,8 @@ type sessionFlags struct {
 
 func (f *sessionFlags) define(fs *flag.FlagSet) {
 	fs.Func("session-keys",
-		"`FILE` with public SSH keys, one on each line; a session needs one of them too (default: it needs none)",
+		"`FILE` with public SSH keys, one per line; sessions must then also authenticate with one of these keys (default: "+
+			"no key is required)",
 		func(path string) error {
 			f.keys = path
 			if path == "" { // it would allow sessions without a key
@@ -37,7 +38,7 @@ func (f *sessionFlags) define(fs *flag.FlagSet) {
 		})
 
 	fs.Var(&f.forward, "session-forward",
-		"let ssh -L reach this `NETWORK`, like 10.1.0.0/16, besides loopback; repeat it for more")
+		"let ssh -L reach this `NETWORK`, such as 10.1.0.0/16, in addition to loopback; may be repeated")
 }
 
 // networks is a flag that may be repeated.
@@ -79,7 +80,7 @@ func sessionCommand(ctx context.Context, args []string) error {
 	}
 
 	if len(args) > 0 {
-		return usageError("the agent starts this command by itself: to open a session, use muster ssh")
+		return usageError("this command is only for the agent's own use: to open a session, use muster ssh")
 	}
 
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

@@ -43,7 +43,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	f.defineConnection(set)
 	form := set.String("o", "table", "`FORMAT` of the output: table or json")
-	timeout := set.Duration("timeout", 10*time.Second, "how long each check may take")
+	timeout := set.Duration("timeout", 10*time.Second, "maximum `DURATION` of each check")
 	if err := parseWithConfig(set, args, stderr); err != nil {
 		return withRootHint(err)
 	}
@@ -139,7 +139,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 	}
 
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
-		return invalid(err, "Write the whole token of muster token create --token-only to this file.")
+		return invalid(err, "Write the complete output of muster token create --token-only to this file.")
 	}
 
 	if id == nil && f.usesDiscovery(err) {
@@ -150,7 +150,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 
 		if !trusted {
 			return invalid(errors.New("no cluster has responded to this agent yet"),
-				"The agent's log says why. For a test of each stage, pass a fingerprint to --trust.")
+				"See the agent's log for the reason. To test each stage of the connection, pass a fingerprint to --trust.")
 		}
 	}
 

@@ -22,7 +22,7 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		{ready, "", exitOK, "the token can enroll this machine"},
 		{"name: a", "", exitFailed, "Pass --bus"},
 		{"bus: " + o.URL, "", exitFailed, "needs a token"},
-		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the whole token"},
+		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the complete output"},
 		{ready + "\nproxy: http://u:s3cret@127.0.0.1:1", "", exitFailed, "the proxy runs"},
 		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=\"http://u:s3cret@127.0.0.1:1\"\nNO_PROXY=other",
 			exitFailed, "the proxy runs"},

@@ -18,6 +18,6 @@ func (f *runFlags) streams(state *agent.State, log *slog.Logger) map[wire.Purpos
 }
 
 func (f *runFlags) defineHypervisor(fs *flag.FlagSet) {
-	fs.Var(&f.hypervisor, "hypervisor", "`URI` of this machine's libvirt, like qemu:///system: "+
-		"the server gets a platform for it, and uses it without an inbound port; this is root access (default: none)")
+	fs.Var(&f.hypervisor, "hypervisor", "`URI` of this machine's libvirt, such as qemu:///system, to offer it to the "+
+		"server as a platform without opening a port; this grants root access (default: none)")
 }

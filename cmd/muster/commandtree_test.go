@@ -165,7 +165,8 @@ func TestOnlyCommandsThatChangeSomethingHaveRolloutFlags(t *testing.T) {
 	}
 
 	out, _, _ := muster(t, "setting", "set", "--help")
-	own, rest, _ := strings.Cut(out, "Rollout flags:")
+	_, flags, _ := strings.Cut(out, "\nFlags:")
+	own, rest, _ := strings.Cut(flags, "Rollout flags:")
 	if !strings.Contains(rest, "--canary") || strings.Contains(own, "--canary") || !strings.Contains(own, "--role") {
 		t.Errorf("the rollout flags have no section of their own:\n%s", out)
 	}

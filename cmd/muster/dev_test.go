@@ -48,7 +48,7 @@ func startDev(t *testing.T, dir string, more ...string) (*program, devInfo) {
 	})
 
 	info := devInfoOf(t, file)
-	poll.Until(t, "its instructions", func() bool { return strings.Contains(p.stdout.String(), "Ctrl-C stops it.") })
+	poll.Until(t, "its instructions", func() bool { return strings.Contains(p.stdout.String(), "Ctrl-C stops the server.") })
 	return p, info
 }
 
@@ -143,7 +143,7 @@ func TestDevOneNode(t *testing.T) {
 	}
 
 	fourth := begin(t, "dev", "--data", dir, "--http", addr, "--nodes", "3")
-	if code := fourth.wait(); code != exitFailed || !strings.Contains(fourth.stderr.String(), "was made with --nodes 1") {
+	if code := fourth.wait(); code != exitFailed || !strings.Contains(fourth.stderr.String(), "was created with --nodes 1") {
 		t.Errorf("another number of nodes: status %d, %s", code, fourth.stderr.String())
 	}
 }

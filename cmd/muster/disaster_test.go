@@ -196,7 +196,7 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 
 	lose()
 	first, _ = d.startNodes("the secret of the second cluster")
-	if out := d.run(first, d.restore); !strings.Contains(out, "does not open the snapshots that this cluster saves") {
+	if out := d.run(first, d.restore); !strings.Contains(out, "cannot decrypt the backups that this cluster saves") {
 		t.Errorf("the restore does not ask for a new export:\n%s", out)
 	}
 

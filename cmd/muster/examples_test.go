@@ -2,8 +2,10 @@ package main
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -11,40 +13,97 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 )
 
-// Every command has examples, and each line in them must have flags and arguments that the command accepts.
-func TestExamplesAreValid(t *testing.T) {
-	root := rootCommand(func(string) string { return "" })
-	var walk func(cmd *cobra.Command)
-	n := 0
-	walk = func(cmd *cobra.Command) {
-		for _, sub := range cmd.Commands() {
-			walk(sub)
+func TestEveryCommandHasAnExample(t *testing.T) {
+	t.Parallel()
+	all := allCommands()
+	checked := 0
+	for _, cmd := range all {
+		isCobras := cmd.Name() == "help" || strings.HasPrefix(cmd.CommandPath(), "muster completion")
+		if cmd.HasSubCommands() || !isListed(cmd) || isCobras {
+			continue
 		}
 
-		if cmd.HasSubCommands() || !cmd.Runnable() || cmd.Name() == "help" {
-			return
+		checked++
+		runsIt := func(line string) bool {
+			found, _ := parse(all[0], words(line)[1:])
+			return found == cmd
 		}
-
-		n++
-		if cmd.Example == "" {
-			t.Errorf("%s has no example", cmd.CommandPath())
+		if !slices.ContainsFunc(commandLines(cmd.Example), runsIt) {
+			t.Errorf("no example of %s runs it: declare one, or add it to examples.txt", cmd.CommandPath())
 		}
+	}
 
-		for line := range strings.Lines(cmd.Example) {
-			for _, end := range []string{"#", " > ", " < ", " | ", " || ", " && ", " 3< ", "..."} {
-				line, _, _ = strings.Cut(line, end)
-			}
+	if checked < 200 {
+		t.Errorf("only %d commands were checked", checked)
+	}
+}
 
-			if strings.HasPrefix(strings.TrimSpace(line), "muster ") {
-				checkLine(t, root, cmd.CommandPath(), strings.TrimSpace(line))
+// This covers groups and topics too, and the command lines in descriptions.
+func TestHelpShowsOnlyValidCommandLines(t *testing.T) {
+	t.Parallel()
+	all := allCommands()
+	for _, cmd := range all {
+		if !strings.HasPrefix(cmd.CommandPath(), "muster completion") {
+			for _, line := range commandLines(cmd.Long + "\n" + cmd.Example) {
+				checkLine(t, all[0], cmd.CommandPath(), line)
 			}
 		}
 	}
 
-	walk(root)
-	if n < 200 {
-		t.Errorf("only %d commands were checked", n)
+	// A line for a command that doesn't exist would appear in no help.
+	for _, line := range commandLines("  " + strings.ReplaceAll(mustRead(t, "internal/cli/examples.txt"), "\n", "\n  ")) {
+		checkLine(t, all[0], "examples.txt", line)
 	}
+}
+
+func TestHelpIsWrappedAndStartsWithAVerb(t *testing.T) {
+	t.Parallel()
+	noVerb := regexp.MustCompile(`^(A|An|The|What|How|After|Without|With|[A-Z]{2,})\b`)
+	for _, cmd := range allCommands() {
+		if !isListed(cmd) || strings.HasPrefix(cmd.CommandPath(), "muster completion") {
+			continue
+		}
+
+		if noVerb.MatchString(cmd.Short) {
+			t.Errorf("the summary of %s does not start with a verb: %s", cmd.CommandPath(), cmd.Short)
+		}
+
+		for line := range strings.SplitSeq(cmd.Long+"\n"+cmd.UsageString(), "\n") {
+			if utf8.RuneCountInString(line) > 120 && !strings.HasPrefix(line, "  muster ") {
+				t.Errorf("the help of %s is wider than 120 columns: %s", cmd.CommandPath(), line)
+			}
+		}
+	}
+}
+
+// commandLines returns the muster commands in the indented lines of some help, without comments and redirections.
+func commandLines(text string) (all []string) {
+	token := regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(line, "  ") {
+			continue
+		}
+
+		var command []string
+		for _, word := range append(token.FindAllString(line, -1), "#") {
+			if !slices.Contains([]string{"#", "|", "||", "&&", "<", "3<", ">", ">>"}, word) {
+				command = append(command, word)
+				continue
+			}
+
+			if len(command) > 0 && command[0] == "muster" {
+				all = append(all, strings.Join(command, " "))
+			}
+
+			if word == "#" {
+				break
+			}
+
+			command = nil
+		}
+	}
+
+	return all
 }
 
 // checkLine reports a command line that place shows if its flags or arguments are not accepted.

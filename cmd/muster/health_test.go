@@ -35,7 +35,7 @@ func TestHealthNeedsNoLogin(t *testing.T) {
 		code       int
 	}{
 		{"cluster health --server " + waiting.http, "not ready: ", exitFailed},
-		{"cluster health --server " + other.URL, "not like a node", exitFailed},
+		{"cluster health --server " + other.URL, "does not look like a Muster node", exitFailed},
 		{"cluster health --live --server " + loopback + ":1", "no node responds", exitUnreachable},
 		{"health", "did you mean muster cluster health?", exitUsage},
 	} {

@@ -54,7 +54,7 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		"a file and clear":        {[]string{"--passphrase-file", pass, "--clear"}, "not both"},
 		"file and descriptor":     {[]string{"--passphrase-file", pass, "--passphrase-fd", "9"}, "not both"},
 		"no descriptor":           {[]string{"--passphrase-fd", "987"}, "987"},
-		"a directory without one": {[]string{"--passphrase-file", pass, "--data", folder(nil)}, "no keys of a cluster"},
+		"a directory without one": {[]string{"--passphrase-file", pass, "--data", folder(nil)}, "cannot read the cluster's keys"},
 	} {
 		if !slices.Contains(c.args, "--data") {
 			c.args = append(c.args, "--data", dir)

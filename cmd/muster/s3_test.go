@@ -374,7 +374,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	}
 
 	s.put("muster/"+oldest, []byte("a snapshot that anybody can write"))
-	fails("fetch refused --key-file stale.keys", "specify a newer export")
+	fails("fetch refused --key-file stale.keys", "pass a newer key export")
 	fails("fetch refused "+oldest+" --key-file stale.keys", "it is not encrypted")
 	s.put("muster/muster-2996"+name[len("muster-YYYY"):], content)
 	fails("fetch refused --key-file /media/keys/muster.keys --passphrase-file passphrase", "is dated in the future")

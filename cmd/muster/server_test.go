@@ -193,7 +193,7 @@ func testLeave(t *testing.T, n, stays *node, pw string) {
 	}
 
 	n.start()
-	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") ||
+	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster or") ||
 		!strings.Contains(n.stderr.String(), "delete its directory") {
 		t.Errorf("the directory of a node that left: status %d", code)
 	}

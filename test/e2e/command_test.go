@@ -196,7 +196,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 
 	r.expectMuster(0, 0, "host pause h01 --env production --for 1h")
 	r.expectMuster(0, 0, "run h00 h01 -- true", "production/h01: skipped: paused by admin")
-	r.expectMuster(0, 3, "run h01 -- true", "it ran on no host")
+	r.expectMuster(0, 3, "run h01 -- true", "ran on no host")
 }
 
 func TestFirstInterruptCancelsAndSecondKills(t *testing.T) {

@@ -25,7 +25,7 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.sh("systemctl stop muster-agent")
 	r.contains(r.muster("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
 	r.contains(r.muster("host", "pause", "-l", host+"*", "--for", "4h", "--detach"),
-		"no confirmation of the pause from 1 of")
+		"1 of the agents have not confirmed the pause")
 	r.sh("muster-agent pause --for 1h --reason 'at the console'; systemctl start muster-agent")
 	r.muster("host", "resume", host)
 	r.waitMuster(show, "paused on the machine", "at the console")

@@ -35,16 +35,17 @@ func hasPassword(s *session) bool {
 // accountCommand declares "muster account", which manages the user's own account: sessions, invitations, registration
 // and one-time codes. Linking a login at an OpenID provider needs a browser, so it has no command.
 func accountCommand() command {
-	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or send it there") }
+	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or pipe it in") }
 	return command{
 		use:   "account",
 		short: "Manage your own account: sessions, invitations and one-time codes",
-		example: "  muster account show --sessions\n  muster account revoke ID\n" +
-			"  muster account confirm      # asks for the token in the email",
+		example: `  muster account show --sessions
+  muster account mfa begin
+  muster account accept acme`,
 		sub: []command{
 			{
 				use:     "show",
-				short:   "Show who you are",
+				short:   "Show your account",
 				route:   "account.show",
 				columns: accountColumns(),
 				variants: []command{
@@ -57,14 +58,14 @@ func accountCommand() command {
 					},
 					{
 						when:    "invitations",
-						short:   "list the organizations and groups that you are invited to instead",
+						short:   "list your pending invitations to organizations and groups instead",
 						route:   "account.invitations.list",
 						list:    true,
 						columns: invitationColumns(),
 					},
 					{
 						when:    "identities",
-						short:   "list your logins at OpenID providers instead",
+						short:   "list the OpenID logins that are linked to your account instead",
 						route:   "account.identities.list",
 						list:    true,
 						columns: identityColumns(),
@@ -74,30 +75,30 @@ func accountCommand() command {
 			{use: "revoke ID", short: "End one of your sessions", route: "account.sessions.delete"},
 			{
 				use:     "accept ORGANIZATION",
-				short:   "Accept all invitations to an organization; its administrators then see your name and email address",
+				short:   "Accept your invitations to an organization, whose administrators then see your name and email",
 				route:   "account.invitations.accept",
 				list:    true,
 				columns: invitationColumns(),
 			},
 			{
 				use:   "decline ORGANIZATION",
-				short: "Decline all invitations to an organization",
+				short: "Decline your invitations to an organization",
 				route: "account.invitations.decline",
 			},
 			{
 				use:    "register NAME",
-				short:  "Register an account, if the server allows that",
+				short:  "Register a new account, if the server allows registration",
 				access: asGuest,
 				route:  "account.register",
 				extra:  1,
 				flags: func(f *pflag.FlagSet) {
-					f.String("new-password-file", "", "file holding the password of the new account")
-					f.String("email", "", "email address, where the confirmation goes")
-					f.String("fullname", "", "your name")
+					f.String("new-password-file", "", "`FILE` that contains the password for the new account")
+					f.String("email", "", "email `ADDRESS` to send the confirmation to")
+					f.String("fullname", "", "your full `NAME`")
 				},
 				request: func(s *session, op *client.Op) error {
 					if s.text("new-password-file") == "" || s.text("email") == "" {
-						return usagef("pass --new-password-file and --email")
+						return usagef("a new account needs a password and an email address: pass --new-password-file and --email")
 					}
 
 					password, err := readSecret(s.text("new-password-file"))
@@ -113,11 +114,11 @@ func accountCommand() command {
 			},
 			{
 				use:    "confirm",
-				short:  "Confirm a registration with the token from its email, which is asked for or read from standard input",
+				short:  "Confirm your registration by entering the token from the confirmation email",
 				access: asGuest,
 				route:  "account.confirm",
 				request: func(s *session, op *client.Op) error {
-					token, err := s.ask("Token", "token", "type it, or send it there")
+					token, err := s.ask("Token", "token", "type it, or pipe it in")
 					op.Body = map[string]string{"token": token}
 					return err
 				},
@@ -125,21 +126,20 @@ func accountCommand() command {
 			{
 				use:   "mfa",
 				short: "Set up one-time codes (TOTP) for your account",
-				example: "  muster account mfa begin        # asks for your password, and prints the secret and an address for " +
-					"an authenticator\n" +
-					"  muster account mfa confirm      # asks for the first code; from then on logins need one\n" +
-					"  muster account mfa off          # asks for the present one",
+				example: `  muster account mfa begin      # prints the secret for your authenticator app
+  muster account mfa confirm    # asks for the first code; from then on, logging in requires a code
+  muster account mfa off        # asks for the current code`,
 				sub: []command{
 					{
 						use:     "begin",
-						short:   "Create a secret for an authenticator app; it is shown only now",
+						short:   "Create the secret for your authenticator app, and print it once",
 						route:   "account.totp.begin",
 						request: confirmPassword,
 						columns: columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
 						use:   "confirm",
-						short: "Turn on one-time codes, with a first code: it is asked for, or read from standard input",
+						short: "Turn on one-time codes by entering the first code from your authenticator app",
 						route: "account.totp.confirm",
 						request: func(s *session, op *client.Op) (err error) {
 							var text string
@@ -150,14 +150,14 @@ func accountCommand() command {
 					},
 					{
 						use:     "enroll",
-						short:   "Create a secret with an administrator's link, which is asked for or read from standard input",
+						short:   "Create the secret for your authenticator app by entering a link from an administrator",
 						route:   "account.totp.enroll",
 						request: askForEnrollmentLink,
 						columns: columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
 						use:   "verify",
-						short: "Confirm your login with a code, which is asked for or read from standard input",
+						short: "Confirm your current login by entering a one-time code",
 						route: "account.totp.verify",
 						request: func(s *session, op *client.Op) error {
 							text, err := code(s)
@@ -168,7 +168,7 @@ func accountCommand() command {
 					},
 					{
 						use:   "off",
-						short: "Turn off one-time codes; the current code is asked for, or read from standard input",
+						short: "Turn off one-time codes by entering the current code",
 						route: "account.totp.delete",
 						request: func(s *session, op *client.Op) (err error) {
 							if op.Code, err = code(s); err != nil {
@@ -182,7 +182,7 @@ func accountCommand() command {
 			},
 			{
 				use:     "unlink ID",
-				short:   "Remove a login at an OpenID provider; ends your sessions",
+				short:   "Unlink an OpenID login from your account, and end your sessions",
 				route:   "account.identities.delete",
 				request: confirmPassword,
 			},

@@ -95,11 +95,12 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 
 func contextAction(s *session, a *model.HostAction) error {
 	if a.Action == "configure" && s.on("force") {
-		return usagef("--force is for one host: name it, and omit the selector")
+		return usagef("--force works on only one host: specify the host instead of --selector")
 	}
 
 	if a.Action == "configure" && s.text("file") == "" {
-		return usagef("which document? pass -f FILE, with services: [{name: NAME, enabled: true}]")
+		return usagef("the list of services is missing: pass -f FILE, with content such as services: [{name: nginx, " +
+			"enabled: true}]")
 	}
 
 	doc, err := s.readDocument("host.applications.create")
@@ -116,7 +117,8 @@ func contextAction(s *session, a *model.HostAction) error {
 
 func settingAction(s *session, a *model.HostAction) error {
 	if sources := s.valueSources(); len(sources) > 0 {
-		return usagef("--%s is for one setting: omit --selector, and set it on a role with --role", sources[0])
+		return usagef("--%s cannot set a value on several hosts: omit --selector, and set it on a role "+
+			"with --role", sources[0])
 	}
 
 	if err := s.splitAssignment(); err != nil {
@@ -183,7 +185,8 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 	op := client.Op{Name: "rollouts.start", Body: req}
 	for _, flag := range []string{"host", "role", "platform", "distribution", "no-handlers", "property"} {
 		if s.cmd.Flags().Changed(flag) {
-			return op, nil, usagef("--%s is for one host or level, and cannot be combined with several hosts or --selector",
+			return op, nil, usagef("--%s cannot be combined with several hosts or --selector: omit it, or run the command "+
+				"once for each host",
 				flag)
 		}
 	}

@@ -19,7 +19,7 @@ func agentCommand() command {
 
 	return command{
 		use:    "agent",
-		short:  "Accept new machines, and upgrade or re-enroll their agents",
+		short:  "Accept machines that ask to join, and upgrade or re-enroll agents",
 		plural: "agents",
 		example: "  muster agent discovery on --env Prod\n" +
 			"  muster agent list\n" +
@@ -27,9 +27,11 @@ func agentCommand() command {
 		sub: []command{
 			{
 				use:   "list " + selectorArgument,
-				short: "List the machines that wait to be accepted",
-				long: "List the machines that have asked to join without a token. muster host list shows the agents that have " +
-					"joined.\n" +
+				short: "List the machines that are waiting to be accepted",
+				long: `List the machines that have asked to join without a token. To list the machines that have already
+joined, run muster host list.
+
+` +
 					pendingSelectorHelp,
 				example: "  muster agent list\n  muster agent list address:10.1.0.0/16",
 				run:     listPending,
@@ -37,84 +39,92 @@ func agentCommand() command {
 			},
 			{
 				use:   "accept [CODE...]",
-				short: "Make pending machines hosts",
+				short: "Accept waiting machines as hosts",
 				run:   acceptMachines,
 				in:    []string{"env"},
-				long: "Compare the code in muster agent list with the one that the machine's agent logs: " +
-					"a machine can claim any name.\n" +
-					"--selector lists the machines and asks. It skips those with a duplicate name.\n" + pendingSelectorHelp,
+				long: `Accept waiting machines as hosts. A machine can claim any name, so first compare the code in
+muster agent list with the code that muster-agent status prints on the machine.
+
+With --selector, the command lists the matching machines and asks for confirmation. It skips
+machines that have a duplicate name.
+
+` + pendingSelectorHelp,
 				example: "  muster agent accept 7K2M-9QXD-41BF\n  muster agent accept 7K2M-9QXD-41BF --host db1\n" +
 					"  muster agent accept -l 'web* address:10.1.0.0/16'",
 				flags: func(f *pflag.FlagSet) {
 					pendingFlags(f)
-					f.String("host", "", "the host that the machine becomes; an existing one is taken over with its secrets, "+
-						"unless its agent is connected")
+					f.String("host", "", "accept the machine as the host with this `NAME`; if that host exists and its agent is "+
+						"not connected, the machine takes it over, including its secrets")
 				},
 				writes: true,
 			},
 			{
 				use:   "reject [CODE...]",
-				short: "Keep pending machines out of the waiting list",
+				short: "Reject waiting machines",
 				run:   rejectMachines,
 				in:    []string{"env"},
-				long:  "A rejected machine keeps asking, but is neither listed nor accepted by a rule.\n" + pendingSelectorHelp,
+				long: `Reject waiting machines. A rejected machine keeps asking to join, but Muster no longer lists it or
+accepts it automatically.
+
+` + pendingSelectorHelp,
 				example: "  muster agent reject 7K2M-9QXD-41BF\n  muster agent reject -l address:192.0.2.7\n" +
 					"  muster agent reject --undo 7K2M-9QXD-41BF --env Prod",
 				flags: func(f *pflag.FlagSet) {
 					pendingFlags(f)
-					f.Bool("undo", false, "let rejected machines ask again")
+					f.Bool("undo", false, "undo the rejection, so that the machines can ask to join again")
 				},
 				writes: true,
 			},
 			discoveryCommand(),
 			{
 				use:   "upgrade HOST...",
-				short: "Replace the agent of a host by the version that the nodes have",
+				short: "Upgrade the agent on hosts to the version that the server provides",
 				route: "host.machine.upgrade_agent",
 				waits: waitsForHost,
-				long: "Queue a change that replaces the agent by the binary in the nodes' directory of agent packages. " +
-					"The agent gets it over\n" +
-					"the bus and tries it first. If the new binary does not reach the bus, the old one continues, " +
-					"and the change fails\n" +
-					"with the reason. An agent that has this binary already is left alone.",
-				example: "  muster agent upgrade web1\n" +
-					"  muster machine show web1 -o yaml      # see agentVersion",
+				long: `Upgrade the agent on hosts to the binary in the server's directory of agent packages.
+
+The agent downloads the new binary over its existing connection and tests it first. If the new
+binary can't connect to the server, the old agent keeps running and the change fails with the
+reason. Agents that already run this binary are not touched.`,
+				example: `  muster agent upgrade web1
+  muster agent upgrade -l '*' --canary web1 --batch 20%`,
 				flags: func(f *pflag.FlagSet) {
-					f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
+					f.Duration("trial", 2*time.Minute, "`DURATION` that the new binary has to connect to the server")
 				},
 			},
 			{
 				use:   "reenroll HOST",
-				short: "Print the line with which a reinstalled machine becomes its host again",
+				short: "Print the command that reconnects a reinstalled machine to its host",
 				route: "host.machine.reenroll",
 				send:  printInstallLine,
 				flags: tokenOnlyFlag,
-				long: "The host keeps its changes, settings and applications, and the applications are installed again when " +
-					"the machine\n" +
-					"enrolls. The keys of its present agent are refused immediately, and pending changes are canceled. " +
-					"The token works once,\n" +
-					"for this host, within a day; run the command again for another.\n\n" +
-					"If the environment requires approvals, the first run stores a request. Run the command again once it is " +
-					"approved.",
-				example: "  muster agent reenroll web1  # paste the printed line on the machine",
+				long: `Print the command that reconnects a reinstalled machine to its host. Run the printed command on the
+machine. The host keeps its history, settings and applications, and the applications are installed
+again.
+
+The host's current agent is locked out immediately, and its pending changes are canceled. The token
+in the printed command works once, only for this host, and expires after a day. To get a new token,
+run this command again.
+
+If the environment requires approval, the first run only creates a request. Run the command again
+after the request is approved.`,
+				example: "  muster agent reenroll web1    # then run the printed command on the machine",
 			},
 			{
 				use:   "separate HOST",
-				short: "Separate a host's machine from its copy, and print the token with which it enrolls again",
+				short: "Separate a machine from a clone that has the same agent identity",
 				route: "host.machine.separate",
 				send:  printToken,
-				long: "If a machine was copied together with its agent's state directory, both have the same identity, " +
-					"and the host gets no\n" +
-					"changes while both run. This command refuses the keys of both. " +
-					"The machine whose agent gets the printed token is the\n" +
-					"host from then on; its pending changes follow, and its applications are installed again. " +
-					"The token is valid for a day;\n" +
-					"run the command again for another. The other machine does nothing until it gets a token of its own and " +
-					"another name.",
-				example: "  muster agent separate web1 > token       # copy it to the token file of the machine " +
-					"that stays\n" +
-					"  muster token create --token-only --env Dev > token2      # for the copy, " +
-					"whose agent needs --name web2",
+				long: `Separate a machine from its clone. If you clone a machine together with the agent's state directory,
+both machines have the same identity, and the host receives no changes while both are running.
+
+This command locks out both agents and prints a new token. The machine that enrolls with this token
+becomes the host. It receives the host's pending changes, and its applications are installed again.
+The token expires after a day. To get a new one, run the command again.
+
+The other machine stays idle until you enroll it with its own token and a different name.`,
+				example: `  muster agent separate web1 > token                     # for the original machine's agent
+  muster token create --token-only --env Dev > token2    # for the clone, whose agent needs --name web2`,
 			},
 		},
 	}
@@ -123,20 +133,22 @@ func agentCommand() command {
 func discoveryCommand() command {
 	return command{
 		use:    "discovery [STATE]",
-		short:  "Let machines without a token ask to join, and print the line that installs them",
+		short:  "Let machines ask to join without a token, and print their install command",
 		route:  "discovery.show",
 		extra:  1,
 		run:    discovery,
 		writes: true,
-		long: "STATE is on or off. While discovery is on, this prints one line to paste into a shell on each machine. " +
-			"The line has no secret.\n" +
-			"Each machine waits in muster agent list until someone accepts it, or a rule does.",
+		long: `Turn discovery on or off for an environment, or show whether it is on. STATE is on or off.
+
+While discovery is on, this command prints an install command to run on each machine. The install
+command contains no secret, so you can put it in an image. Each machine then waits in muster agent
+list until someone accepts it, unless it matches --auto-accept.`,
 		example: "  muster agent discovery on --env Prod\n" +
 			"  muster agent discovery --env Prod --auto-accept 10.1.0.0/16\n" +
 			"  muster agent discovery off --env Prod",
 		flags: func(f *pflag.FlagSet) {
-			f.StringSlice("auto-accept", nil, "accept machines that connect from this `NETWORK` without a person; "+
-				"may be repeated, replaces the former ones; none deletes them")
+			f.StringSlice("auto-accept", nil, "automatically accept machines that connect from this `NETWORK`; may be "+
+				"repeated, and replaces the current list; none clears the list")
 		},
 	}
 }
@@ -147,7 +159,7 @@ func discovery(s *session) error {
 	var change spec.DiscoveryRequest
 	if len(s.args) > 0 {
 		if s.args[0] != "on" && s.args[0] != "off" {
-			return usagef("specify on or off, not %q", s.args[0])
+			return usagef("STATE must be on or off, not %q", s.args[0])
 		}
 
 		change.Enabled = new(s.args[0] == "on")
@@ -185,9 +197,10 @@ func discovery(s *session) error {
 	}
 
 	s.noteWarnings(d.Warnings)
-	s.note("# Discovery is on. Accepted without a person: %s.", cmp.Or(strings.Join(d.AutoAccept, ", "), "none"))
+	s.note("# Discovery is on. Networks that are accepted automatically: %s.",
+		cmp.Or(strings.Join(d.AutoAccept, ", "), "none"))
 	if d.OwnerProblem != "" {
-		s.note("warning: no machine is accepted without a person, because %s", oneLine(d.OwnerProblem))
+		s.note("warning: no machine is accepted automatically, because %s", oneLine(d.OwnerProblem))
 	}
 
 	s.note("# The agent's settings are discover: %s and trust: %s", oneLine(d.Discover), d.Trust)
@@ -195,17 +208,17 @@ func discovery(s *session) error {
 		return nil
 	}
 
-	s.note("# Paste this line on each machine, then see muster agent list. It has no secret.")
+	s.note("# Run this command on each machine, then see muster agent list. It contains no secret.")
 	_, err := fmt.Fprintln(s.w, d.Line)
 	return err
 }
 
-const pendingSelectorHelp = "A selector of pending machines has patterns of names, " +
-	"and the keys name, code, env, address and os."
+const pendingSelectorHelp = "A selector for waiting machines can use name patterns and the keys name, code, env, " +
+	"address and os."
 
 func pendingFlags(f *pflag.FlagSet) {
-	f.VarP(new(queryValue), "selector", "l", "instead of codes: selector of pending machines")
-	f.BoolP("yes", "y", false, "with --selector: do not ask")
+	f.VarP(new(queryValue), "selector", "l", "select waiting machines with this `SELECTOR`, such as address:10.1.0.0/16")
+	f.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
 func (s *session) pendingMachines(query string) ([]spec.PendingMachine, error) {
@@ -236,7 +249,7 @@ func listPending(s *session) error {
 // looks up where each code is pending.
 func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(s.args) > 0) {
-		return nil, usagef("specify the codes that muster agent list shows, or --selector, but not both")
+		return nil, usagef("specify either the codes from muster agent list or --selector, but not both")
 	} else if selects {
 		return s.selectedCodes(verb)
 	}
@@ -258,7 +271,8 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 		})
 		if len(found) == 0 {
 			return nil, model.Errorf(model.NotFound,
-				"no machine with the code %q is pending where you may accept machines: see muster agent list", code)
+				"no machine with the code %q is pending in an environment where you can accept machines: see "+
+					"muster agent list", code)
 		} else if len(found) > 1 {
 			return nil, usagef("the machine %s is pending in several environments: pass --env", code)
 		}
@@ -300,7 +314,8 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 		return codes, nil
 	}
 
-	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, count))
+	return codes, s.confirm("yes", fmt.Sprintf("This will %s %d machine(s). Check their codes, because a machine can "+
+		"claim any name.", verb, count))
 }
 
 // decide accepts or rejects machines that asked to join without a token by calling route, and prints the outcome for
@@ -316,7 +331,8 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	total := len(slices.Concat(slices.Collect(maps.Values(codes))...))
 	usesPlan := s.on("dry-run") || s.peek("plan") != ""
 	if usesPlan && (len(codes) > 1 || total > spec.MaxCodes) {
-		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
+		return usagef("a dry run can show at most %d machines, all from one environment: select "+
+			"fewer machines", spec.MaxCodes)
 	}
 
 	org := params["org"]
@@ -335,7 +351,7 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	}
 
 	if s.form == formTable {
-		s.note("%d machine(s) will learn it within a minute", len(all))
+		s.note("%d machine(s) will be notified within a minute", len(all))
 		return nil
 	}
 
@@ -356,7 +372,7 @@ func (s *session) noteDecisions(org, env, done string, machines []spec.Decision)
 func acceptMachines(s *session) error {
 	host := s.text("host")
 	if host != "" && len(s.args) != 1 {
-		return usagef("--host is for one machine: specify its code")
+		return usagef("--host works for only one machine: specify exactly one code")
 	}
 
 	codes, err := s.chosenCodes("accept")
@@ -382,7 +398,7 @@ func rejectMachines(s *session) error {
 	}
 
 	if len(s.args) == 0 || s.cmd.Flags().Changed("selector") {
-		return usagef("--undo takes codes: muster agent discovery -o yaml lists the rejected ones")
+		return usagef("--undo needs the codes of rejected machines: muster agent discovery -o yaml lists them")
 	}
 
 	env, err := s.environment("")

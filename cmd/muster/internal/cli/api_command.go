@@ -18,11 +18,12 @@ func apiCommand() command {
 	return command{
 		use:   "api METHOD PATH",
 		short: "Send any request to the REST API with your login",
-		long: `Send a request to the REST API with your login, and print the response. Use it for what has no command, such as
-ComodIT's host groups. The server describes all routes at /api/docs.
+		long: `Send a request to the REST API with your login, and print the response. Use this for features that
+have no command, such as ComodIT's host groups. The server documents all routes at /api/docs.
 
-PATH starts below /api, and may have a query. {org} in it stands for your organization. The command does not wait for
-hosts, and does not mask secrets. Add ?dry_run=true to the path to preview a change, and ?obfuscate=true for masks.`,
+PATH is relative to /api and can include a query string. {org} in the path is replaced with your
+organization. The command neither waits for hosts nor masks secrets. To preview a change, add
+?dry_run=true to the path. To mask secrets, add ?obfuscate=true.`,
 		example: `  muster api GET organizations/{org}/hostgroups
   muster api POST organizations/{org}/hostgroups -f frontends.yaml
   muster api PUT organizations/{org}/hostgroups/frontends --field description=Shop
@@ -31,7 +32,7 @@ hosts, and does not mask secrets. Add ?dry_run=true to the path to preview a cha
 		flags: func(f *pflag.FlagSet) {
 			f.StringP("file", "f", "", "send this JSON or YAML `FILE` as the JSON body; - reads standard input")
 			f.StringArray("field", nil, "set a string field of the JSON body, as `KEY=VALUE`; may be repeated")
-			f.String("upload", "", "send the file at this `PATH` unchanged, as a form; - reads standard input")
+			f.String("upload", "", "upload the file at this `PATH` as a multipart form; - reads standard input")
 		},
 	}
 }
@@ -39,7 +40,7 @@ hosts, and does not mask secrets. Add ?dry_run=true to the path to preview a cha
 func callAPI(s *session) error {
 	method := strings.ToUpper(s.args[0])
 	if !slices.Contains([]string{"GET", "POST", "PUT", "PATCH", "DELETE"}, method) {
-		return usagef("METHOD is %q: specify GET, POST, PUT, PATCH or DELETE", s.args[0])
+		return usagef("%q is not a supported HTTP method: specify GET, POST, PUT, PATCH or DELETE", s.args[0])
 	}
 
 	path, err := s.apiPath(s.args[1])
@@ -65,7 +66,7 @@ func callAPI(s *session) error {
 // apiPath returns a path below the root of the API, with the organization in place of {org}.
 func (s *session) apiPath(path string) (string, error) {
 	if strings.Contains(strings.Split(path, "?")[0], "://") {
-		return "", usagef("PATH is a URL: specify only the part after /api, and the server with --server")
+		return "", usagef("PATH must not be a full URL: specify only the part after /api, and pass the server with --server")
 	}
 
 	path = strings.TrimPrefix(strings.TrimLeft(path, "/"), "api/")

@@ -15,20 +15,22 @@ func apiKeyNoun() noun {
 			"OWNER", "owner", "HOLDERS", "holders", "EXPIRES", "expirationDate", "TOKEN", "token"),
 		fields: []fieldFlag{
 			descriptionField(),
-			{name: "group", field: "group", help: "group whose permissions the key has"},
-			{name: "method", field: "method", help: "TOKEN (the default) or BASIC_AUTH"},
-			{name: "env", field: "environment", help: "limit the key to this environment", createOnly: true},
-			{name: "host", field: "host", help: "limit the key to this host", createOnly: true},
+			{name: "group", field: "group", help: "`GROUP` whose permissions the key has, such as deployers; see " +
+				"muster help permissions"},
+			{name: "method", field: "method", help: "authentication `METHOD`: TOKEN (the default) or BASIC_AUTH"},
+			{name: "env", field: "environment", help: "limit the key to this `ENVIRONMENT`", createOnly: true},
+			{name: "host", field: "host", help: "limit the key to this `HOST`", createOnly: true},
 			{
 				name:  "holder",
 				field: "holders",
-				help:  "user who also knows the secret, and so cannot approve the key's requests; may be repeated",
+				help:  "`USER` who also knows the key's secret, and therefore can't approve its requests; may be repeated",
 				list:  true,
 			},
 			{
 				name:  "expires",
 				field: "expirationDate",
-				help:  "a lifetime such as 30d, a time such as 2030-01-31T00:00:00Z, or never (new keys: 90d)",
+				help: "`WHEN` the key expires: a duration such as 30d, a time such as 2030-01-31T00:00:00Z, or never; new keys " +
+					"default to 90d",
 			},
 		},
 		complete: completeKey,
@@ -39,7 +41,7 @@ func apiKeyCommand() command {
 	keys := apiKeyNoun()
 	return command{
 		use:    "api-key",
-		short:  "Manage the credentials of programs, such as CI",
+		short:  "Manage API keys for CI and other programs",
 		plural: "api-keys",
 		example: "  muster api-key create ci --group deployers --env Staging --holder alice\n" +
 			"  muster api-key rotate ci --expires 90d",
@@ -50,21 +52,23 @@ func apiKeyCommand() command {
 			keys.edit(),
 			{
 				use:   "delete KEY",
-				short: "Delete an API key, and the keys and tokens that it has created",
+				short: "Delete an API key, along with the keys and tokens that it created",
 				route: "applicationkeys.delete",
 				flags: func(f *pflag.FlagSet) {
-					f.String("transfer-to", "", "API `KEY` that takes over its jobs, webhooks, channels and discovery rules")
+					f.String("transfer-to", "",
+						"API `KEY` that takes over this key's workflows, webhooks, notifications and discovery rules")
 				},
 			},
 			{
 				use:   "rotate KEY",
 				short: "Replace the secret of an API key, and become its owner",
-				long: "Replace the secret of an API key, and become its owner. The old secret stops working immediately.\n" +
-					"The key's jobs and webhooks keep working, so use this command to rotate a key.",
+				long: `Replace the secret of an API key, and become its owner. The old secret stops working immediately.
+The key's workflows and webhooks keep working.`,
 				route:   "applicationkeys.reset",
 				columns: keys.columns,
 				flags: func(f *pflag.FlagSet) {
-					f.String("expires", "", "new lifetime such as 90d, a time, or never (default: keep the expiration date)")
+					f.String("expires", "",
+						"`WHEN` the key expires: a duration such as 90d, a time, or never (default: keep the current date)")
 				},
 			},
 		},

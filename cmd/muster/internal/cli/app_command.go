@@ -27,12 +27,25 @@ func appCommand() command {
 
 	return command{
 		use:     "app",
-		short:   "Define applications, and install them on hosts",
+		short:   "Define applications (packages, files and services), and install them on hosts",
 		aliases: []string{"application", "applications"},
 		plural:  "apps",
-		example: "  muster app create -f nginx.yaml\n" +
-			"  muster app install nginx web1\n" +
-			"  muster app edit nginx",
+		long: `Define applications, and install them on hosts. An application declares the packages, files,
+services and other resources that belong together, like a role in Ansible. This is a complete one:
+
+  defaults: {port: 8080}
+  packages: [nginx]
+  services: [nginx]
+  files:
+    - path: /etc/nginx/conf.d/shop.conf
+      content: "server { listen ${port}; }"
+      notify: reload nginx
+
+muster library list shows the ready-made applications, and muster app schema lists the resource
+types. To install an application on a group of hosts, see muster role --help.`,
+		example: `  muster app install nginx web1    # from the library
+  muster app create -f shop.yaml
+  muster app edit shop`,
 		sub: []command{
 			apps.list().or(listInstalledApps()),
 			show.or(showInstalledApp(), apps.showContent(), apps.showTree()),
@@ -46,12 +59,14 @@ func appCommand() command {
 				extra:   1,
 				waits:   waitsForHost,
 				request: installRequest,
-				long: "Install an application on hosts. If only the library has one of that name, " +
-					"it is added to the organization, too; with --selector, add it before.",
-				example: "  muster app install nginx web1\n" +
-					"  muster app install web -l 'env:Prod label.tier:web' " +
-					"--batch 10% --max-failures 2",
-				flags: fileFlag("document of the context (settings, services) in JSON or YAML"),
+				long: `Install an application on specific hosts. To install it on a group of hosts, including hosts that
+you add later, use a role instead: see muster role --help.
+
+When you specify one host, an application that exists only in the library is copied into your
+organization automatically. For several hosts, run muster library add first.`,
+				example: `  muster app install nginx web1
+  muster app install shop -l 'env:Prod tier=web' --batch 10% --max-failures 2`,
+				flags: fileFlag("read the application's settings and services for these hosts from this YAML or JSON `FILE`"),
 			},
 			{
 				use:   "uninstall APPLICATION HOST...",
@@ -60,18 +75,20 @@ func appCommand() command {
 				waits: waitsForHost,
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("purge", false,
-						"also remove packages and files and stop services that were there before, and delete the packages' configuration")
+						"also remove the packages and files and stop the services that existed before the installation, and delete "+
+							"the packages' configuration")
 				},
-				long: "Uninstall an application, and restore what the agent found before it: " +
-					"what the application added is removed, and what it\n" +
-					"changed is restored. Packages that were there, data in directories, and what other applications declare stay.\n" +
-					"--dry-run asks the machine, and lists what would be removed, what would be restored and what would stay.",
+				long: `Uninstall an application from hosts. Muster removes what the application added, and restores what it
+changed. It keeps packages that were already installed, the data in directories, and anything that
+another application declares.
+
+With --dry-run, the agent lists what it would remove, restore and keep.`,
 				example: "  muster app uninstall shop web1 --dry-run\n  muster app uninstall shop web1\n" +
 					"  muster app uninstall shop web1 --purge --dry-run",
 			},
 			{
 				use:   "run-handler APPLICATION HANDLER HOST...",
-				short: "Run a handler of an application",
+				short: "Run one of an application's handlers on hosts",
 				route: "host.applications.handler.run",
 				waits: waitsForHost,
 			},
@@ -87,7 +104,10 @@ func listInstalledApps() command {
 		route:   "host.applications.list",
 		list:    true,
 		columns: columns("APPLICATION", "application", "SETTINGS", "settings"),
-		flags:   func(f *pflag.FlagSet) { f.String("host", "", "list the applications on this `HOST`") },
+		flags: func(f *pflag.FlagSet) {
+			f.String("host", "",
+				"list only the applications that are installed on this `HOST`")
+		},
 	}
 }
 
@@ -96,7 +116,10 @@ func showInstalledApp() command {
 		when:    "host",
 		route:   "host.applications.show",
 		columns: columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services", "ENABLED", "enabled"),
-		flags:   func(f *pflag.FlagSet) { f.String("host", "", "show its settings and services on this `HOST`") },
+		flags: func(f *pflag.FlagSet) {
+			f.String("host", "",
+				"show the application's settings and services on this `HOST` instead")
+		},
 	}
 }
 

@@ -18,21 +18,23 @@ import (
 
 func delimiterFlags(f *pflag.FlagSet) {
 	f.String("template", "", "render the template in this `FILE`; - reads standard input")
-	f.String("start", "", "beginning of an interpolation (default ${)")
-	f.String("end", "", "what closes it (default })")
+	f.String("start", "", "`TEXT` that opens an expression in the template (default ${)")
+	f.String("end", "", "`TEXT` that closes an expression in the template (default })")
 }
 
 // appRenderCommand declares "muster app render", which shows what templates produce, with or without a server.
 func appRenderCommand() command {
 	return command{
 		use:   "render [APPLICATION] [FILE]",
-		short: "Show an application or one of its files as a host gets it, or try a template",
-		long: `Show an application as the host in --host would get it, whether or not it is installed there. With FILE,
-print that file as it is written on the host. Nothing is stored, and secrets are masked.
+		short: "Preview an application, one of its files or a template with a host's settings",
+		long: `Show an application as the host in --host would receive it, whether or not it is installed there.
+With FILE, print that file as it would be written on the host. Nothing is saved, and secrets are
+masked.
 
-With --template, render a local template with the settings of a host, or of an application on it. With --data instead of
---host, the settings come from a JSON file, and no server is needed. A template error is then printed as
-"line N, column N: ...", and the exit status is 1.`,
+With --template, render a local template with the settings of a host, or of an application on that
+host. To render it without a server, pass the settings in a JSON file with --data instead of --host.
+If the template has an error, the command then prints "line N, column N: ..." and exits with status
+1.`,
 		example: `  muster app render nginx --host web1
   muster app render nginx nginx.conf --host web1
   muster app render -f nginx.yaml --host web1
@@ -87,9 +89,9 @@ func renderTemplate(s *session) error {
 	opts := freemarker.Options{Start: s.text("start"), End: s.text("end")}
 	switch {
 	case file == "" || data == "":
-		return usagef("specify both files: --template FILE --data FILE")
+		return usagef("rendering without a server needs both files: pass --template FILE and --data FILE")
 	case file == "-" && data == "-":
-		return usagef("only one of --template and --data may be -")
+		return usagef("standard input can be read only once: pass a file to either --template or --data")
 	}
 
 	text, err := s.render(file, data, opts)
@@ -155,7 +157,7 @@ func (s *session) readLimited(path string, limit int64) ([]byte, error) {
 
 func preview(s *session, op *client.Op) error {
 	if s.text("template") == "" {
-		return usagef("which template? pass --template FILE, or - for standard input")
+		return usagef("the template is missing: pass --template FILE, or --template - to read standard input")
 	}
 
 	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
@@ -172,13 +174,13 @@ func preview(s *session, op *client.Op) error {
 
 func expandRequest(s *session, op *client.Op) error {
 	if s.on("show-secrets") {
-		return usagef("an expansion never shows secrets: specify one of its files too")
+		return usagef("--show-secrets works only for a single file: specify FILE after the application")
 	}
 
 	body := map[string]any{"application": strings.Join(s.args, ""), "expand": true}
 	op.Body = body
 	if s.text("file") == "" && strings.Join(s.args, "") == "" {
-		return usagef("which application? specify its name, or pass -f FILE")
+		return usagef("the application is missing: specify its name, or pass -f FILE")
 	}
 
 	doc, err := s.readDocument("applications.update")

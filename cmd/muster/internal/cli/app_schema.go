@@ -9,19 +9,21 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-const collectionHelp = `List the types of resources that an application can have, or show the attributes of one type.
-Each type is a top-level key in the application's YAML:
+const collectionHelp = `List the resource types that an application can use, or show the attributes of one type.
+Resource types are similar to Ansible modules. Each type is a top-level key in the application's
+YAML:
 
   packages: [nginx]
   links:
     - {path: /srv/shop/current, target: "releases/${release}"}
 
-The key for the type hosts is etcHosts. Strings are templates, unless the resource has "verbatim: true".`
+The key for the type hosts is etcHosts. Strings are templates unless the resource has "verbatim:
+true".`
 
 func appSchemaCommand() command {
 	return command{
 		use:     "schema [TYPE]",
-		short:   "List the resource types, or show the attributes of one",
+		short:   "List the resource types, or show the attributes of one type",
 		long:    collectionHelp,
 		example: "  muster app schema\n  muster app schema links\n  muster app schema firewall --json-schema",
 		flags:   func(f *pflag.FlagSet) { f.Bool("json-schema", false, "print only the JSON Schema of TYPE") },

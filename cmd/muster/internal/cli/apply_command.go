@@ -19,7 +19,7 @@ import (
 func applyCommand() command {
 	return command{
 		use:    "apply [DIR]",
-		short:  "Apply a site to the server and its hosts",
+		short:  "Apply a site, and roll the changes out to hosts",
 		run:    applyDirectory,
 		waits:  waitsForAll,
 		writes: true,
@@ -40,21 +40,23 @@ alone, commit the fix on a branch that starts from the commit that it runs, and 
 
 The exit status is 0 only if the hosts have applied the directory and passed their checks, even if there
 was nothing to write. It is 4 if the remaining hosts are offline, paused or outside their maintenance window.`,
-		example: "  muster apply\n" +
-			"  muster apply ./site --prune\n" +
-			"  muster apply --message 'Raise the upload limit' --override 41\n" +
-			"  muster apply --hotfix Prod",
+		example: `  muster apply
+  muster apply ./site --prune
+  muster apply --canary web1 --batch 10%
+  muster apply --yes --message 'Raise the upload limit'
+  muster apply --hotfix Prod`,
 		flags: func(f *pflag.FlagSet) {
 			onlyFlag(f)
 			f.Bool("force", false, "apply a site although steps are known to fail on hosts")
 			f.BoolP("yes", "y", false, "prune the secrets of a site without a question")
 			f.Bool("prune", false, "delete what only the server has")
-			f.StringP("message", "m", "", "reason for the change, instead of the subject of the site's Git commit")
-			f.Bool("take-over", false, "make this site the owner of the objects and settings that another site owns")
-			f.IntSlice("override", nil, "allow the site to restore the canceled or reverted `REVISION`; may be repeated")
-			f.String("hotfix", "", "apply the edits since the last applied commit to this `ENVIRONMENT` alone")
-			f.String("base", "", "apply a site although it does not include the last apply, whose `ID` the error names")
-			f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
+			f.StringP("message", "m", "", "`TEXT` that explains the change (default: the subject of the Git commit)")
+			f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
+			f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
+			f.String("hotfix", "", "apply the edits since the last applied commit only to this `ENVIRONMENT`")
+			f.String("base", "",
+				"apply the site even though it doesn't include the previous apply; the error message prints the `ID` to pass")
+			f.Bool("detailed-exitcode", false, "exit with status 2 if there were differences, and 0 only if there were none")
 		},
 	}
 }
@@ -89,9 +91,8 @@ func (s *session) applyDifferences(dir string) ([]sitedir.Difference, error) {
 	// the secrets for which the server has no value either.
 	if c.missing != nil {
 		return nil, model.Errorf(model.Conflict,
-			"the directory has masks for secrets that the server does not show there: %s; "+
-				"write their values into the directory, "+
-				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
+			"the site has masked secrets whose values the server does not provide: %s; nothing was done: write the values "+
+				"into the site, set them with muster secret set, or remove them", strings.Join(c.missing, ", "))
 	}
 
 	s.expectDirectory(c.local)
@@ -214,7 +215,7 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 		return nil, err
 	}
 
-	return nil, errors.New("the server has answered a dry run without a plan")
+	return nil, errors.New("the server did not return a plan for the dry run: check that --server is a Muster server")
 }
 
 // applySite applies a site (a local directory with a muster.yaml) to the server as one transaction, after creating its

@@ -16,7 +16,8 @@ import (
 // has branched and the checkout itself, and they change only one environment.
 func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 	if name := s.firstPassed([]string{"only", "take-over", "base"}); name != "" {
-		return nil, usagef("--hotfix sends the edits since an applied commit and nothing else: omit --%s", name)
+		return nil, usagef("--hotfix cannot be combined with --%s, because it sends only the edits since an applied "+
+			"commit: omit one of them", name)
 	}
 
 	local, err := s.readDirectory(dir)
@@ -62,8 +63,8 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 
 		return s.sendSite(c, prunedSecrets)
 	case len(c.site.lacking) > 0:
-		return nil, model.Errorf(model.Conflict, "%s; nothing was done: promote that, or start from the commit that %s "+
-			"runs. To replace a secret from !env or !file, run muster secret set KEY --env %s",
+		return nil, model.Errorf(model.Conflict, "%s; nothing was done: promote those changes first, or start from the "+
+			"commit that %s runs. To replace a secret from !env or !file, run muster secret set KEY --env %s",
 			lackingText(c.site), env, model.ShellWord(env))
 	case s.peek("plan") != "":
 		return nil, model.Errorf(model.Conflict, "the plan has changed: %s has this hotfix already; nothing was done", env)
@@ -100,7 +101,7 @@ func (s *session) checkHotfixIsComplete(site *siteComparison) error {
 
 // lackingText says in what the environment of a hotfix will still differ from the checkout.
 func lackingText(site *siteComparison) string {
-	return site.hotfix + " differs from this checkout in what no commit of the hotfix edits: " +
+	return site.hotfix + " differs from this checkout in objects that the hotfix does not edit: " +
 		strings.Join(site.lacking, ", ")
 }
 

@@ -67,7 +67,7 @@ func TestMaskIsNeverStoredAsASecret(t *testing.T) {
 	e := sh.export("setting set word --env Dev" + sh.secretFile() + " --detach")
 	e.expect("comodit import "+e.folder+" --org copy", exitDone, "secret environments/Dev settings/word")
 	e.expect("setting set copy -f "+sh.file("shown.json", sh.ok("setting show word --env Dev -o json"))+" --detach",
-		exitUsage, "has a mask")
+		exitUsage, "a masked secret")
 }
 
 func TestApplicationsOfAHostInAFolderCount(t *testing.T) {
@@ -85,7 +85,7 @@ func TestImportNamesWhatHasNoEffect(t *testing.T) {
 	t.Parallel()
 	e := newShell(t).seed().export()
 	e.expect("comodit import "+e.folder+" --only applications/web --only applications/aa", exitUsage,
-		"--only applications/aa: nothing is described there")
+		"--only applications/aa: the directory declares nothing")
 	e.file("folder/applications/web/definition.yaml", "")
 	e.expect("comodit import "+e.folder, exitDone, "applications/web/definition.yaml is ignored")
 	e.edit("applications/web/definition.json", `"mode"`, `"permissions"`)

@@ -56,7 +56,7 @@ func approvalCommand() command {
 
 	return command{
 		use:    "approval",
-		short:  "Review the requests that wait for approval or for their time",
+		short:  "Approve, reject or cancel changes that are waiting for approval or scheduled",
 		plural: "approvals",
 		example: "  muster approval list --state open\n" +
 			"  muster approval show 3f9a1c07b2e4\n" +
@@ -64,7 +64,7 @@ func approvalCommand() command {
 		sub: []command{
 			{
 				use:     "list",
-				short:   "List the requests",
+				short:   "List the requests that need approval or are scheduled, and past requests",
 				route:   "requests.list",
 				list:    true,
 				columns: requestColumns(),
@@ -82,25 +82,27 @@ func approvalCommand() command {
 			},
 			{
 				use:   "approve ID",
-				short: "Approve another person's request, which then runs",
+				short: "Approve another person's request, so that it runs",
 				run:   decide("approve"),
 				waits: waitsItself,
-				long: "Approve a stored request. You need permission to make it yourself. " +
-					"It runs with the permissions of the person who made it, and\n" +
-					"only if its plan is still the one that muster approval show ID shows. API keys cannot approve.",
+				long: `Approve another person's request. You need the permissions to make the same request yourself, and
+API keys can't approve.
+
+The request runs with the permissions of the person who made it. It runs only if its plan still
+matches the plan that muster approval show prints.`,
 				example: "  muster approval show 3f9a1c07b2e4\n  muster approval approve 3f9a1c07b2e4",
 				route:   "requests.approve",
 			},
 			{
 				use:   "reject ID",
-				short: "End another person's stored request without running it",
+				short: "Reject another person's request",
 				run:   decide("reject"),
-				flags: func(f *pflag.FlagSet) { f.String("reason", "", "why, for the person who made the request") },
+				flags: func(f *pflag.FlagSet) { f.String("reason", "", "`TEXT` that tells the requester why you rejected it") },
 				route: "requests.reject",
 			},
 			{
 				use:   "cancel ID",
-				short: "End your own request without running it",
+				short: "Cancel your own request before it runs",
 				route: "requests.withdraw",
 				run:   decide("withdraw"),
 			},

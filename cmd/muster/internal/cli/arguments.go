@@ -86,7 +86,7 @@ func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 	case len(args) < len(argumentsOf(required)):
 		return usagef("%s needs %s: see %[1]s --help", path, strings.Join(words, " "))
 	case len(args) > len(words) && !strings.Contains(use, "..."):
-		return usagef("%s takes no argument %q: see %[1]s --help", path, args[len(words)])
+		return usagef("%s does not take the argument %q: see %[1]s --help", path, args[len(words)])
 	}
 
 	return nil

@@ -18,7 +18,7 @@ func auditCommand() command {
 		sub: []command{
 			{
 				use:     "list",
-				short:   "List who did what, from which address, with the values before and after",
+				short:   "List who did what and from which address, with the old and new values",
 				route:   "audit.list",
 				level:   auditLevel,
 				list:    true,
@@ -32,27 +32,31 @@ func auditCommand() command {
 					_ = auditFilter(s, op) // it never fails
 					return requestNewest(s, op)
 				},
-				long: `List the audit log, newest first: every change, every read of secrets in plaintext, and every refusal.
-It shows a host, an environment or an organization. With --cluster, cluster administrators see what happened outside of
-organizations, including failed logins. -o yaml shows each object's fields before and after, with secrets masked.
+				long: `List the audit log, newest first. It records every change, every time someone reads a secret in
+plaintext, and every refused request. To see the old and new values of each object, with secrets
+masked, pass -o yaml.
 
-For a host, it also shows the requests that named something else and had an effect on the host, such as a setting of
-its environment or a command on a selection. The host may have been deleted.`,
-				example: "  muster audit list --host web1 --env Prod --since yesterday\n" +
-					"  muster audit list --since 24h\n  muster audit list --kind setting --text port -o yaml\n" +
-					"  muster audit list --secrets\n  muster audit export > audit.jsonl",
+The command covers the organization unless you pass --env or --host. A host's log also includes
+requests that affected it indirectly, such as a setting on its environment or a command for a
+selector. You can read the log of a deleted host too.
+
+Cluster administrators can pass --cluster to see what happened outside organizations, including
+failed logins.`,
+				example: `  muster audit list --since 24h
+  muster audit list --host Prod/web1 --since yesterday
+  muster audit list --kind setting --text nginx_connections -o yaml
+  muster audit list --secrets`,
 			},
 			{
 				use:     "export",
-				short:   "Write all stored records as JSON lines",
+				short:   "Print the audit log as JSON lines",
 				route:   "audit.export",
 				raw:     true,
 				flags:   auditFlags,
 				request: auditFilter,
 				level:   auditLevel,
-				long: "Write all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the " +
-					"cursor of\n" +
-					"the last line.",
+				long: `Print the audit log as JSON lines, oldest first. To continue an interrupted export, pass the cursor
+from its last line to --cursor.`,
 				send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.w) },
 			},
 			auditVerifyCommand(),
@@ -68,7 +72,7 @@ func auditLevel(s *session) (string, error) {
 	}
 
 	if others := s.given("org", "env", "host"); len(others) > 0 {
-		return "", usagef("--cluster and --%s name two levels: specify one", others[0])
+		return "", usagef("--cluster cannot be combined with --%s: pass only one of them", others[0])
 	}
 
 	return "site", nil
@@ -76,17 +80,17 @@ func auditLevel(s *session) (string, error) {
 
 func auditFlags(f *pflag.FlagSet) {
 	f.String("since", "",
-		"only after this time: yesterday, today, a day like 2026-01-31, a time, or how long ago like 24h or 7d")
-	f.String("until", "", "only before this time, in the same formats")
-	f.String("actor", "", `only actions of this user, or of "key NAME"`)
-	f.String("kind", "", "only changes of this type of object: host, setting, application, ...")
-	f.String("action", "", "only this operation, or operations with this prefix: settings, settings.update")
-	f.String("object", "", "only actions on this path or below it: environments/Dev")
-	f.String("text", "", "only records that contain this string, ignoring case")
-	f.String("cursor", "", "continue after this cursor of a record")
-	f.Bool("secrets", false, "only actions that showed secrets in plaintext")
-	f.Bool("refused", false, "only refused requests and failed logins")
-	f.Bool("cluster", false, "what happened outside of organizations, such as failed logins; for cluster administrators")
+		"show only records after this `TIME`, such as yesterday, today, 2026-01-31, 24h or 7d")
+	f.String("until", "", "show only records before this `TIME`, such as today, 2026-01-31 or 24h")
+	f.String("actor", "", "show only the actions of this `USER`, or of an API key written as \"key NAME\"")
+	f.String("kind", "", "show only changes to this `TYPE` of object, such as host, setting or application")
+	f.String("action", "", "show only this `OPERATION` or prefix, such as settings.update or settings")
+	f.String("object", "", "show only actions on this `PATH` or below it, such as environments/Dev")
+	f.String("text", "", "show only records that contain this `TEXT`, ignoring case")
+	f.String("cursor", "", "continue after the record with this `CURSOR`")
+	f.Bool("secrets", false, "show only actions that revealed secrets in plaintext")
+	f.Bool("refused", false, "show only refused requests and failed logins")
+	f.Bool("cluster", false, "show what happened outside organizations, such as failed logins; for cluster administrators")
 }
 
 // auditFilter adds the flags of auditFlags to an operation.

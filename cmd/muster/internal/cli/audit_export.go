@@ -22,8 +22,8 @@ func auditKeyCommand() command {
 		use:   "key",
 		short: "Print the public key that verifies exported audit records",
 		run:   printAuditKey,
-		long: `Print the public key that verifies the records that the cluster sends to its audit-url. Save it once, and
-keep it where the administrators of the cluster and of the bucket cannot replace it.`,
+		long: `Print the public key that verifies the records that the cluster sends to its audit-url. Save the key
+once, in a place where the administrators of the cluster and of the bucket can't replace it.`,
 		example: "  muster audit key > audit.pem",
 	}
 }
@@ -49,9 +49,9 @@ func auditVerifyCommand() command {
 		access: offline,
 		run:    verifyAudit,
 		flags: func(f *pflag.FlagSet) {
-			f.String("key", "", "file with the output of muster audit key")
-			f.String("since", "", "accept that batches before this time are gone: a day like 2026-01-31, or an age like 90d")
-			f.String("until", "", "fail unless the batches reach this time: a day like 2026-01-31, or an age like 2h")
+			f.String("key", "", "`FILE` with the public key that muster audit key prints")
+			f.String("since", "", "allow batches before this `TIME` to be missing, such as 2026-01-31 or 90d")
+			f.String("until", "", "fail unless the batches reach this `TIME`, such as 2026-01-31 or 2h")
 		},
 		long: `Check the batches of audit records in a directory, such as a copy of the bucket in the server's audit-url.
 It needs no running cluster. It fails if a record was edited, removed, reordered or truncated.
@@ -65,7 +65,7 @@ The files alone cannot show that the newest batches were removed. The cluster se
 func verifyAudit(s *session) error {
 	keyFile := s.text("key")
 	if keyFile == "" {
-		return usagef("pass --key with the file that muster audit key wrote")
+		return usagef("the public key is missing: save the output of muster audit key to a file, and pass it with --key")
 	}
 
 	var period auditexport.Period

@@ -30,65 +30,75 @@ func backupCommand() command {
 	return command{
 		use:    "backup",
 		plural: "backups",
-		short:  "Save, check and restore backups of the whole cluster",
-		long: `Save, restore and check snapshots of the whole cluster.
+		short:  "Save, verify and restore backups of the whole cluster",
+		long: `Save, verify and restore backups of the whole cluster.
 
-A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other
-secrets in it are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately
-(muster cluster key export). Names and hashes of passwords are not encrypted, so protect a snapshot like a password.
-save and restore call the first node in --server that responds, and need a cluster administrator.
-FILE may also be a directory in DATA/snapshots or DATA/cluster/raft/snapshots. verify needs no server.
-Neither do list and fetch, which read the backups in S3. A backup is encrypted as a whole, so restore and
-verify need --key-file for it.`,
+A backup is a consistent snapshot of all data, including organizations, hosts, settings, users and
+history. Settings and secrets are encrypted with the cluster key, which is never part of a backup.
+Store a copy of that key separately: see muster cluster key export. Names and password hashes are
+not encrypted, so protect a backup as you would a password.
+
+You must be a cluster administrator to save or restore a backup. The commands verify, list and fetch
+work without a server. Backups in S3 are encrypted as a whole, so you need --key-file to verify or
+restore them.
+
+To verify or restore one of a node's own snapshots, specify its directory in DATA/snapshots or
+DATA/cluster/raft/snapshots as FILE.`,
 		example: "  muster backup save muster.snapshot\n  muster backup verify muster.snapshot\n" +
 			"  muster backup restore muster.snapshot",
 		sub: []command{
 			{
 				use:   "save FILE",
-				short: "Write a snapshot of the running cluster to a file",
+				short: "Save a backup of the running cluster to a file",
 				run:   saveSnapshot,
-				long: `Write a snapshot of the running cluster to a file. It contains all changes that were
-acknowledged before. The file is created with mode 0600 once it is complete and checked, and replaces an existing
-one. FILE may also be a link, a pipe or a device, or - for the standard output. For the last three the snapshot is
-first written to $TMPDIR, which needs room for it.
+				long: `Save a backup of the running cluster to a file. The backup includes every change that the cluster
+has acknowledged. It contains secrets, so protect it as you would a password.
 
-It contains secrets: protect it like a password.`,
+The file gets mode 0600, and replaces an existing file only after it is complete and verified. FILE
+can also be a symbolic link, a pipe, a device, or - for standard output. For the last three, the
+backup is first written to $TMPDIR, which must have enough space.`,
 			},
 			listBackupsCommand(), fetchBackupCommand(),
 			{
 				use:   "restore FILE",
-				short: "Replace the state of the running cluster with a snapshot",
+				short: "Replace all data in the running cluster with a backup",
 				route: "cluster.snapshot.restore",
 				extra: 1,
 				run:   restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
-					f.Bool("yes", false, "do not ask")
-					f.Bool("as-copy", false, "rehearse a restore: keep this cluster's identity, and pause agents, jobs, "+
-						"webhooks, mail, platforms, backups and the audit export")
-					keyFileFlags(f, ", of the cluster that the snapshot is of")
+					f.Bool("yes", false, "do not ask for confirmation")
+					f.Bool("as-copy", false, "rehearse a restore: keep this cluster's identity, and pause agents, workflows, "+
+						"webhooks, email, platforms, backups and the audit export")
+					keyFileFlags(f, " on the cluster that made the backup")
 				},
-				long: `Replace the state of the running cluster by a snapshot, on all nodes at the same time. The
-members, join tokens, node certificates and keys of the cluster remain. So a snapshot of three nodes can be restored
-into one, into five, or into a new cluster. That cluster takes over the id and the CA that agents pin, so they
-connect to it automatically. The secrets in the snapshot need the key of the cluster in which it was saved: for
-another cluster, pass the key with --key-file, and export that cluster's own keys afterwards.
+				long: `Replace all data in the running cluster with a backup, on all nodes at the same time. The file is
+verified before anything changes. Afterward, users and passwords are the ones in the backup.
 
-A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and
-listed, because they may have been canceled or reverted later: resume, cancel or revert each. Users and passwords
-come from the snapshot. The file is checked before anything changes, here and by the node.`,
+The cluster keeps its nodes, join tokens, node certificates and keys, so you can restore a backup of
+three nodes into one node, five nodes or a new cluster. That cluster takes over the ID and the CA
+that agents trust, so they connect to it automatically.
+
+The secrets in a backup are encrypted with the key of the cluster that made it. To restore into a
+different cluster, pass that key with --key-file, and export the new cluster's keys afterward.
+
+Rollouts that were unfinished in the backup are paused and listed, because someone may have canceled
+or reverted them later. Resume, cancel or revert each one. Cursors and ETags from before the restore
+are no longer valid.`,
 			},
 			{
 				use:    "verify FILE",
-				short:  "Read a whole snapshot and check its checksums",
+				short:  "Check that a backup is complete and undamaged",
 				access: offline,
 				flags: func(f *pflag.FlagSet) {
-					keyFileFlags(f, " that is to open it")
+					keyFileFlags(f, " on the cluster that made the backup")
 					f.Bool("tables", false, "also list the number and size of the rows in each table")
 				},
 				run: verifySnapshot,
-				long: `Read a whole snapshot and check its checksums. The exit status is 0 if it is complete, and 1
-if it is damaged; then it shows where. It lists the cluster keys that encrypt the snapshot. With --key-file it
-checks whether that file can decrypt it.`,
+				long: `Read a whole backup and verify its checksums. The exit status is 0 if the backup is intact. If it is
+damaged, the command shows where and exits with status 1.
+
+The output lists the cluster keys that encrypt the backup. To check that your exported keys can
+decrypt it, pass --key-file.`,
 			},
 		},
 	}
@@ -143,7 +153,7 @@ func restoreSnapshot(s *session) error {
 	}
 
 	shortID := status.Cluster[:min(8, len(status.Cluster))]
-	if err := s.confirm(shortID, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.",
+	if err := s.confirm(shortID, fmt.Sprintf("This replaces all data in the cluster %s (%s) with the backup from %s.",
 		shortID, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
 		return err
 	}
@@ -179,7 +189,8 @@ func restoreSnapshot(s *session) error {
 
 	s.note("the snapshot was restored; users and passwords now come from the snapshot")
 	if keyring != nil && !keyring.Has(status.Key.ID) {
-		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes",
+		s.note("%s cannot decrypt the backups that this cluster saves from now on: run muster cluster key export on one "+
+			"of its nodes",
 			s.text("key-file"))
 	}
 

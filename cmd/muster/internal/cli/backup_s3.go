@@ -18,21 +18,22 @@ import (
 )
 
 func bucketFlags(f *pflag.FlagSet) {
-	f.String("backup-url", "", "the bucket, as on the nodes: https://HOST/BUCKET[/PREFIX] ($MUSTER_BACKUP_URL)")
+	f.String("backup-url", "",
+		"`URL` of the S3 bucket, as configured on the nodes: https://HOST/BUCKET[/PREFIX] ($MUSTER_BACKUP_URL)")
 	f.String("backup-credentials-file", "",
-		"file with aws_access_key_id and aws_secret_access_key ($MUSTER_BACKUP_CREDENTIALS_FILE)")
-	f.String("backup-region", "", "region of the bucket, if its server does not report it ($MUSTER_BACKUP_REGION)")
+		"`FILE` with aws_access_key_id and aws_secret_access_key ($MUSTER_BACKUP_CREDENTIALS_FILE)")
+	f.String("backup-region", "", "`REGION` of the bucket, if the S3 server doesn't report it ($MUSTER_BACKUP_REGION)")
 }
 
 func listBackupsCommand() command {
 	return command{
 		use:    "list",
-		short:  "List the backups in S3, the oldest first",
+		short:  "List the backups in S3, oldest first",
 		access: offline,
 		flags:  bucketFlags,
 		run:    listBackups,
-		long: `List the backups in S3, the oldest first. It needs no running cluster. KEY is the id of the cluster
-key that a backup is encrypted with.`,
+		long: `List the backups in S3, oldest first. This works without a running cluster. The KEY column is the ID
+of the cluster key that encrypts each backup.`,
 		example: "  muster backup list --backup-url https://s3.example.org/backups " +
 			"--backup-credentials-file s3-keys",
 	}
@@ -41,18 +42,18 @@ key that a backup is encrypted with.`,
 func fetchBackupCommand() command {
 	return command{
 		use:    "fetch FILE [NAME]",
-		short:  "Download the newest backup from S3, or the one named, and check it",
+		short:  "Download a backup from S3, and verify it",
 		access: offline,
 		run:    fetchBackup,
 		flags: func(f *pflag.FlagSet) {
 			bucketFlags(f)
-			keyFileFlags(f, ", of the cluster that the backup is of")
+			keyFileFlags(f, " on the cluster that made the backup")
 		},
-		long: `Download a backup from S3, and check that the key file decrypts all of it. It needs no running
-cluster. FILE stays encrypted: pass the same key file to muster backup restore.
+		long: `Download a backup from S3 to FILE, and check that the key file decrypts all of it. This works
+without a running cluster. FILE stays encrypted, so pass the same key file to muster backup restore.
 
-Without NAME it takes the newest backup of the cluster that the key file is of. If that needs a newer key, it fails
-rather than take an older backup.`,
+Without NAME, the command downloads the newest backup of the cluster that the key file belongs to.
+If that backup needs a newer key, the command fails instead of falling back to an older backup.`,
 		example: "  export MUSTER_BACKUP_URL=https://s3.example.org/backups/muster\n" +
 			"  export MUSTER_BACKUP_CREDENTIALS_FILE=s3-credentials\n" +
 			"  muster backup fetch muster.backup --key-file muster.keys",
@@ -64,7 +65,8 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 	url := s.value("backup-url")
 	file := s.value("backup-credentials-file")
 	if url == "" || file == "" {
-		return nil, usagef("name the bucket: pass --backup-url and --backup-credentials-file, as on the nodes")
+		return nil, usagef("the S3 bucket is not specified: pass --backup-url and --backup-credentials-file with the " +
+			"values that the nodes use")
 	}
 
 	location, err := backup.ParseLocation(url, "backup")
@@ -117,7 +119,7 @@ func fetchBackup(s *session) error {
 	defer bucket.Close()
 
 	if s.text("key-file") == "" {
-		return usagef("pass --key-file with the file that muster cluster key export wrote: a backup is encrypted")
+		return usagef("backups in S3 are encrypted: pass --key-file with the file that muster cluster key export wrote")
 	}
 
 	keys, err := s.keyFile(s.text("key-file"))
@@ -146,7 +148,7 @@ func fetchBackup(s *session) error {
 		}
 
 		if sum, err = summarizeBackup(f, keys); err != nil {
-			return fmt.Errorf("%s cannot be restored; name an older backup: %w", chosen.Name, err)
+			return fmt.Errorf("%s cannot be restored; specify an older backup from muster backup list: %w", chosen.Name, err)
 		}
 
 		return nil
@@ -165,7 +167,7 @@ func fetchBackup(s *session) error {
 func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	head := make([]byte, len(seal.BackupHead))
 	if _, err := f.ReadAt(head, 0); err != nil || string(head) != seal.BackupHead {
-		return nil, errors.New("it is not encrypted, so no cluster wrote it")
+		return nil, errors.New("it is not encrypted, so it was not written by a Muster cluster")
 	}
 
 	return summarize(f.Name(), keys)
@@ -203,14 +205,14 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 		return chosen, model.Errorf(model.NotFound, "there is no backup: check the bucket and the prefix in --backup-url")
 	case newestReadable == "":
 		return chosen, fmt.Errorf(
-			"the key file opens none of the %d backups: specify the newest export of the cluster that wrote them", len(all))
+			"the key file decrypts none of the %d backups: pass the newest key export of the cluster that wrote them", len(all))
 	case !keys.Has(chosen.Key):
-		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: specify a newer export, "+
-			"or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, newestReadable)
+		return chosen, fmt.Errorf("%s needs the cluster key %s, which is not in the key file: pass a newer key export, or "+
+			"specify %s, the newest backup that this file decrypts", chosen.Name, chosen.Key, newestReadable)
 	case len(name) == 0 && time.Until(chosen.Time) > time.Minute:
 		// A backup from a clock that was ahead sorts after all backups written since the clock was corrected.
 		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, "+
-			"or name a backup from muster backup list", chosen.Name)
+			"or specify a backup from muster backup list", chosen.Name)
 	}
 
 	return chosen, nil

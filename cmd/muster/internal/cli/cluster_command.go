@@ -21,7 +21,8 @@ import (
 // clusterCommand declares "muster cluster", whose subcommands manage the Raft cluster of server nodes.
 func clusterCommand() command {
 	forceFlag := func(f *pflag.FlagSet) {
-		f.Bool("force", false, "also if no majority of live voters remains: the cluster then stops until others return")
+		f.Bool("force", false,
+			"proceed even if the remaining nodes lose their majority, which stops the cluster until other nodes return")
 	}
 	force := func(s *session, op *client.Op) error {
 		op.Query = url.Values{"force": {s.text("force")}}
@@ -30,12 +31,12 @@ func clusterCommand() command {
 
 	create := command{
 		use:   "create",
-		short: "Print a token that lets a node join",
+		short: "Create a token that lets a node join the cluster",
 		route: "cluster.token",
 		send:  printToken,
 		flags: func(f *pflag.FlagSet) {
-			f.String("expires", "1h", "how long it is valid")
-			f.Int("uses", 1, "how many nodes may join with it; 0 is any number until it expires")
+			f.String("expires", "1h", "`DURATION` after which the token expires")
+			f.Int("uses", 1, "`NUMBER` of nodes that can join with the token; 0 means no limit")
 		},
 		request: func(s *session, op *client.Op) error {
 			uses, err := s.cmd.Flags().GetInt("uses")
@@ -44,11 +45,11 @@ func clusterCommand() command {
 		},
 	}
 
-	token := command{use: "token", short: "Manage the tokens with which nodes join"}
+	token := command{use: "token", short: "Manage the tokens that let nodes join the cluster"}
 	token.sub = []command{create,
 		{
 			use:   "list",
-			short: "List the join tokens; used and expired ones for a day",
+			short: "List the join tokens, including those that were used up or expired in the last day",
 			route: "cluster.tokens.list",
 			list:  true,
 			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created",
@@ -57,18 +58,18 @@ func clusterCommand() command {
 		{
 			use:     "revoke ID",
 			aliases: []string{"delete"},
-			short:   "Revoke a join token; nodes that have joined with it remain",
+			short:   "Revoke a join token, without affecting the nodes that joined with it",
 			route:   "cluster.tokens.delete",
 			send:    reports("revoked %s"),
 		}}
 
 	return command{
 		use:   "cluster",
-		short: "Check and manage the nodes of the cluster",
-		long: `The cluster of orchestrator nodes.
+		short: "Check and manage the nodes that run the Muster server",
+		long: `Check and manage the cluster, which consists of the nodes that run muster server.
 
-Each command calls one node: the first in --server that responds. List all nodes in
---server (or $MUSTER_SERVER, separated by commas), so that commands work while a node is down.`,
+Each command connects to the first node in --server that responds. To keep commands working while a
+node is down, list all nodes in --server or $MUSTER_SERVER, separated by commas.`,
 		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n" +
 			"  muster cluster token create --uses 2 > token\n" +
 			"  muster cluster join 10.0.0.1:8001 --token-file token --server http://10.0.0.2:8000\n" +
@@ -76,25 +77,27 @@ Each command calls one node: the first in --server that responds. List all nodes
 		sub: []command{
 			{
 				use:    "status",
-				short:  "Show members, leader and health",
+				short:  "Show the cluster's nodes, leader and health",
 				access: offline,
 				run:    clusterStatus,
-				long: `Show members, leader and health, as reported by the first node that knows a leader.
+				long: `Show the cluster's nodes, leader and health, as reported by the first node that knows the leader.
 
-The exit status is 0 if all expected voters are healthy, the clocks agree, all brokers work and
-all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
+The exit status is 0 if all expected voters are healthy, the clocks agree, all brokers work and all
+disks have enough space. It is 3 if any of these checks fails, 1 if there is no leader, and 69 if no
+node responds.`,
 			},
 			healthCommand(), token,
 			{
 				use:   "join ADDRESS",
-				short: "Make the node, which must be empty, a member of the cluster at ADDRESS",
+				short: "Make the empty node in --server join the cluster at ADDRESS",
 				route: "cluster.join",
 				extra: 1,
 				send:  reports("joined the cluster at %s"),
-				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
+				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "`FILE` that contains the join token") },
 				request: func(s *session, op *client.Op) error {
 					if s.text("token-file") == "" {
-						return usagef("specify the join token in a file: --token-file (muster cluster token create makes one)")
+						return usagef("the join token is missing: create one with muster cluster token create, and pass its file with " +
+							"--token-file")
 					}
 
 					token, err := readSecret(s.text("token-file"))
@@ -103,9 +106,8 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 				},
 			},
 			{
-				use: "remove NAME",
-				short: "Remove another member from the cluster, even a failed one; " +
-					"it can join again with an empty data directory",
+				use:     "remove NAME",
+				short:   "Remove another node, even if it is down; it can rejoin with an empty data directory",
 				route:   "cluster.remove",
 				send:    reports("removed %s"),
 				flags:   forceFlag,
@@ -113,7 +115,7 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 			},
 			{
 				use:     "leave",
-				short:   "Make the node leave its cluster",
+				short:   "Make the node in --server leave its cluster",
 				route:   "cluster.leave",
 				send:    reports("left the cluster"),
 				flags:   forceFlag,
@@ -121,7 +123,7 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 			},
 			{
 				use:   "transfer-leadership [NAME]",
-				short: "Make another voter the leader: NAME, or any",
+				short: "Transfer leadership to the node NAME, or to any other voter",
 				route: "cluster.transfer",
 				extra: 1,
 				send:  reports("transferred the leadership"),
@@ -132,15 +134,17 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 			},
 			{
 				use:   "reset-time",
-				short: "Set the cluster's time back to the clocks of the nodes",
+				short: "Reset the cluster's time to the nodes' clocks",
 				route: "cluster.time.reset",
 				send:  reports("set the cluster's time back"),
-				long: `Set the cluster's time back to the clocks of the nodes.
+				long: `Reset the cluster's time to the nodes' clocks.
 
-The cluster's time never goes back automatically, so it stays ahead after a leader whose clock was ahead;
-muster cluster status says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore:
-open rollouts are paused. Windows, waivers and tokens that were created while the time was ahead keep their late
-end.`,
+The cluster's time never moves backward automatically. If the clocks were ahead for a while, it
+stays ahead, and muster cluster status warns about that. Correct the clocks before you run this
+command.
+
+No data is lost, but unfinished rollouts are paused, as they are after a restore. Pauses, waivers
+and tokens that were created while the time was ahead keep their later expiration times.`,
 			},
 			clusterLoginPolicyCommand(),
 			clusterRecover(), clusterKeyCommand(), debugCommand(), logLevelCommand(),

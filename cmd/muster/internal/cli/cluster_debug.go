@@ -28,8 +28,8 @@ func debugCommand() command {
 		short: "Collect a debug bundle, or read the data directory of a stopped node",
 		long: `Collect a debug bundle from the running nodes, or read the data directory of a stopped node.
 
-log and state read that directory, or a copy of it, without changing it. Secrets are not shown. For encrypted values,
-the organization and the key are shown.`,
+The commands log and state read that directory, or a copy of it, without changing it. They never
+show secrets. For an encrypted value, they show only its organization and key.`,
 		example: "  muster cluster debug bundle bundle.tar.gz\n" +
 			"  muster cluster debug log /var/lib/muster --from 1200\n" +
 			"  muster cluster debug state /var/lib/muster host",
@@ -37,25 +37,30 @@ the organization and the key are shown.`,
 			bundleCommand(),
 			{
 				use:    "log DATA",
-				short:  "Print the entries of the node's log",
+				short:  "Print the Raft log from a node's data directory",
 				access: offline,
 				run:    debugLog,
-				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown,
-only their size. A damaged entry is printed with its index, and the exit status is then 1. Entries that a snapshot
-replaced, as in a restore, are printed as absent. The last entries may never have been committed.`,
+				long: `Print the Raft log from a node's data directory: who wrote which rows, and when. The output shows
+the size of each value, but not the value itself.
+
+If an entry is damaged, the command prints its index and exits with status 1. Entries that a
+snapshot replaced, for example during a restore, are shown as absent. The last entries may never
+have been committed.`,
 				flags: func(f *pflag.FlagSet) {
-					f.Uint64("from", 0, "first index (default: where the log begins)")
-					f.Uint64("to", 0, "last index (default: where the log ends)")
+					f.Uint64("from", 0, "first `INDEX` to print (default: the start of the log)")
+					f.Uint64("to", 0, "last `INDEX` to print (default: the end of the log)")
 				},
 			},
 			{
 				use:    "state DATA [TABLE [KEY]]",
-				short:  "Print the tables, the rows of one, or one row",
+				short:  "Print the tables or rows in a node's data directory",
 				access: offline,
 				run:    debugState,
-				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the
-log after it. Damaged snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on
-standard error, and the exit status is then 1. The last entries may never have been committed.`,
+				long: `Print the tables in a node's data directory, the rows of one table, or a single row. The data comes
+from the node's newest snapshot and the log after it.
+
+The command skips damaged snapshots, and stops reading the log at the first damaged entry. In both
+cases, it prints a warning and exits with status 1. The last entries may never have been committed.`,
 			},
 		},
 	}
@@ -76,14 +81,15 @@ func openDataDir(data string) (*cluster.DataDir, error) {
 }
 
 // errDamage is returned after damage was printed.
-var errDamage = errors.New("damage was found: see above; muster cluster status on another node, " +
-	"and the section on damaged nodes in docs/how-to/cluster.md, help further")
+var errDamage = errors.New("damage was found in the data directory: run muster cluster status on another node, and " +
+	"see the section on damaged nodes in docs/how-to/cluster.md")
 
 // debugLog prints the Raft log entries between --from and --to from the data directory of a stopped node. It prints
 // them one at a time, because the log may not fit in memory. It returns errDamage if an entry is damaged.
 func debugLog(s *session) (err error) {
 	if s.byPath() {
-		return usagef("a log may be longer than memory: pass -o table, json, yaml or name")
+		return usagef("-o jsonpath is not supported here, because the log may not fit in memory: pass -o table, json, " +
+			"yaml or name")
 	}
 
 	from, fromErr := s.cmd.Flags().GetUint64("from")
@@ -221,7 +227,8 @@ func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []
 	case !found && len(path) == 2:
 		return fmt.Errorf("there is no row %q in the table %s", path[1], path[0])
 	case !found:
-		return fmt.Errorf("there is no row in a table %s: muster cluster debug state DATA lists the tables", path[0])
+		return fmt.Errorf("the table %s has no rows or does not exist: muster cluster debug state DATA "+
+			"lists the tables", path[0])
 	case len(path) == 2:
 		return s.printDocument(items[0])
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const bundleBySignal = `A node that was restarted while there is no leader may not know your credentials. Send it
-SIGUSR1, and it writes the bundle to DATA/bundle.tar.gz.`
+const bundleBySignal = `If a node was restarted while the cluster has no leader, it may be unable to check your
+credentials. In that case, send it SIGUSR1, and it writes the bundle to DATA/bundle.tar.gz.`
 
 func bundleCommand() command {
 	return command{
@@ -26,13 +26,14 @@ func bundleCommand() command {
 		short: "Save the status, settings, logs, metrics and profiles of all nodes",
 		run:   saveBundle,
 		flags: func(f *pflag.FlagSet) {
-			f.Int("seconds", 5, "duration of the CPU profiles, up to 20; 0 omits them")
+			f.Int("seconds", 5, "`SECONDS` to spend on CPU profiles, up to 20; 0 skips them")
 		},
-		long: `Save the status of the cluster, and the settings, recent log, metrics and profiles of each node, as a
-tar.gz. It works without a leader, and names the nodes that did not respond. It needs a cluster administrator.
+		long: `Save the cluster's status and each node's configuration, recent log, metrics and profiles in a
+tar.gz file. The command works without a leader, and lists the nodes that didn't respond. You must
+be a cluster administrator.
 
-The bundle has no passwords, tokens, keys or values of settings. Its logs have the names of users, organizations and
-hosts, and the addresses of clients.
+The bundle contains no passwords, tokens, keys or setting values. Its logs do contain the names of
+users, organizations and hosts, and the addresses of clients.
 
 ` + bundleBySignal,
 		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000",
@@ -107,15 +108,19 @@ func readBundleIndex(f io.ReadSeeker) (index spec.BundleIndex, err error) {
 func logLevelCommand() command {
 	return command{
 		use:   "log-level [LEVEL]",
-		short: "Show the log level of all nodes, or change it for a time",
+		short: "Show the log level of all nodes, or change it temporarily",
 		route: "cluster.loglevel.set",
 		extra: 1,
 		run:   logLevel,
-		flags: func(f *pflag.FlagSet) { f.String("for", "10m", "time until the configured level returns, up to 24h") },
-		long: `Show the log level of all nodes, or change it for a time. LEVEL is debug, info, warn or error; reset
-returns to the configured level now. So do SIGHUP and a restart of a node.
+		flags: func(f *pflag.FlagSet) {
+			f.String("for", "10m",
+				"`DURATION` after which the nodes return to their configured level, up to 24h")
+		},
+		long: `Show the log level of all nodes, or change it temporarily. LEVEL is debug, info, warn or error. To
+return to the configured level immediately, specify reset. A node also returns to it on SIGHUP or
+when it restarts.
 
-It works without a leader. The exit status is 3 if a node did not respond.`,
+The command works without a leader. The exit status is 3 if a node doesn't respond.`,
 		example: "  muster cluster log-level debug --for 10m\n" +
 			"  muster cluster log-level\n  muster cluster log-level reset",
 	}

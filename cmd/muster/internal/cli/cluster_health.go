@@ -23,13 +23,13 @@ const probeTimeout = 5 * time.Second
 func healthCommand() command {
 	return command{
 		use:    "health",
-		short:  "Check whether one node is ready; needs no login",
+		short:  "Check whether one node is ready, without logging in",
 		access: offline,
 		run:    probeHealth,
-		long: `Check whether one node is ready for requests. It needs no login, so it can be the health check of a
-container. muster cluster status checks the whole cluster.
+		long: `Check whether one node is ready for requests. The command needs no login, so you can use it as a
+container's health check. To check the whole cluster, run muster cluster status.
 
-The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not respond.`,
+The exit status is 0 if the node is ready, 1 if it isn't, and 69 if it doesn't respond.`,
 		example: "  muster cluster health\n  muster cluster health --live --server n1:8000",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("live", false, "only check that the node responds, even without a leader")
@@ -72,7 +72,8 @@ func probeHealth(s *session) error {
 		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
 			return errors.New(oneLine(text))
 		case status != http.StatusOK || text != "ok":
-			return fmt.Errorf("%s responded with status %d and not like a node: specify the address of a node in --server",
+			return fmt.Errorf("%s responded with status %d and does not look like a Muster node: pass the address of a node "+
+				"with --server",
 				url, status)
 		case s.whole():
 			return s.printValue(map[string]any{"success": true, "result": state})

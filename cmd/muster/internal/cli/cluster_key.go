@@ -15,11 +15,11 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
-func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data directory of the node") }
+func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data `DIRECTORY` of the node") }
 
 // unlockFlag adds the flag that unlockSecret reads.
 func unlockFlag(f *pflag.FlagSet) {
-	f.String("unlock-command", "", "shell `command` that prints the secret of the node's keys, if they are encrypted")
+	f.String("unlock-command", "", "shell `COMMAND` that prints the secret for the node's keys, if they are encrypted")
 }
 
 // unlockSecret runs --unlock-command, and returns its secret after checking it against the keys in a data directory. It
@@ -46,49 +46,58 @@ func (s *session) unlockSecret(dataDir string) (*pki.Secret, error) {
 func clusterKeyCommand() command {
 	return command{
 		use:   "key",
-		short: "The key for the cluster's secrets, on disk and in snapshots",
-		long: `The key for the cluster's secrets, on disk and in snapshots.
+		short: "Export, import and rotate the key that encrypts the cluster's secrets",
+		long: `Export, import and rotate the key that encrypts the cluster's secrets on disk and in backups.
 
-The secrets of each organization are encrypted with a data key, and the data keys with the cluster key. Each node
-has it in the file DATA/cluster/pki/cluster-keys. It is in no log and no snapshot. Export it once, and after each
-rotation, and store it separately from the snapshots: without the key, a snapshot cannot be restored into another
-cluster. Store the passphrase separately from both.`,
+Each organization's secrets are encrypted with a data key, and the data keys are encrypted with the
+cluster key. Every node stores the cluster key in DATA/cluster/pki/cluster-keys. It is never part of
+a log or a backup.
+
+Without the key, you can't restore a backup into another cluster. Export the key after you install
+the cluster and after each rotation. Store the key, its passphrase and the backups in three
+different places.`,
 		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n" +
 			"  muster cluster key rotate\n" +
 			"  muster backup verify muster.snapshot --key-file /media/safe/muster.keys",
 		sub: []command{
 			{
 				use:    "export FILE",
-				short:  "Copy the cluster's keys out of the data directory of a node, encrypted with a passphrase",
+				short:  "Export the cluster's keys from a node's data directory to an encrypted file",
 				access: offline,
 				run:    exportKeys,
-				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which
-may run, and encrypt them with a passphrase of at least 12 characters. It is asked for on a terminal; elsewhere pass
---passphrase-file or --passphrase-fd. The command needs permission to read that directory, and no server. The file
-is created with mode 0600 and must not exist yet. It is a file of age (age -d opens it, too), armored, so that it
-can be printed on paper. If the command may write to the directory, it records the export there, and
-muster cluster status stops asking for one.
+				long: `Export the cluster's current and earlier keys from a node's data directory, and encrypt them with a
+passphrase of at least 12 characters. Run this on a node, as a user who can read that directory. The
+node can be running or stopped.
 
-With --clear the keys are not encrypted: then the file and a snapshot reveal all secrets.`,
+The command asks for the passphrase. Without a terminal, pass --passphrase-file or --passphrase-fd.
+
+FILE must not exist yet, and is created with mode 0600. It is an ASCII-armored age file, so you can
+print it on paper and decrypt it with age -d. If the command can write to the data directory, it
+records the export there, and muster cluster status stops reminding you.
+
+With --clear, the keys are not encrypted, and anyone who has both the file and a backup can read all
+secrets.`,
 				example: "  muster cluster key export /media/safe/muster.keys\n" +
 					"  muster cluster key export muster.keys --passphrase-file /run/pass\n" +
 					"  muster cluster key export muster.keys --passphrase-fd 3 3< <(pass show muster)",
 				flags: func(f *pflag.FlagSet) {
 					dataFlag(f)
 					unlockFlag(f)
-					f.Bool("clear", false, "do not encrypt the file")
+					f.Bool("clear", false, "write the keys without encrypting them")
 					passphraseFlags(f, "that encrypts the file")
 				},
 			},
 			{
 				use:    "import FILE",
-				short:  "Put exported keys of the cluster into the data directory of a stopped node",
+				short:  "Import exported keys into the data directory of a stopped node",
 				access: offline,
 				run:    importKeys,
-				long: `Put the keys of a file that muster cluster key export wrote into the data directory of a
-stopped node, beside those that it has. That is for a node whose keys are lost, when no other node has them: a
-running node gets them from the others automatically. A file of keys there that is damaged is kept beside the new
-one, under a name that ends in .damaged. The passphrase of an encrypted file is asked for on a terminal.`,
+				long: `Add the keys from a file that muster cluster key export wrote to the data directory of a stopped
+node. You need this only if a node has lost its keys and no other node has them. Otherwise, the node
+receives them from the other nodes automatically.
+
+The node keeps the keys that it already has. If its key file is damaged, the old file is kept with
+the suffix .damaged. If FILE is encrypted, the command asks for the passphrase.`,
 				example: "  muster cluster key import /media/safe/muster.keys --data /var/lib/muster --passphrase-file /run/pass",
 				flags: func(f *pflag.FlagSet) {
 					dataFlag(f)
@@ -98,15 +107,18 @@ one, under a name that ends in .damaged. The passphrase of an encrypted file is 
 			},
 			{
 				use:   "rotate",
-				short: "Create a new cluster key, and encrypt the keys of all organizations with it",
+				short: "Replace the cluster key, and re-encrypt the keys of all organizations",
 				route: "cluster.key.rotate",
-				long: `Create a new cluster key, and encrypt the keys of all organizations with it. Export the keys
-again afterwards.
+				long: `Replace the cluster key, and re-encrypt the keys of all organizations with the new key. Afterward,
+run muster cluster key export again.
 
-With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the cluster's own secrets are
-replaced too, without a restart. Every member must take part: if one is down, the rotation waits until it returns or
-is removed, and muster cluster status names it. Join tokens are revoked, and sessions and consoles that pass between
-two nodes end. Agents get the new CA when they connect, however late, and enrollment tokens stay valid.`,
+With --ca, the command also replaces the nodes' CA, the CA that agents trust, the gossip key and the
+keys for the cluster's own secrets. No restart is needed, but every node must take part. If a node
+is down, the rotation waits until it returns or is removed, and muster cluster status shows which
+node that is.
+
+Replacing the CAs revokes join tokens, and ends the SSH sessions and consoles that pass between two
+nodes. Agents receive the new CA whenever they next connect, and enrollment tokens stay valid.`,
 				example: "  muster cluster key rotate\n  muster cluster key rotate --ca",
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("ca", false, "also replace the certificate authorities and the gossip key")
@@ -121,13 +133,13 @@ two nodes end. Agents get the new CA when they connect, however late, and enroll
 				variants: []command{
 					{
 						when:  "gossip",
-						short: "replace only the key for the gossip between nodes, as the leader does every 30 days",
+						short: "replace only the key that encrypts gossip between nodes; by default, the leader does this every 30 days",
 						route: "cluster.rotate",
 						send:  reports("replaced the gossip key"),
 					},
 					{
 						when:  "logins",
-						short: "replace only the key that signs logins, which ends all sessions of all users",
+						short: "replace only the key that signs logins, which logs out all users",
 						route: "loginkeys.rotate",
 						send:  reports("replaced the login keys: all users must log in again"),
 					},
@@ -145,7 +157,7 @@ func exportKeys(s *session) error {
 	path := s.args[0]
 	unencrypted := s.on("clear")
 	if unencrypted && s.hasPassphrase() {
-		return usagef("specify a passphrase or --clear, not both")
+		return usagef("--clear writes the keys without a passphrase: pass a passphrase or --clear, not both")
 	}
 
 	secret, err := s.unlockSecret(dataDir)
@@ -156,12 +168,12 @@ func exportKeys(s *session) error {
 	text, err := cluster.ReadKeyFile(clusterDir(dataDir), secret)
 	if err != nil {
 		return usageError(fmt.Errorf(
-			"%s has no keys of a cluster that can be read: specify the data directory of a node with --data: %w", dataDir, err))
+			"cannot read the cluster's keys in %s: pass the data directory of a node with --data: %w", dataDir, err))
 	}
 
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
-		return fmt.Errorf("the keys in %s are damaged: take them from another node: %w", dataDir, err)
+		return fmt.Errorf("the keys in %s are damaged: export them from another node: %w", dataDir, err)
 	}
 
 	// Check before prompting, so that the user is not asked for a passphrase needlessly.
@@ -171,7 +183,7 @@ func exportKeys(s *session) error {
 
 	text = ring.Text()
 	if unencrypted {
-		s.note("%s is not encrypted: keep it where only you can read it, and apart from the snapshots", path)
+		s.note("%s is not encrypted: store it separately from the backups, where only you can read it", path)
 	} else if text, err = encryptKeys(s, ring); err != nil {
 		return err
 	}
@@ -187,7 +199,7 @@ func exportKeys(s *session) error {
 	}
 
 	if err := cluster.MarkExported(clusterDir(dataDir), ring.IDs()...); err != nil {
-		s.note("%v: muster cluster status may go on asking for an export", err)
+		s.note("%v: muster cluster status may keep asking for an export", err)
 	}
 
 	return s.printKeys(ring, "encrypted", !unencrypted)
@@ -196,7 +208,7 @@ func exportKeys(s *session) error {
 // checkNew returns an error if writing to path would replace a file.
 func (s *session) checkNew(path string) error {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && !s.isOutput(path) {
-		return usagef("%s exists already: name a new file", path)
+		return usagef("%s exists already: specify a new file", path)
 	}
 
 	return nil
@@ -215,7 +227,7 @@ func encryptKeys(s *session, ring *seal.Keyring) ([]byte, error) {
 	}
 
 	if _, err := seal.DecryptKeyring(text, pass); err != nil {
-		return nil, fmt.Errorf("the encrypted keys do not open, and were not written: %w", err)
+		return nil, fmt.Errorf("the encrypted keys could not be decrypted again, so they were not written: %w", err)
 	}
 
 	return text, nil

@@ -17,26 +17,30 @@ import (
 func clusterRecover() command {
 	return command{
 		use:    "recover",
-		short:  "After the permanent loss of a majority: continue with a single stopped node",
+		short:  "Restart a cluster from one stopped node after most nodes are permanently lost",
 		access: offline,
 		run:    recoverNode,
-		long: `After the permanent loss of a majority: continue with a single stopped node.
+		long: `Restart a cluster from one stopped node after a majority of its nodes is permanently lost.
 
-It changes the data directory of a stopped node, so that the node is the only member of its cluster. The node's data
-is kept. Data that only the lost nodes had is lost, including acknowledged writes if this node was behind. So choose
-the node with the highest index (muster cluster debug state DATA shows it). A new epoch begins.
+The command changes the node's data directory so that the node becomes the only member of its
+cluster. The node keeps its data. Any data that only the other nodes had is lost, including
+acknowledged changes if this node was behind. For that reason, choose the node with the highest
+index, which muster cluster debug state DATA shows.
 
-Then start the node, check it with muster cluster status, and let the others join again with a token and EMPTY
-data directories. Never start a lost node with its old directory: two such nodes could form a second cluster.`,
-		example: "  muster cluster recover --data /var/lib/muster --name n1 --cluster 10.0.0.1:8001\n" +
-			"  muster server --data /var/lib/muster --name n1 ...\n  muster cluster token create --uses 2 > token      # " +
-			"then on two others: muster server --join 10.0.0.1:8001 --token-file token",
+Afterward, start the node and check it with muster cluster status. Then let the other nodes join
+with a token and EMPTY data directories. Never start a lost node with its old directory, because two
+such nodes could form a second cluster.`,
+		example: `  muster cluster recover --data /var/lib/muster --name n1 --cluster 10.0.0.1:8001
+  muster server --data /var/lib/muster --name n1
+  muster cluster token create --uses 2 > token
+  muster server --join 10.0.0.1:8001 --token-file token    # on two other machines`,
 		flags: func(f *pflag.FlagSet) {
-			f.String("data", "/var/lib/muster", "data directory of the stopped node")
-			f.String("name", "", "name of the node (default: the name in the directory)")
-			f.String("cluster", "", "address at which other nodes will reach it, like 10.0.0.1:8001 (default: its old one)")
+			f.String("data", "/var/lib/muster", "data `DIRECTORY` of the stopped node")
+			f.String("name", "", "expected `NAME` of the node (default: the name in the data directory)")
+			f.String("cluster", "",
+				"`ADDRESS` at which other nodes will reach this node, such as 10.0.0.1:8001 (default: its previous address)")
 			unlockFlag(f)
-			f.Bool("yes", false, "do not ask")
+			f.Bool("yes", false, "do not ask for confirmation")
 		},
 	}
 }
@@ -66,9 +70,8 @@ func recoverNode(s *session) error {
 		return err
 	}
 
-	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. "+
-		"What only the other nodes have is lost, and none of them may ever be "+
-		"started on its old directory again.", name)); err != nil {
+	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. Data that only the other "+
+		"nodes have is lost, and you must never start them with their old data directories again.", name)); err != nil {
 		return err
 	}
 
@@ -89,8 +92,8 @@ func recoverNode(s *session) error {
 	}
 
 	_, err = fmt.Fprintf(s.w,
-		"%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
-			"Start it, then let the others join again with a token and empty data directories.\n",
+		"%s is now the only member of its cluster, with the data up to index %d from %s, in epoch %d.\n"+
+			"No longer members: %s.\nStart it, then let the others join again with a token and empty data directories.\n",
 		result.Node, result.Index, result.Time.Format(time.RFC3339), result.Epoch, strings.Join(result.Dropped, ", "))
 	return err
 }
@@ -110,7 +113,7 @@ func nodeIn(data string) (string, error) {
 		Node string `json:"node"`
 	}
 	if err := json.Unmarshal(text, &r); err != nil || r.Node == "" {
-		return "", usagef("%s is damaged: it names no node", path)
+		return "", usagef("%s is damaged, because it contains no node name: use the data directory of another node", path)
 	}
 
 	return r.Node, nil

@@ -22,26 +22,28 @@ func comoditCommand() command {
 		sub: []command{
 			{
 				use:   "import DIR",
-				short: "Create the objects of a directory that the server does not have",
+				short: "Create the objects in a ComodIT directory that don't exist on the server yet",
 				run:   importDirectory,
-				long: `Create the objects of a directory that the server does not have. The directory has the layout of
-muster comodit export. If an object exists and differs, nothing is done, unless --skip-conflicts is
-given. To change existing objects, export them as a site with muster export, and use muster apply.
+				long: `Create the objects in a ComodIT directory that don't exist on the server yet. The directory must
+have the layout that muster comodit export writes.
 
-Secrets whose values are not in the directory are named, and not created.`,
+If an object exists and differs, nothing is imported unless you pass --skip-conflicts. To change
+existing objects, export them as a site with muster export, and use muster apply.
+
+Secrets whose values are not in the directory are listed instead of created.`,
 				example: "  muster comodit import ./acme\n  muster comodit import ./acme --org acme-copy\n" +
 					"  muster comodit import ./demo-apps --only applications/wordpress --org acme",
 				flags: func(f *pflag.FlagSet) {
 					onlyFlag(f)
-					f.Bool("skip-conflicts", false, "skip objects that exist and differ")
-					f.Bool("dry-run", false, "only list what would be created")
+					f.Bool("skip-conflicts", false, "skip objects that already exist and differ")
+					f.Bool("dry-run", false, "list what would be created, without creating anything")
 				},
 			},
 			{
 				use:   "export DIR",
-				short: "Write an organization in ComodIT's directory layout",
+				short: "Export an organization in ComodIT's directory layout",
 				run:   exportDirectory,
-				long: `Write an organization in the directory layout of ComodIT's client:
+				long: `Export an organization in the directory layout of ComodIT's client:
 
   definition.json
   applications/APPLICATION/definition.json, files/FILE, trees/TREE/..., thumb, ` + subdirectoriesOf("application") + `
@@ -50,15 +52,18 @@ Secrets whose values are not in the directory are named, and not created.`,
   environments/ENVIRONMENT/definition.json, hosts/HOST/definition.json, applications/APPLICATION.json,
                            platform.json, distribution.json, instance.json
 
-Secret values are omitted and named, unless --with-secrets is given: then only their owner can read the files.
-A directory that is not empty is refused. With --force the directories named above are replaced, and all else, like
-.git, stays. One file that holds a whole organization, with sealed secrets: muster organization export.`,
+Secret values are omitted and listed. If you pass --with-secrets, they are included, and only you
+can read the files.
+
+DIR must be empty unless you pass --force, which replaces the directories above and keeps everything
+else, such as .git. To export a whole organization to one file with encrypted secrets, use
+muster org export.`,
 				example: "  muster comodit export ./acme --org acme\n" +
 					"  muster comodit export ./acme --only applications/web --force",
 				flags: func(f *pflag.FlagSet) {
 					onlyFlag(f)
-					f.Bool("force", false, "replace what an export wrote there before")
-					f.Bool("with-secrets", false, "write the values of secrets, too")
+					f.Bool("force", false, "replace an earlier export in the directory")
+					f.Bool("with-secrets", false, "include the values of secrets")
 				},
 			},
 		},
@@ -96,7 +101,7 @@ func exportDirectory(s *session) error {
 
 	for _, path := range s.list("only") {
 		if len(tree.Only(path).Objects) == 0 {
-			return model.Errorf(model.NotFound, "there is nothing at %s", path)
+			return model.Errorf(model.NotFound, "the organization has no object at %s: check the path in --only", path)
 		}
 	}
 
@@ -142,8 +147,8 @@ func importDirectory(s *session) error {
 	}
 
 	if !s.on("skip-conflicts") && len(conflicts) > 0 {
-		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: "+
-			"pass --skip-conflicts to leave them unchanged",
+		return model.Errorf(model.Conflict, "these objects already exist and differ: %s; nothing was done: pass "+
+			"--skip-conflicts to leave them unchanged",
 			oneLine(strings.Join(conflicts, ", ")))
 	}
 

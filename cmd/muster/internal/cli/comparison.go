@@ -17,7 +17,8 @@ import (
 
 // onlyFlag adds the flag that limits a command to a part of a directory.
 func onlyFlag(f *pflag.FlagSet) {
-	f.StringSlice("only", nil, "only what is at this `PATH` and below it, like applications/web; may be repeated")
+	f.StringSlice("only", nil,
+		"include only the objects at or below this `PATH`, such as applications/web; may be repeated")
 }
 
 // siteDirectory returns the directory of the site in the argument, or else the current directory.
@@ -175,7 +176,8 @@ func (s *session) checkOnly(tree *sitedir.Tree) error {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {
 			return usagef(
-				"--only %s: nothing is described there: specify the path of an object or a collection, like applications/web", path)
+				"--only %s: the directory declares nothing at this path: specify an object or a type of object, such as "+
+					"applications/web or roles", path)
 		}
 	}
 

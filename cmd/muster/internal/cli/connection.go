@@ -121,14 +121,15 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 
 	switch given := s.cmd.Flags().Changed; {
 	case s.hasAPIKey() && (given("user") || given("password-file")):
-		return nil, usagef("an API key is used instead of a user: omit --user and --password-file, " +
-			"or unset MUSTER_API_KEY and MUSTER_API_KEY_FILE")
+		return nil, usagef("both an API key and a user are specified: omit --user and --password-file, or unset " +
+			"MUSTER_API_KEY and MUSTER_API_KEY_FILE")
 	case keyFile != "":
 		cfg.AppKey, err = readSecret(keyFile)
 	case s.hasAPIKey():
 		cfg.AppKey = strings.TrimSpace(s.connectionValue("api-key"))
 	case cfg.User != "" && passwordFile == "":
-		return nil, usagef("specify the password of %s in a file: MUSTER_PASSWORD_FILE or --password-file", cfg.User)
+		return nil, usagef("the password of %s is missing: put it in a file, and set MUSTER_PASSWORD_FILE or pass "+
+			"--password-file", cfg.User)
 	case cfg.User != "":
 		cfg.Password, err = readSecret(passwordFile)
 	default:

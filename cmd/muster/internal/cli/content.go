@@ -20,7 +20,8 @@ func (n noun) editContent() command {
 		verb:  "upload",
 		waits: waitsForAll,
 		flags: func(f *pflag.FlagSet) {
-			f.String("upload", "", "replace the template of one of its files, as `NAME=PATH`; - reads standard input")
+			f.String("upload", "",
+				"replace the template of the file NAME with a local file, as `NAME=PATH`; a PATH of - reads standard input")
 		},
 		writes: true,
 		run:    func(s *session) error { return n.uploadPart(s, "upload", "files.content.set", uploadFile) },
@@ -35,7 +36,8 @@ func (n noun) editTree() command {
 		verb:  "upload",
 		waits: waitsForAll,
 		flags: func(f *pflag.FlagSet) {
-			f.String("upload-tree", "", "replace one of its trees with a directory or a tar or zip archive, as `NAME=PATH`")
+			f.String("upload-tree", "",
+				"replace the file tree NAME with a local directory, or a tar or zip archive, as `NAME=PATH`")
 		},
 		writes: true,
 		run:    func(s *session) error { return n.uploadPart(s, "upload-tree", "trees.content.set", uploadTree) },
@@ -58,7 +60,7 @@ func (n noun) showTree() command {
 		when: "download-tree",
 		raw:  true,
 		flags: func(f *pflag.FlagSet) {
-			f.String("download-tree", "", "print the tree with this `NAME` as a tar.gz archive")
+			f.String("download-tree", "", "print the file tree with this `NAME` as a tar.gz archive")
 		},
 		run: func(s *session) error { return n.downloadPart(s, s.text("download-tree"), "trees.content.show") },
 	}

@@ -15,11 +15,13 @@ func contextCommand() command {
 		use:    "context",
 		short:  "Switch between the logins stored on this machine",
 		plural: "contexts",
-		long: `A context is a stored login: a server, a session and an organization. It has no environment, so it never
-changes the level that a command acts on.`,
+		long: `Switch between the logins stored on this machine. A context is a stored login: a server, a session
+and an organization. To create one, run muster login --context NAME.
+
+A context has no default environment, so it never changes the level that a command acts on.`,
 		example: "  muster context list\n  muster context set --org acme\n  muster context use production",
 		sub: []command{
-			{use: "list", short: "List the contexts, and which is current", access: offline, run: listContexts},
+			{use: "list", short: "List the contexts, and show which one is current", access: offline, run: listContexts},
 			{
 				use:    "use CONTEXT",
 				short:  "Switch to another context",
@@ -31,17 +33,17 @@ changes the level that a command acts on.`,
 			},
 			{
 				use:    "set [CONTEXT]",
-				short:  "Set the organization of a context, by default the current one",
+				short:  "Set the default organization of a context, or of the current context",
 				access: offline,
 				run:    changeContext(setContext),
 				flags: func(f *pflag.FlagSet) {
-					f.String("org", "", "organization of the commands that name none; an empty value removes it")
+					f.String("org", "", "`NAME` of the default organization; an empty value removes the default")
 					mayBeEmpty(f, "org")
 				},
 			},
 			{
 				use:    "delete CONTEXT",
-				short:  "Delete a context; its session remains valid at the server until it expires",
+				short:  "Delete a context from this machine, without ending its session on the server",
 				access: offline,
 				run: changeContext(func(_ *session, all *contexts, name string) error {
 					all.remove(name)

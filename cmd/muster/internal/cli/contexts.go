@@ -79,7 +79,7 @@ func decodeContexts(b []byte) (c contexts, err error) {
 func updateContexts(env func(string) string, change func(all *contexts) error) error {
 	path := contextsFile(env)
 	if path == "" {
-		return usagef("there is no place for the login: set HOME or XDG_CONFIG_HOME")
+		return usagef("cannot store the login, because there is no configuration directory: set HOME or XDG_CONFIG_HOME")
 	}
 
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {

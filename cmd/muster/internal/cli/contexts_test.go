@@ -191,7 +191,7 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 	sh := newShell(t)
 	sh.ok("org create acme")
 	if _, notes, code := sh.run("group add users newt"); code != 0 ||
-		!strings.Contains(notes, "newt is invited, and has to accept with: muster account accept acme") {
+		!strings.Contains(notes, "newt is invited, and must accept by running muster account accept acme") {
 		t.Errorf("%d %s", code, notes)
 	}
 

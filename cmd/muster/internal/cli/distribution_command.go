@@ -17,15 +17,16 @@ func distributionNoun() noun {
 func distributionCommand() command {
 	distributions := distributionNoun()
 	create := distributions.create().withFlags(func(f *pflag.FlagSet) {
-		f.String("flavor", "", "add the settings and the answer file of a flavor: see muster distribution flavors")
+		f.String("flavor", "",
+			"start from the settings and installer answer file of this `FLAVOR`; see muster distribution flavors")
 		annotate(f, namesKind, "flavor", "flavor")
-		f.Bool("default", true, "with --flavor: add the answer file and its parameters")
+		f.Bool("default", true, "with --flavor, add the answer file and its parameters")
 		settingFlag(f)
 	})
 
 	return command{
 		use:    "distribution",
-		short:  "Define the operating systems that new machines get",
+		short:  "Define the operating systems to install on new machines",
 		plural: "distributions",
 		example: "  muster distribution create os --flavor debian\n" +
 			"  muster distribution show os --download preseed.cfg > preseed.cfg\n" +
@@ -38,7 +39,7 @@ func distributionCommand() command {
 			distributions.delete(),
 			{
 				use:     "flavors [FLAVOR]",
-				short:   "List the kinds of distributions, or show the settings that the installer of one takes",
+				short:   "List the operating system flavors, or show the installer settings of one flavor",
 				example: "  muster distribution flavors\n  muster distribution flavors debian -o yaml",
 				run:     showFlavors,
 			},

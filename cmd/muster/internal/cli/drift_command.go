@@ -16,11 +16,11 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const syncHelp = `Without RESOURCE, show the status of a host, as muster host list and the browser do, with the reason.
-A host is in-sync only if its agent is connected, no change is on its way, and each resource was applied, can be
-checked and has not drifted.
+const syncHelp = `Show a host's status and the reason for it. A host is in-sync only if its agent is connected, it has
+no pending changes, and every resource has been applied, can be checked and has not drifted. With -o
+json, the output includes each resource that is not in sync, and the command that repairs it.
 
--o json prints each resource that is not in sync, with the command that repairs it.`
+With RESOURCE, show how that resource differs from its desired state.`
 
 const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a
 drifted file leads from what was applied to the machine. For a file that is not applied, it leads from the machine to
@@ -28,11 +28,12 @@ the desired state. Secrets are masked. The agent is asked for the file, which ne
 recorded in the audit log.
 -o json prints the drift as the agent reported it; muster drift show -o json also has what is not applied.`
 
-const driftListHelp = `Without HOST, list the drift of all hosts, or of those that --selector selects. Equal
-differences are shown once, with their hosts; -o csv and -o wide have a row for each host and resource. Open questions
-and waivers are listed below.
+const driftListHelp = `List the drift on all hosts, or on the hosts that match --selector. Identical differences are
+shown once with their hosts, followed by open questions and waivers. For one row per host and
+resource, pass -o csv or -o wide.
 
-With HOST, list what has drifted on it, cannot be checked or is not applied.
+With HOST, list the resources on that host that have drifted, can't be checked or have not been
+applied. With -o json, this prints only the drift that the agent reported.
 
 ` + diffHelp
 
@@ -41,13 +42,17 @@ func driftCommand() command {
 	return command{
 		use:   "drift",
 		short: "Find and resolve differences between hosts and their desired state",
-		long: "Drift is a difference between a machine and its desired state. " +
-			"Resolve it with reapply, adopt, waive or ask.",
+		long: `Find and resolve drift. Drift is a difference between a host and its desired state, such as a file
+that someone edited by hand. Agents watch for drift continuously.
+
+You can restore the desired state (reapply), keep the change (adopt), tolerate it temporarily
+(waive), or ask someone to decide (ask). To have agents correct drift automatically, see
+muster drift mode --help.`,
 		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1",
 		sub: append(answerCommands(), driftModeCommand(),
 			command{
 				use:      "list [HOST]",
-				short:    "List the drift of all hosts, or of one",
+				short:    "List the drift on all hosts, or on one host",
 				route:    "host.compliance.list",
 				long:     driftListHelp,
 				run:      listDrift,
@@ -57,14 +62,15 @@ func driftCommand() command {
 					"  muster drift list web1 --diff",
 				flags: func(f *pflag.FlagSet) {
 					selectorFlag(f)
-					f.String("by", "", "without HOST: group by resource (the default), host, environment or none")
-					f.String("resource", "", "without HOST: only the resource with this name or id")
-					f.Bool("diff", false, "with HOST: also print the diffs of files")
+					f.String("by", "",
+						"group the drift of several hosts by this `KEY`: resource (the default), host, environment or none")
+					f.String("resource", "", "when listing several hosts, show only the resource with this `NAME` or ID")
+					f.Bool("diff", false, "when listing one host, also print the diffs of its files")
 				},
 			},
 			command{
 				use:     "show HOST [RESOURCE]",
-				short:   "Show whether a host is in sync, or what differs at one resource",
+				short:   "Show whether a host is in sync, or how one resource differs",
 				route:   "host.compliance.list",
 				extra:   1,
 				long:    syncHelp + "\n\n" + diffHelp,
@@ -97,11 +103,12 @@ func showSync(s *session, op client.Op) error {
 func listDrift(s *session) error {
 	switch {
 	case len(s.args) == 0 && s.on("diff"):
-		return usagef("--diff is for one host: specify HOST")
+		return usagef("--diff works for only one host: specify HOST")
 	case len(s.args) == 0:
 		return listFleetDrift(s)
 	case len(s.given("by", "resource")) > 0:
-		return usagef("--by and --resource are for many hosts: pass --selector name:%s instead of HOST", s.args[0])
+		return usagef("--by and --resource apply only to a list of several hosts: pass --selector name:%s "+
+			"instead of HOST", s.args[0])
 	}
 
 	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
@@ -113,7 +120,8 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 	op := client.Op{Name: route}
 	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" {
-		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list",
+		return op, usagef("%q is not a resource ID: specify applications/APPLICATION/TYPE/NAME, as "+
+			"muster drift list prints it",
 			s.args[1])
 	}
 
@@ -129,7 +137,7 @@ func (s *session) noteWaiting(host map[string]string) error {
 	}
 
 	if why := field(parse(doc), "waiting"); err == nil && why != "" {
-		s.note("the host gets no changes: %s", why)
+		s.note("the host is not receiving changes: %s", why)
 	}
 
 	return err
@@ -280,7 +288,7 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	op.Params["file"] = parts[3]
 	var diff spec.FileDiff
 	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
-		s.note("there is no diff of %s: %s", oneLine(id), oneLine(err.Error()))
+		s.note("cannot show the diff of %s: %s", oneLine(id), oneLine(err.Error()))
 		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
 	}
 

@@ -13,18 +13,18 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const driftModeHelp = `Show or set what agents do about drift. MODE is one of:
+const driftModeHelp = `Show or set what agents do when they find drift. MODE is one of:
 
-  report       report it (the default)
-  enforce      report it, and correct it
-  report-only  report it, even if another level says enforce
-  inherit      set no mode on this level
+  report       report the drift (the default)
+  enforce      report the drift, and correct it
+  report-only  report the drift, and never correct it, even if another level says enforce
+  inherit      remove the mode from this level
 
-The most specific level wins: resource, application, host, environment, organization. The flags name the level;
-without any it is the organization. Agents follow within seconds,
-and nothing is applied again.
+You can set a mode on a resource, application, host, environment or organization, and the first of
+these that has a mode takes precedence. Without flags, the command acts on the organization. Agents
+pick up a new mode within seconds, without reapplying anything.
 
-With --host, the command shows the mode of each resource and where it comes from.`
+With --host, the command shows the mode of each resource and where that mode comes from.`
 
 func driftModeCommand() command {
 	return command{
@@ -41,11 +41,13 @@ func driftModeCommand() command {
 		flags: func(f *pflag.FlagSet) {
 			pathFlag(f, "host")
 			pathFlag(f, "env")
-			f.String("app", "", "the application, on all its hosts")
-			f.String("resource", "", "with --app: one of its resources, as COLLECTION/NAME")
-			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")
+			f.String("app", "", "`NAME` of an application, to act on it on all its hosts")
+			f.String("resource", "", "one resource of the application in --app, as `TYPE/NAME`")
+			f.Int("attempts", 0,
+				"`NUMBER` of consecutive corrections after which the agent gives up; 0 inherits it, and the default is 5")
 			f.Duration("backoff", 0,
-				"wait after the first correction, doubled after each additional one; 0 inherits, and the default is 5s")
+				"`DURATION` to wait after the first correction, which doubles after each additional one; 0 inherits it, and the "+
+					"default is 5s")
 		},
 	}
 }
@@ -116,9 +118,9 @@ func (s *session) setDriftRule(level string, show client.Op, patch map[string]an
 func driftLevel(s *session) (string, error) {
 	switch application := s.text("app") != ""; {
 	case application && s.text("host") != "":
-		return "", usagef("pass --app or --host: the mode of an application applies on all its hosts")
+		return "", usagef("the mode of an application applies on all its hosts: pass --app or --host, not both")
 	case application && s.peek("env") != "":
-		return "", usagef("pass --app or --env: the mode of an application applies in all environments")
+		return "", usagef("the mode of an application applies in all environments: pass --app or --env, not both")
 	case application:
 		return "application", nil
 	case s.text("resource") != "":
@@ -141,7 +143,7 @@ func (s *session) driftPatch() (map[string]any, error) {
 			patch["drift"] = mode
 		default:
 			return nil, usagef(
-				"%q is not a drift mode: specify report, enforce, report-only or inherit, and name a host with --host", mode)
+				"%q is not a drift mode: specify report, enforce, report-only or inherit; to select a host, pass --host", mode)
 		}
 	}
 
@@ -253,7 +255,7 @@ func (s *session) printEnforcement(host map[string]string) error {
 		s.note("%s", oneLine(enforcement.Pause.String()))
 		s.noteConfirmation(enforcement)
 	} else if enforcement.Agent == "disconnected" {
-		s.note("the agent is disconnected: it follows the modes that it got last")
+		s.note("the agent is disconnected, so it uses the modes that it last received")
 	}
 
 	if enforcement.LocalPause != "" {

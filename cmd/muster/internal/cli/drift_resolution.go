@@ -16,55 +16,59 @@ import (
 
 const resourceHelp = `
 
-RESOURCE is the id that muster drift list prints, like applications/web/files/site. For one host, its name or path
-is enough.`
+RESOURCE is an ID from muster drift list, such as applications/nginx/files/nginx.conf. For a single
+host, the resource's name or path is enough.`
 
-const adoptHelp = `Make the actual state of a resource its desired state. Without --accept or --yes, this only
-prints a proposal: the diff of the desired state, and the plan for all hosts that it changes. --accept applies
-exactly that proposal, and fails if the machine or the desired state has changed since. muster revert undoes
-it.
+const adoptHelp = `Keep a manual change by making it part of the desired state.
 
-Templates stay templates: edited lines go into the template, and another value of a setting becomes a setting of the
-host. A stopped or started service is overridden on the host. Everything else edits the application.`
+The command first prints a proposal, which shows how the desired state would change and which hosts
+that affects. To apply the proposal, run the command again with --accept and its ID. This fails if
+the machine or the desired state has changed in the meantime. To undo an adoption, run
+muster revert.
 
-const waiveHelp = `Accept drift for a time. It stays visible, but is not enforced, sends no notifications and does
-not count for the state of the host. When the waiver ends, it counts again. If the resource changes further, that
-counts immediately, unless you pass --any.`
+Templates remain templates: edited lines go into the template, and a changed setting value becomes a
+setting on the host. A service that was stopped or started is overridden on that host. Any other
+change edits the application.`
 
-const askHelp = `Ask what to do about drift. The question goes to the notification channels that get drift, and to
-webhooks for question.*. It is repeated until someone reapplies, adopts or waives, or the drift ends. Until then the
-resource is not enforced.`
+const waiveHelp = `Tolerate drift temporarily. Waived drift stays visible, but it isn't corrected, sends no
+notifications and doesn't affect the host's status. It counts as drift again when the waiver ends,
+or as soon as the resource changes again, unless you pass --any.`
+
+const askHelp = `Ask someone what to do about drift. Muster sends the question to the notifications that subscribe to
+drift, and to webhooks for question.* events. It repeats the question until someone reapplies,
+adopts or waives the resource, or the drift goes away. Until then, the agent doesn't correct the
+resource.`
 
 // answerCommands declares the subcommands of "muster drift" that resolve drift, waive it, or ask someone what to do.
 func answerCommands() []command {
 	return []command{
 		{
 			use:   "reapply HOST [RESOURCE]",
-			short: "Restore the desired state",
+			short: "Undo drift by restoring the desired state",
 			route: "host.drift.reapply",
 			extra: 1,
 			waits: waitsForHost,
 			run:   reapplyDrift,
-			long: "Reapply one drifted resource, or all of a host. " +
-				"A waived resource is reapplied only if you name it and its host." + resourceHelp,
-			example: "  muster drift reapply web1\n" +
-				"  muster drift reapply applications/web/files/site -l env:Prod --batch 10%",
+			long: `Undo drift by restoring the desired state of one resource, or of all drifted resources on a host. A
+waived resource is restored only if you specify both the host and the resource.` + resourceHelp,
+			example: `  muster drift reapply web1
+  muster drift reapply applications/nginx/files/nginx.conf -l env:Prod --batch 10%`,
 		},
 		{
 			use:   "adopt HOST RESOURCE",
-			short: "Make the actual state the desired state, after a review",
+			short: "Keep a manual change by making it part of the desired state",
 			long:  adoptHelp + resourceHelp,
 			route: "host.drift.adopt",
 			extra: 1,
 			waits: waitsForAll,
 			flags: adoptFlags,
 			send:  adoptDrift,
-			example: "  muster drift adopt web1 /etc/motd\n" +
-				"  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10%",
+			example: `  muster drift adopt web1 /etc/motd    # prints a proposal and the command that accepts it
+  muster drift adopt web1 /etc/motd --yes --batch 10%`,
 		},
 		{
 			use:     "waive HOST RESOURCE",
-			short:   "Accept drift until a date, with a reason",
+			short:   "Tolerate drift temporarily, and record why",
 			long:    waiveHelp + resourceHelp,
 			route:   "host.drift.waive",
 			extra:   1,
@@ -91,28 +95,29 @@ func answerCommands() []command {
 			long:    askHelp + resourceHelp,
 			route:   "host.drift.ask",
 			extra:   1,
-			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Is this edit to stay?'",
+			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Should we keep this edit?'",
 			request: answerRequest,
 			send:    printAnswered(questionColumns(), "asked about"),
 			flags: func(f *pflag.FlagSet) {
-				f.String("to", "", "who should answer, such as a user or a team; the notification names them")
-				f.StringP("message", "m", "", "the question")
-				f.String("remind", "1d", "time between reminders, from 1m to 30d")
+				f.String("to", "", "`NAME` of the person or team who should answer; it appears in the notification")
+				f.StringP("message", "m", "", "`TEXT` of the question")
+				f.String("remind", "1d", "`DURATION` between reminders, from 1m to 30d")
 			},
 		},
 	}
 }
 
 func adoptFlags(f *pflag.FlagSet) {
-	f.String("accept", "", "apply the proposal with this id")
-	f.Bool("yes", false, "print the proposal and accept it without a review")
+	f.String("accept", "", "apply the proposal with this `ID`")
+	f.Bool("yes", false, "accept the proposal without reviewing it first")
 }
 
 func waiveFlags(f *pflag.FlagSet) {
-	f.String("until", "", "last day of the waiver in UTC, like 2030-03-31, or its end, like 2030-03-31T18:00:00+02:00")
-	f.String("for", "", "instead of --until: its length, like 12h or 7d")
-	f.String("reason", "", "why the drift is acceptable; required")
-	f.Bool("any", false, "also cover other deviations of the resource")
+	f.String("until", "",
+		"`DATE` of the waiver's last day in UTC, such as 2030-03-31, or an exact end, such as 2030-03-31T18:00:00+02:00")
+	f.String("for", "", "`DURATION` of the waiver, such as 12h or 7d, instead of --until")
+	f.String("reason", "", "`TEXT` that explains why the drift is acceptable (required)")
+	f.Bool("any", false, "keep the waiver in effect even if the resource changes again")
 }
 
 func waiverColumns() []column {
@@ -352,8 +357,9 @@ func answerLists() []command {
 			run:   listAnswers("questions.list", questionColumns()),
 			flags: func(f *pflag.FlagSet) {
 				selectorFlag(f)
-				f.String("to", "", "only those for this addressee")
-				f.Bool("all", false, "also those that were closed in the last 7 days, with their answers")
+				f.String("to", "", "with --questions, list only the questions for this `NAME`")
+				f.Bool("all", false,
+					"with --questions, also list the questions that were closed in the last 7 days, with their answers")
 			},
 		},
 	}

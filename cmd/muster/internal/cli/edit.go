@@ -17,12 +17,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-const editHelp = `Change the fields that you pass as flags, and keep the others. With -f, replace the whole object with
-a file, which resets the fields that the file omits.
+const editHelp = `Change the fields that you pass as flags, and keep the other fields. With -f, replace the whole
+object with a file, which resets any fields that the file omits.
 
-Without flags, open the object as YAML in $VISUAL, $EDITOR or vi, and save it when the editor exits. If the server
-refuses the text, the editor opens again with the reason at the top. If someone has changed the object in the meantime,
-nothing is saved, the exit status is 6, and your text remains in a file.`
+Without flags, the command opens the object as YAML in $VISUAL, $EDITOR or vi, and saves it when you
+exit the editor. If the server refuses your edit, the editor opens again with the reason at the top.
+If someone else has changed the object in the meantime, nothing is saved, your edit is kept in a
+file, and the exit status is 6.`
 
 // editInEditor lets the user edit an object as YAML, and sends the result on the condition that the object has not
 // changed on the server. Invalid text reopens the editor with the error at the top. Empty or unchanged text cancels the
@@ -123,7 +124,7 @@ func decodeEdited(text []byte) (*ordered.Object, error) {
 
 	doc, ok := value.(*ordered.Object)
 	if !ok {
-		return nil, usagef("the text must be one object, with a line for each field")
+		return nil, usagef("the text must be one YAML object, with a line such as \"name: web\" for each field")
 	}
 
 	return doc, nil
@@ -147,9 +148,9 @@ func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byt
 			head += "# This is the whole " + n.word + ". "
 		}
 
-		head += "Leave the text unchanged, or empty, to change nothing.\n"
+		head += "To cancel, leave the text unchanged or delete all of it.\n"
 		if fields := n.elsewhere(); len(fields) > 0 {
-			head += "# Not here, as other commands change them: " + strings.Join(fields, ", ") + ".\n"
+			head += "# Use other commands to change these fields: " + strings.Join(fields, ", ") + ".\n"
 		}
 	}
 

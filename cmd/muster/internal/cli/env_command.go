@@ -24,7 +24,8 @@ func envNoun() noun {
 			{
 				name:  "promote-from",
 				field: "promoteFrom",
-				help:  "environment that receives shared changes first, until you run muster promote; \"\" for none",
+				help: "`ENVIRONMENT` that receives shared changes first; they reach this environment only with muster promote; " +
+					"\"\" turns that off",
 			},
 		},
 		flags:    defaultWaveFlags,
@@ -38,17 +39,18 @@ func envCommand() command {
 	show.columns = append(show.columns, defaultWaveColumns()...)
 
 	isolated := envs.editSwitch("isolated",
-		"withhold the organization's secrets unless they are shared with it, until you pass --isolated=false",
+		"withhold the organization's secrets from this environment unless they are shared with it; --isolated=false "+
+			"turns that off",
 		"isolate", "unisolate")
 
 	return command{
 		use:     "env",
-		short:   "Manage environments, with their default waves and gates",
+		short:   "Manage environments such as Staging and Prod, with their waves and approval rules",
 		aliases: []string{"environment", "environments"},
 		plural:  "envs",
-		example: "  muster env create Dev\n" +
-			"  muster env create Test --from Dev\n" +
-			"  muster env edit Prod --batch 10% --max-failures 2",
+		example: `  muster env create Staging
+  muster env create Prod --promote-from Staging
+  muster env edit Prod --batch 10% --max-failures 2`,
 		sub: []command{
 			envs.list(),
 			show,
@@ -58,9 +60,11 @@ func envCommand() command {
 			{
 				use:   "gates [ENVIRONMENT]",
 				short: "Show or set the approvals, maintenance windows and host limit of an environment",
-				long: "Show or set the gates of an environment, which apply to every change. Only administrators change " +
-					"gates, and\n" +
-					"weakening one requires approval.",
+				long: `Show or set an environment's gates, which restrict every change to its hosts. Gates can require a
+second person's approval, allow changes only during maintenance windows, and limit how many hosts
+change at the same time.
+
+Only administrators can change gates, and weakening a gate requires approval.`,
 				example: "  muster env gates Prod\n" +
 					"  muster env gates Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'",
 				route: "environments.update",
@@ -73,8 +77,8 @@ func envCommand() command {
 
 // defaultWaveFlags adds the flags that set the default waves of an organization or an environment.
 func defaultWaveFlags(f *pflag.FlagSet) {
-	f.String("batch", "", "by default, change its hosts in waves of this `SIZE`: 5, 10% or all")
-	f.Int("max-failures", 1, "with --batch: by default, start no more waves once this many hosts have failed")
+	f.String("batch", "", "default `SIZE` of the waves in which its hosts change, such as 5, 10% or all")
+	f.Int("max-failures", 1, "default `NUMBER` of failed hosts that stops a rollout; requires --batch")
 	annotate(f, flagOfBody, "", "batch", "max-failures")
 }
 
@@ -132,10 +136,13 @@ func environmentGates(s *session) error {
 // gateFlags adds the flags that set the gates of an environment.
 func gateFlags(f *pflag.FlagSet) {
 	f.String("approval-above", "",
-		"a second person approves when one changes more than `N` hosts in an hour; 0 also covers sessions; none removes it")
-	f.String("max-hosts", "", "at most this `SIZE` of hosts is in progress across all rollouts: 5, 25% or none")
+		"require approval when one person changes more than `N` hosts in an hour; 0 also covers SSH sessions; none "+
+			"removes the gate")
+	f.String("max-hosts", "",
+		"`LIMIT` on the hosts that change at the same time across all rollouts, such as 5 or 25%; none removes the gate")
 	f.StringArray("window", nil,
-		"changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
+		"start changes only during this maintenance `WINDOW`, such as 'sat 02:00-06:00 Europe/Brussels'; may be repeated; "+
+			"none removes all windows")
 }
 
 // changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),

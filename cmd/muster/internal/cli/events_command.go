@@ -22,19 +22,19 @@ const followWait = 30 * time.Second
 func eventsCommand() command {
 	return command{
 		use:   "events",
-		short: "List what was created, updated and deleted, or follow it",
+		short: "List or follow the creation, update and deletion of objects",
 		run:   printEvents,
-		long: `What was created, updated and deleted: who did it, when, and the path of the object. It shows one
-organization, or with --all-orgs all of them. The cluster keeps some ten thousands of events, and
-deletes the oldest first.
+		long: `List the objects that were created, updated and deleted, with who did it and when. The cluster keeps
+a limited number of events, and deletes the oldest first. For a longer history, use muster audit.
 
---follow continues until it is stopped, even if a node fails. Each event has a cursor; --after continues
-after it, on any node. If the cursor is too old, or from before a restore, the error says how to continue.`,
+With --follow, the command keeps printing events until you stop it, even if a node fails. Each event
+has a cursor, which you can pass to --after to continue from there on any node. If the cursor is too
+old or from before a restore, the error explains how to continue.`,
 		example: "  muster events --org acme\n  muster events --follow --after now\n" +
 			"  muster events --follow -o json --after 1700000000000-42-1",
 		flags: func(f *pflag.FlagSet) {
-			f.Bool("follow", false, "go on with what happens next; with -o json one object a line")
-			f.String("after", "", "only those after this cursor; now begins with the next")
+			f.Bool("follow", false, "keep printing new events; with -o json, print one object per line")
+			f.String("after", "", "list only the events after this `CURSOR`; now starts with the next event")
 			f.Bool("all-orgs", false, "show the events of all organizations; for cluster administrators")
 		},
 		variants: []command{{
@@ -42,8 +42,8 @@ after it, on any node. If the cursor is too old, or from before a restore, the e
 			in:   []string{"env", "host"},
 			run:  listLog,
 			flags: func(f *pflag.FlagSet) {
-				f.String("log", "", "list another log instead: agent (what agents reported), notification (who was notified) "+
-					"or other")
+				f.String("log", "",
+					"list this `LOG` instead: agent (what agents reported), notification (who was notified) or other")
 			},
 		}},
 	}

@@ -10,11 +10,12 @@ import (
 func exportCommand() command {
 	return command{
 		use:   "export [DIR]",
-		short: "Write an organization's configuration as a new site",
-		long: `Write an organization to an empty directory as a site: muster.yaml, and a file or directory for each
-application, platform and distribution. Secrets are omitted and named.
+		short: "Export an organization's configuration as a new site",
+		long: `Export an organization's configuration to an empty directory as a site. The site consists of
+muster.yaml and a file or directory for each application, platform and distribution. Secrets are
+omitted and listed. DIR defaults to the current directory.
 
-To move a whole organization to another cluster, with its secrets, use muster org export.`,
+To move a whole organization to another cluster, including its secrets, use muster org export.`,
 		example: "  muster export ./site --org acme",
 		run: func(s *session) error {
 			dir := cmp.Or(strings.Join(s.args, ""), ".")

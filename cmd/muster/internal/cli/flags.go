@@ -116,7 +116,7 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	})
 	switch {
 	case len(v.given) > 1 && !isRepeatable(v.Value):
-		return usagef("--%s is given more than once, and takes one value: pass it once", f.Name)
+		return usagef("--%s was passed more than once, but takes only one value: pass it once", f.Name)
 	case f.Name == "check" && !empty && looksLikeAnsibleCheck(v.given[0]):
 		return usagef("--check takes the command of a health check, not %q: to preview a change, pass --dry-run",
 			v.given[0])
@@ -159,5 +159,5 @@ func (s *session) noteUnusedFlags() {
 
 // showSecretsFlag adds --show-secrets. Without it, secrets in responses are masked.
 func showSecretsFlag(f *pflag.FlagSet) {
-	f.Bool("show-secrets", false, "print secrets instead of masks; the audit log records it")
+	f.Bool("show-secrets", false, "print secrets in plaintext instead of masking them; this is recorded in the audit log")
 }

@@ -16,7 +16,6 @@ import (
 
 // Annotations of flags.
 const (
-	flagNeeded    = "needed"  // the flag is required, so generated examples include it
 	flagSection   = "section" // the heading under which the help lists the flag
 	flagOfVariant = "variant" // the flag only selects a variant, and only if it is true
 	flagOwners    = "owners"  // the flags that select the variants that take this flag
@@ -72,7 +71,6 @@ func (c command) allFlags() *pflag.FlagSet {
 	for _, variant := range c.allVariants() {
 		variant.ownFlags().VisitAll(func(f *pflag.Flag) {
 			if all.Lookup(f.Name) == nil {
-				delete(f.Annotations, flagNeeded)
 				all.AddFlag(f)
 			}
 
@@ -129,9 +127,6 @@ func (c command) addScopeFlags(f *pflag.FlagSet) {
 		}
 
 		pathFlag(f, param)
-		if param != "env" {
-			annotate(f, flagNeeded, "", kindOfParam(param).flag)
-		}
 	}
 
 	if c.takesHost() && f.Lookup("host") == nil {
@@ -159,14 +154,15 @@ func pathFlag(f *pflag.FlagSet, param string) {
 func (c command) addWaitFlags(f *pflag.FlagSet, hasAction bool) {
 	switch {
 	case c.waits == waitsOnRequest:
-		f.Bool("follow", false, "show the progress until it ends or stops")
+		f.Bool("follow", false, "keep showing the progress until the work finishes or stops")
 	case c.waits != waitsNot || hasAction:
 		f.Bool("detach", false, "return immediately instead of waiting for the hosts")
 	default:
 		return
 	}
 
-	f.Duration("timeout", cmp.Or(c.timeout, defaultTimeout), "how long to wait")
+	f.Duration("timeout", cmp.Or(c.timeout, defaultTimeout),
+		"stop waiting after this `DURATION`; the work continues on the server")
 }
 
 // addWriteFlags adds the flags that preview, schedule or force a change, as far as the route supports them.
@@ -180,9 +176,9 @@ func (c command) addWriteFlags(f *pflag.FlagSet, route spec.Route) {
 		return c.writes || slices.ContainsFunc(params, func(p spec.Param) bool { return p.Name == name })
 	}
 
-	f.Bool("dry-run", false, "show what would change on which hosts, and change nothing")
+	f.Bool("dry-run", false, "show what would change on each host, without changing anything")
 	if supports(spec.ParamPlan) {
-		f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
+		f.String("plan", "", "proceed only if the plan still matches the one that --dry-run printed with this `ID`")
 		annotate(f, flagSection, rolloutSection, "plan")
 	}
 
@@ -198,7 +194,8 @@ const flagOfWrites = "writes"
 // environments.
 func schedulingFlags(f *pflag.FlagSet) {
 	f.String(spec.ParamEmergency, "",
-		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
+		"bypass approvals and all other gates for this `REASON`; only administrators can, and it is audited and "+
+			"sends a notification")
 	annotate(f, flagSection, rolloutSection, spec.ParamEmergency)
 
 	// For a workflow, --at is the time of its run.
@@ -207,7 +204,7 @@ func schedulingFlags(f *pflag.FlagSet) {
 	}
 
 	f.String(spec.ParamAt, "",
-		"store the request, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
+		"schedule the change for this `TIME` in the next 7 days, such as 22:30, 'sat 02:00' or '2026-01-31 02:00'")
 	annotate(f, flagOfWrites, "", spec.ParamAt)
 	annotate(f, flagSection, rolloutSection, spec.ParamAt)
 }
@@ -235,9 +232,11 @@ func (s *session) writeParameters() (url.Values, error) {
 // waveFlags adds the flags that make a change reach its hosts in waves.
 func waveFlags(f *pflag.FlagSet) {
 	limitFlags(f)
-	f.String("canary", "", "change this `HOST` (or ENVIRONMENT/HOST) first, and stop if it fails")
-	f.String("check", "", "a host succeeds only when this shell `COMMAND` does there; it is repeated for up to 5 minutes")
-	f.String("soak", "", "then watch the host for this `DURATION`, like 10m, and check it again")
+	f.String("canary", "", "change this `HOST` first, and stop the rollout if it fails")
+	f.String("check", "",
+		"health check: a shell `COMMAND` to run on each host after the change; it is retried for up to 5 minutes")
+	f.String("soak", "",
+		"watch each host for this `DURATION` after its health check, such as 10m, and then check it again")
 	annotate(f, flagSection, rolloutSection, waveFlagNames()...)
 }
 
@@ -245,8 +244,9 @@ func waveFlags(f *pflag.FlagSet) {
 func waveFlagNames() []string { return []string{"batch", "max-failures", "canary", "check", "soak"} }
 
 func limitFlags(f *pflag.FlagSet) {
-	f.String("batch", "", "change hosts in waves of this `SIZE`: 5, 10% or all; see muster rollout --help")
-	f.Int("max-failures", 1, "start no more waves once this many hosts have failed")
+	f.String("batch", "", "change the hosts in waves of this `SIZE`, such as 5, 10% or all (default: the waves of the "+
+		"environment or organization, or else all)")
+	f.Int("max-failures", 1, "stop starting new waves when this `NUMBER` of hosts has failed")
 }
 
 // waves returns the parameters of the wave flags that were passed, unless the command stores them in an object.
@@ -267,13 +267,15 @@ func fileFlag(help string) func(f *pflag.FlagSet) {
 }
 
 // limitFlag adds --limit, which requestNewest reads.
-func limitFlag(f *pflag.FlagSet) { f.Int("limit", 50, "how many, up to 1000") }
+func limitFlag(f *pflag.FlagSet) {
+	f.Int("limit", 50, "maximum `NUMBER` of entries to list, up to 1000")
+}
 
 // requestNewest requests as many records as --limit says, newest first.
 func requestNewest(s *session, op *client.Op) error {
 	limit, err := s.cmd.Flags().GetInt("limit")
 	if err == nil && (limit < 1 || limit > 1000) {
-		err = usagef("--limit %d: specify 1 to 1000", limit)
+		err = usagef("--limit %d is out of range: specify a number from 1 to 1000", limit)
 	}
 
 	op.Query.Set("order", "newest")

@@ -112,8 +112,10 @@ func groupCommand() command {
 		return command{
 			use:   verb + " GROUP USER",
 			short: short,
-			long: short + ". Without --env or --host, this acts on the whole organization.\n" +
-				"These are the groups:\n" + groupsHelp(),
+			long: short + `. Without --env or --host, this acts on the whole organization.
+
+These are the groups:
+` + groupsHelp(),
 			route: "groups.update",
 			level: groupLevel,
 			in:    []string{"env", "host"},
@@ -146,11 +148,16 @@ func groupCommand() command {
 	}
 
 	return command{
-		use:     "group",
-		short:   "Grant permissions by adding users to groups",
-		long:    "--env or --host selects the level of a group. Without them, the level is the organization.",
-		plural:  "groups",
-		example: "  muster group list\n  muster group add users anna\n  muster group remove admin ben --env Dev",
+		use:   "group",
+		short: "Grant permissions by adding users to groups",
+		long: `Grant permissions by adding users to groups. Every organization, environment and host has the same
+groups: see muster help permissions. To group hosts, use labels and roles instead.
+
+These commands act on the organization unless you pass --env or --host.`,
+		plural: "groups",
+		example: `  muster group list
+  muster group add readonly anna
+  muster group add deployers anna --env Staging`,
 		sub: []command{
 			listGroupsCommand(),
 			change("add", "Add a user to a group", func(users []member, user member) ([]member, error) {
@@ -162,14 +169,15 @@ func groupCommand() command {
 			}),
 			change("remove", "Remove a user from a group", func(users []member, user member) ([]member, error) {
 				if !slices.Contains(users, user) {
-					return nil, model.Errorf(model.NotFound, "%q is not in the group", user.Username)
+					return nil, model.Errorf(model.NotFound, "%q is not in the group: check the name, --env and --host with "+
+						"muster group list --all", user.Username)
 				}
 
 				return slices.DeleteFunc(users, func(u member) bool { return u == user }), nil
 			}),
 			{
 				use:     "confirm ID",
-				short:   "Add an invited user to the groups, although the account is newer than the invitation",
+				short:   "Confirm the invitation of a user whose account was created after the invitation",
 				example: "  muster group list --invitations\n  muster group confirm 4F1A",
 				route:   "invitations.confirm",
 				variants: []command{{
@@ -192,8 +200,8 @@ func noteInvited(s *session, show client.Op, name string) error {
 	}
 
 	if slices.ContainsFunc(now.Users, func(u model.User) bool { return u.Username == name && u.Invited }) {
-		s.note("%s is invited, and has to accept with: muster account accept %s. Check the spelling: "+
-			"nobody can tell you whether there is such a user.", name, now.Organization)
+		s.note("%s is invited, and must accept by running muster account accept %s. Check the spelling, because Muster "+
+			"does not reveal whether the user exists.", name, now.Organization)
 	}
 
 	return nil
@@ -202,7 +210,7 @@ func noteInvited(s *session, show client.Op, name string) error {
 func listGroupsCommand() command {
 	return command{
 		use:     "list [GROUP]",
-		short:   "List the groups of a level with their members, or show one",
+		short:   "List the groups and their members",
 		example: "  muster group list\n  muster group list admin --env Prod\n  muster group list --all",
 		aliases: []string{"show"},
 		in:      []string{"env", "host"},
@@ -218,7 +226,7 @@ func listGroupsCommand() command {
 			{
 				when:  "all",
 				use:   "list",
-				short: "include the levels below, and omit the groups without members",
+				short: "also list the groups of environments and hosts, and omit empty groups",
 				route: "groups.tree.show",
 				level: groupLevel,
 				in:    []string{"env", "host"},

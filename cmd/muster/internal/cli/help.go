@@ -11,6 +11,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// helpWidth is the column at which the help of flags is wrapped.
+const helpWidth = 120
+
 // setHelp installs the help of all commands. order has the names of the top-level commands in the order of the help.
 func setHelp(root *cobra.Command, order []string) {
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
@@ -42,7 +45,7 @@ func overview(root *cobra.Command, order []string) string {
 	slices.SortStableFunc(commands, func(a, b *cobra.Command) int { return position(a) - position(b) })
 
 	var b strings.Builder
-	b.WriteString("Muster keeps hosts in their desired state.\n")
+	b.WriteString("Muster keeps hosts in their desired state. New to Muster? Run muster help getting-started.\n")
 	for _, group := range root.Groups() {
 		writeCommands(&b, group.Title, slices.DeleteFunc(slices.Clone(commands), func(cmd *cobra.Command) bool {
 			return cmd.GroupID != group.ID
@@ -58,7 +61,7 @@ func overview(root *cobra.Command, order []string) string {
 
 	writeFlags(&b, globalSection, globalFlags())
 	fmt.Fprintf(&b, "\nHelp topics: %s\n", strings.Join(topics, ", "))
-	b.WriteString("Try it out with muster dev. See also muster help COMMAND|TOPIC.\n")
+	b.WriteString("For details and examples, run muster help COMMAND|TOPIC. To try it out, run muster dev.\n")
 	return b.String()
 }
 
@@ -112,6 +115,6 @@ func writeFlags(b *strings.Builder, heading string, all *pflag.FlagSet) {
 	})
 
 	if flags.HasAvailableFlags() {
-		fmt.Fprintf(b, "\n%s:\n%s", heading, flags.FlagUsages())
+		fmt.Fprintf(b, "\n%s:\n%s", heading, flags.FlagUsagesWrapped(helpWidth))
 	}
 }

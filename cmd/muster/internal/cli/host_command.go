@@ -27,9 +27,12 @@ func hostNoun() noun {
 		fields: []fieldFlag{
 			descriptionField(),
 			driftField(),
-			{name: "app", field: "applications", help: "application to install; may be repeated", list: true, createOnly: true},
-			{name: "platform", field: "platform", help: "platform that creates its machine", createOnly: true},
-			{name: "distribution", field: "distribution", help: "distribution that its machine runs", createOnly: true},
+			{name: "app", field: "applications", help: "`NAME` of an application to install; " +
+				"may be repeated", list: true, createOnly: true},
+			{name: "platform", field: "platform", help: "`NAME` of the platform that creates the " +
+				"host's machine", createOnly: true},
+			{name: "distribution", field: "distribution", help: "`NAME` of the distribution to install on the " +
+				"host's machine", createOnly: true},
 		},
 	}
 }
@@ -41,14 +44,23 @@ func hostCommand() command {
 
 	create := hosts.create().withFlags(settingFlag)
 	create.waits = waitsForAll
+	create.long = `Create a host that has no machine yet. You can then create its machine with muster machine provision.
+
+You don't need this command for a server that already exists. Run muster token create instead, and
+the host is created when the server enrolls.`
 
 	remove := hosts.delete()
 	remove.use = "delete HOST..."
 
 	return command{
 		use:    "host",
-		short:  "Find, inspect, label and pause hosts",
+		short:  "List, inspect, label and pause the servers that Muster manages",
 		plural: "hosts",
+		long: `List, inspect, label and pause hosts. A host is a server that Muster manages through an agent, and
+belongs to one environment.
+
+To add existing servers, run muster token create. To choose what is installed on them, label them
+and see muster role --help.`,
 		example: "  muster host list\n" +
 			"  muster host label web1 tier=web\n" +
 			"  muster host timeline web1",
@@ -76,39 +88,41 @@ func hostCommand() command {
 			hostServiceCommand(),
 			{
 				use:   "pause HOST...",
-				short: "Pause hosts, so that their changes wait and their drift is not corrected",
+				short: "Pause hosts, so that they receive no changes and their drift is not corrected",
 				route: "hosts.pause",
-				long: "Pause hosts. A paused host gets no changes until the pause expires, or until muster host resume. " +
-					"A change that has\n" +
-					"started ends first, and drift is still reported, but not corrected. " +
-					"The command waits until the agent confirms that, and\n" +
-					"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
-				example: "  muster host pause web1 --for 2h --reason 'new disks'\n" +
-					"  muster host pause -l label.rack:7 --for 30m",
+				long: `Pause hosts while you work on them. A paused host receives no changes until the pause expires or you
+run muster host resume. A change that has already started finishes first. Drift is still reported,
+but not corrected.
+
+The command waits for the agent to confirm the pause, and warns you if it doesn't. To suspend a
+virtual machine instead, use muster machine pause.`,
+				example: `  muster host pause web1 --for 2h --reason 'Replacing a disk'
+  muster host pause -l rack=7 --for 30m`,
 				send: pauseHost,
 				flags: func(f *pflag.FlagSet) {
-					f.Duration("for", time.Hour, "length of the pause, up to 30d")
+					f.Duration("for", time.Hour, "`DURATION` of the pause, up to 30d")
 					f.Lookup("for").Value = daysValue{f.Lookup("for").Value}
-					f.String("reason", "", "what others read while their changes wait")
+					f.String("reason", "", "`TEXT` that tells others why the host is paused")
 				},
 				request: func(s *session, op *client.Op) error {
 					op.Body = model.HostAction{For: s.text("for"), Reason: s.text("reason")}
 					return nil
 				},
 			},
-			{use: "resume HOST...", short: "End the pause of hosts", route: "hosts.resume"},
+			{use: "resume HOST...", short: "Resume paused hosts, so that they receive changes again", route: "hosts.resume"},
 			{
 				use:   "reapply HOST [APPLICATION FILE]",
-				short: "Apply the whole desired state again, or one file",
+				short: "Apply a host's whole desired state again, or one file",
 				route: "host.applications.files.update",
 				waits: waitsForHost,
 				run:   reapplyHost,
-				long: "Apply the whole desired state again, or write one file again, whether or not drift was reported.\n" +
-					"To restore only what has drifted, use muster drift reapply.",
+				long: `Apply a host's whole desired state again, or write one file again, even if no drift was reported. To
+restore only the resources that have drifted, use muster drift reapply.`,
 				example: "  muster host reapply web1\n  muster host reapply web1 nginx nginx.conf --dry-run\n" +
 					"  muster host reapply -l state:not-applied --batch 5",
 				variants: []command{
-					packageVariant("host.applications.packages.install", "reapply HOST", "install only this `PACKAGE` of --app"),
+					packageVariant("host.applications.packages.install", "reapply HOST", "install only this `PACKAGE` of the "+
+						"application in --app"),
 				},
 			},
 		},
@@ -118,9 +132,11 @@ func hostCommand() command {
 // cloneHostVariant declares "muster host create --from".
 func cloneHostVariant() command {
 	return command{
-		when:  "from",
-		run:   cloneHost,
-		flags: func(f *pflag.FlagSet) { f.String("from", "", "copy this `HOST` within its environment") },
+		when: "from",
+		run:  cloneHost,
+		flags: func(f *pflag.FlagSet) {
+			f.String("from", "", "create it as a copy of this `HOST`, in the same environment")
+		},
 		route: "hosts.clone",
 	}
 }
@@ -323,7 +339,8 @@ func reappliedFile(s *session) (string, error) {
 	case 1:
 		return "", nil
 	case 2:
-		return "", usagef("which file of %s? specify APPLICATION FILE, or neither for the whole desired state", s.args[1])
+		return "", usagef("the file of application %s is missing: specify both APPLICATION and FILE, or neither to "+
+			"reapply everything", s.args[1])
 	}
 
 	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil

@@ -16,11 +16,12 @@ import (
 func hostFactsCommand() command {
 	return command{
 		use:   "facts HOST",
-		short: "Show the facts of a host, or review the facts that wait for approval",
-		long: `Show what a host's agent reports about its system, hardware and addresses.
+		short: "Show a host's facts, or review the facts that are waiting for approval",
+		long: `Show the facts that a host's agent reports about its operating system, hardware and addresses.
 
-A machine can report any name and any facts. If they would deliver a secret that is new to its host, the host keeps its
-earlier facts until someone with the deploy permission reviews and approves them.`,
+A machine can report any name and any facts. If new facts would give the host a secret that it
+doesn't have yet, the host keeps its previous facts until someone with the deploy permission reviews
+and approves the new ones.`,
 		example: `  muster host facts web1
   muster host facts Prod/db2 --review
   muster host facts Prod/db2 --approve 5c1e9a07b2d43f605c1e9a07b2d43f60`,
@@ -36,12 +37,13 @@ earlier facts until someone with the deploy permission reviews and approves them
 		variants: []command{
 			{
 				when:  "review",
-				short: "show the facts that wait for approval",
+				short: "show the facts that are waiting for approval instead",
 				route: "host.facts.review.show",
 				send:  printFactReview,
 			},
-			decideFacts("approve", "approve the facts of this `REVIEW`, and deliver their secrets", waitsForHost),
-			decideFacts("reject", "reject the facts of this `REVIEW`; the host keeps its earlier ones", waitsNot),
+			decideFacts("approve", "approve the facts in this `REVIEW`, and deliver the secrets that "+
+				"depend on them", waitsForHost),
+			decideFacts("reject", "reject the facts in this `REVIEW`, so that the host keeps its previous facts", waitsNot),
 		},
 	}
 }

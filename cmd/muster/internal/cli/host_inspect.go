@@ -9,12 +9,13 @@ import (
 func hostInspectCommand() command {
 	return command{
 		use:   "inspect HOST PATH [NAME]",
-		short: "Print a file of a host, or the current state of one of its resources",
-		long: `Ask the host's agent for the file at an absolute PATH. Files may contain secrets, so this requires permission
-to read them, and the audit log records it. The limit is 8 MiB.
+		short: "Print a file from a host, or the current state of one resource",
+		long: `Print the file at an absolute PATH on a host, up to 8 MiB. Files can contain secrets, so this
+requires the shell permission and is recorded in the audit log.
 
-With a resource type instead of PATH, and the NAME of a resource, print the state that the agent observes. The type
-hosts has cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform and uptime.`,
+To print the current state of a resource instead, specify its type as PATH, followed by its NAME.
+The type hosts provides cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform and
+uptime.`,
 		example: `  muster host inspect web1 /etc/nginx/nginx.conf
   muster host inspect web1 services nginx
   muster host inspect web1 hosts uptime`,

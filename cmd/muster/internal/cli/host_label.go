@@ -11,12 +11,14 @@ import (
 
 func hostLabel() command {
 	return command{
-		use:     "label HOST LABEL...",
-		short:   "Set labels (KEY=VALUE) or remove them (KEY-); the others remain",
-		route:   "hosts.update",
-		extra:   1,
-		waits:   waitsForAll,
-		example: "  muster host label web1 role=web,zone=eu-1\n  muster host label web1 zone-",
+		use:   "label HOST LABEL...",
+		short: "Add labels to a host (KEY=VALUE), or remove them (KEY-)",
+		route: "hosts.update",
+		extra: 1,
+		waits: waitsForAll,
+		example: `  muster host label web1 tier=web zone=eu-1
+  muster host label web1 zone-
+  muster host label -l 'web*' tier=web --dry-run`,
 		send: func(s *session, op client.Op) error {
 			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
 				op, func(old model.Host) (any, error) {
@@ -40,7 +42,7 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 		} else if key, ok := strings.CutSuffix(change, "-"); ok {
 			delete(labels, key)
 		} else {
-			return nil, usagef("label %q: specify KEY=VALUE, like role=web", change)
+			return nil, usagef("%q is not a label: specify KEY=VALUE, such as tier=web, or KEY- to remove a label", change)
 		}
 	}
 

@@ -15,21 +15,26 @@ func hostListCommand() command {
 		run:     listHosts,
 		secrets: true,
 		forms:   []string{formAnsible, formPrometheus},
-		long: "List the hosts that a selector matches in the whole organization, the most urgent first: " +
-			"see muster help selectors.\n" +
-			"With --env and no selector, -o json and -o yaml print\n" +
-			"the full documents of the hosts. -o wide adds ComodIT's state to the status.\n\n" +
-			"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: " +
-			"see docs/how-to/integrations.md.",
-		example: "  muster host list 'app:web env:prod -state:in-sync'\n" +
-			"  muster host list 'package.openssl<3.0.15' -o " +
-			"csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
-			"  muster host list env:prod -o ansible\n  muster host list app:node-exporter -o prometheus --port 9100",
+		long: `List the hosts in the organization, starting with the ones that most need attention. To filter them,
+specify a selector: see muster help selectors.
+
+-o wide adds more columns, including ComodIT's state. With --env and no selector, -o json and -o
+yaml print each host's full definition.
+
+-o ansible prints an Ansible inventory, and -o prometheus prints targets for Prometheus's file_sd.
+For details, see docs/how-to/integrations.md.`,
+		example: `  muster host list
+  muster host list 'role:web env:Prod -state:in-sync'
+  muster host list 'package.openssl<3.0.15' -o csv
+  muster host list --sort -lastChange --limit 10
+  muster host list env:Prod -o ansible
+  muster host list app:node-exporter -o prometheus --port 9100`,
 		flags: func(f *pflag.FlagSet) {
 			selectorFlag(f)
-			f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
-			f.Int("limit", 0, "maximum number of hosts to list")
-			f.Int("port", spec.DefaultTargetPort, "with -o prometheus: the port of the targets")
+			f.String("sort", "",
+				"sort by this `KEY`: a selector key, lastChange or since; -KEY reverses the order (default: state)")
+			f.Int("limit", 0, "maximum `NUMBER` of hosts to list")
+			f.Int("port", spec.DefaultTargetPort, "`PORT` of the targets that -o prometheus prints")
 		},
 		variants: []command{
 			{

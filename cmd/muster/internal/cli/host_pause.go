@@ -30,7 +30,7 @@ func pauseHost(s *session, op client.Op) error {
 	for deadline := time.Now().Add(confirmTimeout); ; {
 		enforcement, err := s.enforcement(op.Params)
 		if err != nil {
-			return fmt.Errorf("the host is paused, but whether its agent knows that is unknown: %w", err)
+			return fmt.Errorf("the host is paused, but Muster could not check whether its agent has received the pause: %w", err)
 		}
 
 		// Also stop if no confirmation can come: the pause has ended, or the agent is not connected.
@@ -95,9 +95,9 @@ func (s *session) checkPause(ctx context.Context, org, name string) (askAgain, w
 
 func (s *session) noteUnconfirmedPauses(hosts []string) {
 	if len(hosts) > 0 {
-		s.note("warning: no confirmation of the pause from %d of the agents, "+
-			"which may still correct what is enforced: %.2000s", len(hosts), oneLine(strings.Join(hosts, ", ")))
-		s.note("  before you work on such a machine, run there: muster-agent pause --for %s", s.text("for"))
+		s.note("warning: %d of the agents have not confirmed the pause, and may still correct "+
+			"drift: %.2000s", len(hosts), oneLine(strings.Join(hosts, ", ")))
+		s.note("  before you work on one of these machines, run this on it: muster-agent pause --for %s", s.text("for"))
 	} else if s.tabular() {
 		s.note("all agents have confirmed the pause")
 	}
@@ -109,8 +109,8 @@ func (s *session) noteConfirmation(e model.Enforcement) {
 	case e.PauseConfirmed && s.tabular():
 		s.note("the agent has confirmed the pause")
 	case !e.PauseConfirmed && e.Pause != nil && e.Agent != "none":
-		s.note("warning: the agent has not confirmed the pause, and still corrects what is enforced; "+
-			"before you work on the machine, "+
-			"run there: muster-agent pause --for %s", max(time.Until(e.Pause.Until).Round(time.Minute), time.Minute))
+		s.note("warning: the agent has not confirmed the pause, and may still correct drift; before you work on the "+
+			"machine, run this on it: muster-agent pause --for %s",
+			max(time.Until(e.Pause.Until).Round(time.Minute), time.Minute))
 	}
 }

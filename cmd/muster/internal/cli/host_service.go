@@ -13,13 +13,13 @@ func hostServiceCommand() command {
 		sub: []command{
 			{
 				use:   "restart HOST APPLICATION SERVICE",
-				short: "Restart a service",
+				short: "Restart one of an application's services",
 				route: "host.applications.services.restart",
 				waits: waitsForHost,
 			},
 			{
 				use:   "update HOST APPLICATION SERVICE",
-				short: "Bring a service into its desired state",
+				short: "Restore a service to its desired state",
 				route: "host.applications.services.update",
 				waits: waitsForHost,
 			},
@@ -37,17 +37,20 @@ func hostServiceCommand() command {
 			},
 			{
 				use:     "configure HOST APPLICATION",
-				short:   "Change which services of an application run on it",
+				short:   "Choose which of an application's services run on a host",
 				route:   "host.applications.update",
 				waits:   waitsForHost,
 				columns: columns("APPLICATION", "application", "SERVICES", "services"),
 				flags: func(f *pflag.FlagSet) {
-					fileFlag("document in JSON or YAML; - reads standard input")(f)
-					f.Bool("force", false, "apply all its resources, with the latest facts even if they remove some; for one host")
+					fileFlag("YAML or JSON `FILE` with content such as services: [{name: nginx, enabled: true}]; - reads " +
+						"standard input")(f)
+					f.Bool("force", false, "apply all of the application's resources with the latest facts, even if that removes "+
+						"resources; works on only one host")
 				},
 				request: func(s *session, op *client.Op) (err error) {
 					if s.text("file") == "" && !s.on("force") {
-						return usagef("which document? pass -f FILE, with services: [{name: NAME, enabled: true}]")
+						return usagef("the list of services is missing: pass -f FILE, with content such as services: [{name: nginx, " +
+							"enabled: true}]")
 					}
 
 					op.Strict = true

@@ -19,21 +19,23 @@ const followInterval = time.Second
 func timelineCommand() command {
 	return command{
 		use:   "timeline HOST",
-		short: "Show what happened to a host: edits, changes, patches, commands, sessions, drift, refusals",
+		short: "Show a host's history of edits, changes, patches, commands, sessions and drift",
 		route: "host.timeline.show",
 		send:  printTimeline,
-		long: `Show everything that happened to a host in the last 400 days, and who did it. That includes the edits of its
-environment, organization and applications that reached it. The timeline stays available after the host is deleted. If
-the name is in use again, pass the old host's --id from muster host list --deleted.`,
+		long: `Show everything that happened to a host in the last 400 days, and who did it. This includes the
+edits to its environment, organization and applications that reached the host.
+
+The timeline remains available after the host is deleted. If a new host has the same name, look up
+the old host's ID with muster host list --deleted, and pass it to --id.`,
 		example: "  muster host timeline web1 --since yesterday\n  muster host timeline web1 --follow\n" +
 			"  muster host timeline web1 --kind drift",
 		flags: func(f *pflag.FlagSet) {
-			f.Bool("follow", false, "keep printing what happens, until interrupted")
-			f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
-			f.String("until", "", "before this time")
-			f.String("kind", "", "only entries of this kind: "+strings.Join(spec.TimelineKinds(), ", "))
-			f.String("id", "", "show the host with this ID, even if another host has its name now")
-			f.Int("limit", 200, "how many of the newest entries, up to 1000")
+			f.Bool("follow", false, "keep printing new entries until you press Ctrl-C")
+			f.String("since", "", "show only entries after this `TIME`, such as yesterday, 2026-01-31, 24h or 7d")
+			f.String("until", "", "show only entries before this `TIME`")
+			f.String("kind", "", "show only entries of this `KIND`: "+strings.Join(spec.TimelineKinds(), ", "))
+			f.String("id", "", "show the host with this `ID`, even if another host has its name now")
+			f.Int("limit", 200, "maximum `NUMBER` of entries to show, counting from the newest, up to 1000")
 		},
 	}
 }

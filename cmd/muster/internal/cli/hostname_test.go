@@ -48,13 +48,13 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 		"rollout dismiss 3":                       "pass --host",
 		"host pause Dev/web1 --for 2d":            "paused host",
 		"host pause Dev/web1 --for 2x":            "30m, 2h or 7d",
-		"host reapply Dev/web1 web --detach":      "which file of web?",
+		"host reapply Dev/web1 web --detach":      "the file of application web is missing",
 		"drift list --diff":                       "specify HOST",
 		"drift list Dev/web1 --by host":           "pass --selector name:web1",
 		"drift list Dev/web1 -l app:web":          "specify HOST or --selector, not both",
 		"drift list --waived Prod/web1":           `no host "web1"`,
-		"inventory run Dev/web1 ps -n all":        "which hosts?",
-		"inventory run Dev/web1 ps -c facts":      "name one command",
+		"inventory run Dev/web1 ps -n all":        "specify the hosts",
+		"inventory run Dev/web1 ps -c facts":      "exactly one inventory command",
 	} {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)

@@ -17,13 +17,21 @@ import (
 func initCommand() command {
 	return command{
 		use:    "init [DIR]",
-		short:  "Create a site: a directory that describes an organization",
+		short:  "Create a site: a directory of YAML files that declare your desired state",
 		run:    initSite,
 		access: offline,
-		long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with
-which editors complete and check them. No existing file is replaced. To begin with what an organization has, use
-muster export.`,
-		example: "  muster init site\n  muster apply site --dry-run",
+		long: `Create a site, which is a directory of YAML files that declare the desired state of your hosts. It
+plays the role of an Ansible playbook repository: you keep it in Git, preview it with muster plan
+and apply it with muster apply.
+
+The new site works as it is. It contains a commented muster.yaml, an example application, and JSON
+Schemas for completion and validation in your editor. Existing files are never replaced. DIR
+defaults to the current directory.
+
+To start from an organization's current configuration instead, use muster export.`,
+		example: `  muster init site
+  muster plan site
+  muster apply site`,
 	}
 }
 

@@ -24,7 +24,7 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 		"setting set k v --env= --detach":                  "--env is empty",
 		"host label x=y -l * --env= --detach":              "--env is empty",
 		"host create h --env Dev --platform=":              "--platform is empty",
-		"setting set k v --canary h2 --canary h3 --detach": "--canary is given more than once",
+		"setting set k v --canary h2 --canary h3 --detach": "--canary was passed more than once",
 		"env edit": "needs ENVIRONMENT",
 		"comodit export --dry-run " + sh.dir + "/exported": "unknown flag",
 	} {
@@ -47,7 +47,7 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	sh.expect("user list --user admin --api-key-file "+sh.file("key", "x"), exitUsage, "instead of a user")
+	sh.expect("user list --user admin --api-key-file "+sh.file("key", "x"), exitUsage, "both an API key and a user")
 	sh.env["XDG_CONFIG_HOME"] = sh.dir
 	sh.ok("login")
 	delete(sh.env, "MUSTER_USER")

@@ -17,18 +17,21 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 )
 
-const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when
-the response changes. Agents keep facts, packages, updates and commands current automatically; muster inventory run
-asks for the others.
+const documentHelp = `Query the facts, packages and other data that hosts report. This is not a list of hosts like an
+Ansible inventory: for that, use muster host list.
 
-WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago
-like 24h or 7d.`
+A document is one host's output for one inventory command. Muster stores a new version whenever the
+output changes. Agents keep the documents facts, packages, updates and commands up to date
+automatically. To collect any other document, use muster inventory run.
+
+Flags that take WHEN accept a version number, yesterday, a date such as 2026-01-31, a time such as
+2026-01-31T12:00:00Z, or an age such as 24h or 7d.`
 
 func inventoryCommand() command {
 
 	return command{
 		use:   "inventory",
-		short: "Query the facts, packages and other documents that hosts report",
+		short: "Query the facts, packages and other data that hosts report",
 		long:  documentHelp,
 		example: "  muster inventory facts kernel\n" +
 			"  muster inventory packages openssl --older-than 3.0.15\n" +
@@ -36,7 +39,7 @@ func inventoryCommand() command {
 		sub: []command{
 			{
 				use:   "list [COMMAND]",
-				short: "List documents of many hosts, or one value of each",
+				short: "List the documents of all hosts, or one value from each document",
 				run:   listDocuments,
 				example: "  muster inventory list -l name:web1\n" +
 					"  muster inventory list facter --path " +
@@ -48,14 +51,14 @@ func inventoryCommand() command {
 			},
 			forDocument("host.inventory.documents.show", command{
 				use:   "show HOST COMMAND",
-				short: "Show a document",
+				short: "Show a host's output for an inventory command",
 				flags: partFlags,
 				send:  showDocument,
 				example: "  muster inventory show web1 facter\n" +
 					"  muster inventory show web1 packages --at yesterday",
 			}).or(forDocument("host.inventory.documents.versions.list", command{
 				when:  "versions",
-				short: "list the versions of the document",
+				short: "list the versions of the document instead",
 				list:  true,
 				columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS",
 					"durationMs", "EXIT", "exitStatus", "BYTES", "size"),
@@ -64,13 +67,14 @@ func inventoryCommand() command {
 				use:   "diff HOST COMMAND [OTHER-HOST]",
 				short: "Compare a document between two times or two hosts",
 				send:  diffDocuments,
-				long: "Without flags, it shows the last change, or how the other host differs now. " +
-					"Lists and strings are compared by their lines, in any order.",
+				long: `Compare a document between two times or two hosts. By default, the command shows the document's last
+change. With OTHER-HOST, it shows how the two hosts differ now. Lists and strings are compared line
+by line, ignoring the order.`,
 				example: "  muster inventory diff web1 packages --from 7d\n" +
 					"  muster inventory diff web1 packages Staging/web2",
 				flags: func(f *pflag.FlagSet) {
-					whenFlag(f, "from", "the first document")
-					whenFlag(f, "to", "the second document")
+					whenFlag(f, "from", "version to compare from")
+					whenFlag(f, "to", "version to compare to")
 				},
 			}),
 			forDocument("host.inventory.documents.delete", command{
@@ -81,7 +85,7 @@ func inventoryCommand() command {
 			}),
 			{
 				use:     "facts FACT",
-				short:   "List one fact of many hosts",
+				short:   "List the value of one fact on all hosts",
 				long:    factsHelp(),
 				example: "  muster inventory facts kernel -l env:prod",
 				run:     listFact,
@@ -92,19 +96,20 @@ func inventoryCommand() command {
 			},
 			{
 				use:   "packages [PACKAGE]",
-				short: "List who has a package, in which version, and since when",
+				short: "List the hosts that have a package, with its version and installation date",
 				run:   listPackages,
-				long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, " +
-					"INSTALLED when it first\n" +
-					"reported the package. \"before\" means that it was in the host's first report already.",
+				long: `List the hosts that have a package. PACKAGE is a name or a pattern, such as 'libssl*'.
+
+SINCE is when the host first reported this version, and INSTALLED is when it first reported the
+package. "before" means that the package was already in the host's first report.`,
 				example: "  muster inventory packages openssl --older-than 3.0.15\n" +
 					"  muster inventory packages 'nginx*' -l env:prod -o csv\n" +
 					"  muster inventory packages --updates --security",
 				flags: func(f *pflag.FlagSet) {
 					selectorFlag(f)
-					f.Bool("updates", false, "only packages that have an update, with the offered version")
-					f.Bool("security", false, "only packages that have a security update")
-					f.String("older-than", "", "only versions below this `VERSION`")
+					f.Bool("updates", false, "list only packages that have an update, with the available version")
+					f.Bool("security", false, "list only packages that have a security update")
+					f.String("older-than", "", "list only versions older than this `VERSION`")
 				},
 			},
 			inventoryRunCommand(),
@@ -115,21 +120,25 @@ func inventoryCommand() command {
 }
 
 func factsHelp() string {
-	return "Agents keep these facts current:\n\n  " +
+	return "List the value of one fact on all hosts. Agents keep these facts up to date:\n\n  " +
 		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
-		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. " +
-		"In a selector, write fact.os:debian."
+		`
+
+Each network interface also has ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Aliases such as
+memtotal, platform and ipaddress work too. To select hosts by a fact, write a term such as
+fact.os:debian.`
 }
 
 func whenFlag(f *pflag.FlagSet, name, what string) {
-	f.String(name, "", what+": `WHEN` is a version, yesterday, 2026-01-31, 2026-01-31T12:00:00Z, 24h or 7d")
+	f.String(name, "", what+"; `WHEN` is a version number or a time, such as yesterday, 2026-01-31, "+
+		"2026-01-31T12:00:00Z or 7d")
 }
 
-func atFlag(f *pflag.FlagSet) { whenFlag(f, "at", "as it was earlier") }
+func atFlag(f *pflag.FlagSet) { whenFlag(f, "at", "show an earlier version") }
 
 func partFlags(f *pflag.FlagSet) {
 	atFlag(f)
-	f.String("path", "", "show the value at this `PATH`, like os.release.major; . is the whole document")
+	f.String("path", "", "show only the value at this `PATH`, such as os.release.major; . is the whole document")
 }
 
 // resolveTimes converts the times in --at, --from and --to, such as "yesterday", to RFC 3339 in op's query. Version
@@ -326,7 +335,7 @@ func diffDocuments(s *session, op client.Op) error {
 
 func listFact(s *session) error {
 	if _, known := inventory.FactName(s.args[0]); !known {
-		return usagef("there is no fact %q; there are %s", s.args[0], strings.Join(inventory.FactNames(), ", "))
+		return usagef("there is no fact %q: specify one of %s", s.args[0], strings.Join(inventory.FactNames(), ", "))
 	}
 
 	op, err := s.acrossHosts("inventory.documents.list", "path")

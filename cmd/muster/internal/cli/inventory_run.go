@@ -18,40 +18,43 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored:
-see muster inventory show.
+const runHelp = `Run an inventory command on hosts, and show their output as it arrives. The output is stored, so you
+can read it later with muster inventory show.
 
-Only the command's name is sent. Its program is defined on each machine, by a file in /etc/muster-agent/plugins;
-facts, packages, updates and commands are built in. muster inventory show HOST commands lists what a
-machine has.
+Muster sends only the command's name. The commands facts, packages, updates and commands are built
+in. You define others on each machine, with a file in /etc/muster-agent/plugins. To see which
+commands a host has, run muster inventory show HOST commands. To run an arbitrary program, use
+muster run.
 
-The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return
-within 7 days. The exit status is 3 if the command failed on a host, and 4 after --timeout.`
+The command returns when all connected hosts have responded. It lists the offline hosts, which
+respond if they reconnect within 7 days. The exit status is 3 if the inventory command failed on a
+host, and 4 if --timeout expires.`
 
 // previewLines is how much of each response is shown without --full.
 const previewLines = 12
 
 func followFlags(f *pflag.FlagSet) {
-	f.Bool("full", false, "show whole responses, not their first lines")
-	f.Bool("summary", false, "show the outcome of each host without its response")
+	f.Bool("full", false, "show each host's whole output instead of its first lines")
+	f.Bool("summary", false, "show each host's result without its output")
 	f.Bool("wait-offline", false, "also wait for hosts that are offline")
-	f.Duration("timeout", defaultTimeout, "how long to wait")
+	f.Duration("timeout", defaultTimeout, "stop waiting after this `DURATION`; the run continues on the server")
 }
 
 func inventoryRunCommand() command {
 	return command{
 		use:   "run [HOST] [COMMAND]",
-		short: "Ask hosts to execute an inventory command",
+		short: "Run an inventory command on hosts, and store the output",
 		long:  runHelp,
-		example: "  muster inventory run facter -l 'env:prod'\n  muster inventory run -c facter -n all\n" +
-			"  muster inventory run web1 ps --full",
+		example: `  muster inventory run facter -l env:Prod
+  muster inventory run updates -l '*' --summary
+  muster inventory run web1 ps --full`,
 		run: startRun,
 		flags: func(f *pflag.FlagSet) {
 			selectionFlags(f)
 			followFlags(f)
-			f.Bool("dry-run", false, "only list the hosts that would be asked")
-			f.StringP("command", "c", "", "the command, instead of the argument")
-			f.StringArrayP("node", "n", nil, "instead of HOST, as in Vogeler: `NAME` of a host, or all; may be repeated")
+			f.Bool("dry-run", false, "list the hosts that would run the command, without running it")
+			f.StringP("command", "c", "", "`NAME` of the inventory command, as an alternative to the COMMAND argument")
+			f.StringArrayP("node", "n", nil, "`NAME` of a host, or all, as an alternative to the HOST argument; may be repeated")
 		},
 	}
 }
@@ -61,7 +64,7 @@ func inventoryRunCommand() command {
 func runsCommand() command {
 	return command{
 		use:     "runs [RUN]",
-		short:   "List the runs of inventory commands, or show the responses to one",
+		short:   "List past runs of inventory commands, or show the output of one run",
 		example: "  muster inventory runs\n  muster inventory runs 3f9a1c07b2e4 --full",
 		flags:   followFlags,
 		run:     showInventoryRuns,
@@ -69,7 +72,7 @@ func runsCommand() command {
 			when:  "cancel",
 			use:   "runs RUN",
 			verb:  "cancel",
-			short: "stop asking the hosts that have not responded to RUN",
+			short: "cancel RUN on the hosts that have not responded yet",
 			route: "inventory.runs.cancel",
 		}},
 	}
@@ -103,7 +106,7 @@ func startRun(s *session) (err error) {
 	}
 
 	if request.Command == "" || len(s.args) > 1 {
-		return usagef("name one command, as in muster inventory run facts -n all")
+		return usagef("specify exactly one inventory command, as in muster inventory run facts -l '*'")
 	}
 
 	op := client.Op{Name: "inventory.runs.create", Body: &request}
@@ -142,7 +145,7 @@ func (s *session) runSelector(command string) (string, error) {
 	switch {
 	// Count the ways in which hosts were specified. Any number of -n flags counts as one.
 	case len(s.args)+min(len(nodes), 1)+len(s.given("selector")) != 1:
-		return "", usagef("which hosts? specify either HOST, or -l SELECTOR, or -n NAME, or -n all")
+		return "", usagef("specify the hosts in exactly one way: HOST, -l SELECTOR, -n NAME or -n all")
 	case len(s.args) == 1:
 		return s.hostSelector()
 	case len(nodes) == 0:
@@ -282,7 +285,7 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 	if a.Error != "" {
 		head += ": " + a.Error
 	} else if a.Hidden {
-		head += " (you may not see the output)"
+		head += " (you don't have permission to see the output)"
 	}
 
 	lines, err := valueLines(a.Value)

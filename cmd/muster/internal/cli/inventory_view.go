@@ -17,13 +17,15 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const viewHelp = `A view is a CouchDB map function, optionally with a reduce function, in a directory like this:
+const viewHelp = `Compute reports from the inventory documents of all hosts. A view is a CouchDB map function with an
+optional reduce function, in a directory with this layout:
 
   _design/DESIGN/views/VIEW/map.js      function(doc) { emit(doc.facts.os, 1); }
   _design/DESIGN/views/VIEW/reduce.js   _count, _sum, _stats, or function(keys, values, rereduce) { ... }
 
-doc is one host: system_name, environment, and a field for each inventory command, like facts, packages or facter.
-A view is computed when it is queried, within 10 seconds.`
+doc describes one host. It has the fields system_name and environment, and a field for each
+inventory command, such as facts, packages or facter. A view is computed when you query it, and must
+finish within 10 seconds.`
 
 // viewCommand declares "muster inventory view". A view is a report that JavaScript map and reduce functions compute
 // from the hosts' inventory documents.
@@ -32,13 +34,13 @@ func viewCommand() command {
 	return command{
 		use:     "view",
 		aliases: []string{"views"},
-		short:   "Compute reports in JavaScript over the documents of all hosts",
+		short:   "Compute reports from the inventory with JavaScript",
 		long:    viewHelp,
 		example: example,
 		sub: []command{
 			{
 				use:     "load DIR",
-				short:   "Load the design documents in a directory, and replace any with the same names",
+				short:   "Load views from a directory, replacing design documents with the same names",
 				long:    viewHelp,
 				example: "  muster inventory view load ./_design",
 				route:   "inventory.designs.load",
@@ -49,7 +51,7 @@ func viewCommand() command {
 			{
 				use:     "query DESIGN/VIEW",
 				aliases: []string{"show"},
-				short:   "Compute a view",
+				short:   "Compute a view, and print its rows",
 				run:     queryView,
 				flags:   viewFlags,
 				example: "  muster inventory view query system_records/by_name\n" +
@@ -62,14 +64,14 @@ func viewCommand() command {
 
 func viewFlags(f *pflag.FlagSet) {
 	selectorFlag(f)
-	f.String("key", "", "only rows with this `KEY`: JSON, or a plain string")
-	f.String("startkey", "", "only rows from this `KEY` on")
-	f.String("endkey", "", "only rows up to this `KEY`")
+	f.String("key", "", "show only rows with this `KEY`, as JSON or a plain string")
+	f.String("startkey", "", "show only rows starting at this `KEY`")
+	f.String("endkey", "", "show only rows up to this `KEY`")
 	f.Bool("descending", false, "reverse the order; --startkey is then the greater key")
 	f.Bool("reduce", true, "use the reduce function, if the view has one")
-	f.Bool("group", false, "reduce the rows of each key, instead of all rows")
-	f.Int("group-level", 0, "reduce by the first `N` elements of keys that are lists")
-	f.Int("limit", 0, "at most `N` rows (default: all)")
+	f.Bool("group", false, "reduce the rows of each key separately instead of all rows together")
+	f.Int("group-level", 0, "group list keys by their first `N` elements, and reduce each group")
+	f.Int("limit", 0, "show at most `N` rows (default: all)")
 }
 
 // readDesigns collects the files DESIGN/views/VIEW/map.js and reduce.js below dir into design documents, which are
@@ -112,7 +114,7 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 		return err
 	})
 	if err == nil && len(byName) == 0 {
-		err = errors.New("it has no file DESIGN/views/VIEW/map.js")
+		err = errors.New("it contains no file DESIGN/views/VIEW/map.js: see muster inventory view --help")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -164,7 +166,7 @@ func listViews(s *session, op client.Op) error {
 func queryView(s *session) error {
 	design, view, _ := strings.Cut(s.args[0], "/")
 	if design == "" || view == "" {
-		return usagef("name the view as DESIGN/VIEW: see muster inventory view list")
+		return usagef("specify the view as DESIGN/VIEW: see muster inventory view list")
 	}
 
 	op := client.Op{Name: "inventory.designs.views.show"}

@@ -13,12 +13,12 @@ import (
 
 // passphraseFlags adds the flags for a passphrase, which comes from a file or a file descriptor.
 func passphraseFlags(f *pflag.FlagSet, help string) {
-	f.String("passphrase-file", "", "file holding the passphrase "+help)
-	f.Int("passphrase-fd", -1, "number of an open descriptor to read that passphrase from")
+	f.String("passphrase-file", "", "`FILE` that contains the passphrase "+help)
+	f.Int("passphrase-fd", -1, "read the passphrase from the open file descriptor with this `NUMBER`")
 }
 
 func keyFileFlags(f *pflag.FlagSet, help string) {
-	f.String("key-file", "", "file of muster cluster key export"+help)
+	f.String("key-file", "", "`FILE` written by muster cluster key export"+help)
 	passphraseFlags(f, "of the key file, if it is encrypted")
 }
 
@@ -57,8 +57,8 @@ func (s *session) passphrase(isNew bool) (string, error) {
 
 		return pass, nil
 	case !isTerminal(s.cmd.InOrStdin()):
-		return "", usagef("a passphrase is needed: pass it with --passphrase-file or --passphrase-fd, " +
-			"or run this on a terminal, which asks for it")
+		return "", usagef("a passphrase is needed: pass --passphrase-file or --passphrase-fd, or run the command in a " +
+			"terminal to type it")
 	}
 
 	pass, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Passphrase")
@@ -66,7 +66,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 		return pass, err
 	}
 
-	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "The same again")
+	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Repeat the passphrase")
 	if err == nil && again != pass {
 		err = usagef("the passphrases do not match: nothing was written")
 	}
@@ -78,7 +78,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 func (s *session) keyFile(path string) (*seal.Keyring, error) {
 	if path == "" {
 		if s.hasPassphrase() {
-			return nil, usagef("a passphrase opens a key file: pass --key-file, too")
+			return nil, usagef("a passphrase is used only to decrypt a key file: pass --key-file, too")
 		}
 
 		return nil, nil
@@ -99,7 +99,7 @@ func (s *session) keyFile(path string) (*seal.Keyring, error) {
 
 		ring, err = seal.DecryptKeyring(text, pass)
 	case s.hasPassphrase():
-		return nil, usagef("%s is not encrypted: leave the passphrase out", path)
+		return nil, usagef("%s is not encrypted: omit the passphrase", path)
 	default:
 		ring, err = seal.ParseKeyring(text)
 	}

@@ -4,9 +4,9 @@ import "github.com/spf13/pflag"
 
 // settingLevelFlags adds the flags that settingLevel reads.
 func settingLevelFlags(f *pflag.FlagSet) {
-	f.String("app", "", "with --host: `NAME` of an application on that host")
-	f.String("platform", "", "`NAME` of the platform; with --host, the host's platform")
-	f.String("distribution", "", "`NAME` of the distribution; with --host, the host's distribution")
+	f.String("app", "", "`NAME` of an application on the host in --host")
+	f.String("platform", "", "`NAME` of a platform; with --host, the platform's settings for that host")
+	f.String("distribution", "", "`NAME` of a distribution; with --host, the distribution's settings for that host")
 	for _, param := range []string{"env", "role", "host", "app", "plat", "dist"} {
 		pathFlag(f, param)
 	}
@@ -18,19 +18,20 @@ func settingLevel(s *session) (string, error) {
 	hasHost := s.text("host") != ""
 	switch {
 	case len(owners) > 1:
-		return "", usagef("specify one of --app, --platform, --distribution and --role")
+		return "", usagef("a setting belongs to one level: specify one of --app, --platform, --distribution and --role")
 	case len(owners) == 0:
 		return flagLevel(s)
 	case owners[0] == "app" && !hasHost:
-		return "", usagef("--app names an application on a host: pass --host too")
+		return "", usagef("--app selects an application on one host: pass --host too, or use --role or --env to reach " +
+			"several hosts")
 	case owners[0] == "role" && hasHost:
-		return "", usagef("--role and --host name two levels: specify one")
+		return "", usagef("--role and --host select two levels: pass only one of them")
 	case owners[0] == "app":
 		return "context", nil
 	case hasHost:
 		return owners[0] + "context", nil
 	case s.peek("env") != "":
-		return "", usagef("--%s and --env name two levels: specify one", owners[0])
+		return "", usagef("--%s and --env select two levels: pass only one of them", owners[0])
 	}
 
 	return owners[0], nil

@@ -18,13 +18,15 @@ import (
 func libraryCommand() command {
 	ofApplications := func(*session) (string, error) { return "application", nil }
 	return command{
-		use:     "library",
-		short:   "Use the applications that come with Muster",
-		example: "  muster library list\n  muster app install nginx web1",
+		use:   "library",
+		short: "Browse and copy the ready-made applications, such as nginx",
+		example: `  muster library list
+  muster library show nginx
+  muster role create web -l tier=web --app nginx`,
 		sub: []command{
 			{
 				use:     "list",
-				short:   "List the applications of the library, and your copies of them",
+				short:   "List the library's applications, and your copies of them",
 				route:   "purchased.list",
 				level:   ofApplications,
 				run:     listLibrary,
@@ -32,24 +34,24 @@ func libraryCommand() command {
 			},
 			{
 				use:   "show APPLICATION",
-				short: "Print an application of the library: an example, its parameters and its resources",
+				short: "Print a library application, with an example, its settings and its resources",
 				route: "store.show",
 				level: ofApplications,
-				example: "  muster library show nginx\n" +
-					"  muster library show nginx > applications/nginx.yaml   # your own, to edit",
+				example: `  muster library show nginx
+  muster library show nginx > applications/nginx.yaml    # start your own version in a site`,
 				send: showLibrary,
 			},
 			{
 				use:   "add APPLICATION",
-				short: "Copy an application of the library into the organization",
+				short: "Copy a library application into your organization",
 				route: "purchased.create",
 				level: ofApplications,
 				extra: 1,
-				long: "Copy an application of the library into the organization. muster app install does that, too, " +
-					"if the organization lacks it.",
+				long: `Copy a library application into your organization. This happens automatically when you add the
+application to a role or install it on one host.`,
 				example: "  muster library add nginx\n" +
 					"  muster library add nginx --name intranet",
-				flags: func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
+				flags: func(f *pflag.FlagSet) { f.String("name", "", "`NAME` for the copy (default: the name in the library)") },
 				send: func(s *session, op client.Op) error {
 					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
 					return s.writeCopy(op, "added")
@@ -58,16 +60,17 @@ func libraryCommand() command {
 			{
 				use:     "upgrade APPLICATION",
 				aliases: []string{"update"},
-				short:   "Replace your copy with the library's version",
+				short:   "Upgrade your copy of an application to the library's current version",
 				route:   "purchased.update",
 				level:   ofApplications,
 				waits:   waitsForAll,
-				long: "Print what differs between your copy and the library of the server, and replace the copy. " +
-					"Its hosts are changed as after an edit.\n" +
-					"Its name, its drift mode and all settings stay. A copy that was edited is refused.",
+				long: `Show how your copy of an application differs from the server's library, replace the copy, and roll
+the change out to its hosts. The copy keeps its name, its drift mode and all settings.
+
+If you have edited the copy, the upgrade is refused unless you pass --force.`,
 				example: "  muster library upgrade nginx --dry-run\n" +
 					"  muster library upgrade nginx --batch 10%",
-				flags: func(f *pflag.FlagSet) { f.Bool("force", false, "overwrite edits") },
+				flags: func(f *pflag.FlagSet) { f.Bool("force", false, "upgrade even if that overwrites your edits") },
 				send:  updateFromLibrary,
 			},
 		},

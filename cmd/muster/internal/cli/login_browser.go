@@ -164,7 +164,7 @@ func logInWithBrowser(s *session, server string) (model.Session, string, error) 
 
 	if errors.Is(err, errNoBrowser) {
 		s.note("Open this address in a browser, and paste the code that it shows:\n\n  %s\n", flow.address(url.Values{}))
-		code, err = s.ask("Code", "code", "paste it, or log in with a password by passing --user")
+		code, err = s.ask("Code", "code", "paste it, or pass --user to log in with a password")
 	}
 
 	if err != nil {

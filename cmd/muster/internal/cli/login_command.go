@@ -14,28 +14,31 @@ import (
 func loginCommand() command {
 	return command{
 		use:    "login",
-		short:  "Log in, and store a token for the other commands",
+		short:  "Log in to a Muster server",
 		access: offline,
 		raw:    true,
 		run:    logIn,
-		long: `Log in, and store the session's token in $XDG_CONFIG_HOME/muster/contexts.yaml, where only you can read
-it. Other commands use this login, unless flags or variables specify other credentials.
+		long: `Log in to a Muster server. Other commands use this login unless you specify other credentials with
+flags or environment variables. The session's token is stored in ~/.config/muster/contexts.yaml, or
+below $XDG_CONFIG_HOME, where only you can read it.
 
-Without --user, you log in with your browser, which also works with an OpenID provider. $BROWSER names the browser. If
-the browser is on another machine, pass --no-browser and paste the code that it shows.
+By default, you log in with your browser, which also works with an OpenID provider. Set $BROWSER to
+choose the browser. If the browser is on another machine, pass --no-browser and paste the code that
+it shows.
 
-With --user, Muster asks for the password, or reads it from standard input or --password-file. It is not stored.
+With --user, you log in with a password instead. Muster asks for it, or reads it from standard input
+or --password-file, and never stores it.
 
---context names the stored login, which becomes the current one.`,
+To keep several logins, name each one with --context. The new login becomes the current context.`,
 		example: "  muster login --server https://muster.example.org\n" +
 			"  muster login --no-browser\n" +
 			"  muster login --user anna --password-file /run/anna.pw --expires 720h",
 		flags: func(f *pflag.FlagSet) {
-			f.String("user", "", "log in with this user's password instead of a browser ($MUSTER_USER)")
-			f.Bool("no-browser", false, "print the address to open, and ask for the code that it shows")
-			f.String("password-file", "", "file holding the password ($MUSTER_PASSWORD_FILE); default: ask")
-			f.String("code", "", "one-time code, if the account needs one")
-			f.String("expires", "", "how long the session is valid (default 12h, at most 720h)")
+			f.String("user", "", "log in as this `USER` with a password instead of a browser ($MUSTER_USER)")
+			f.Bool("no-browser", false, "print the login URL instead of opening it, and ask for the code that it shows")
+			f.String("password-file", "", "read the password from this `FILE` instead of asking for it ($MUSTER_PASSWORD_FILE)")
+			f.String("code", "", "one-time `CODE` from your authenticator app, if your account requires one")
+			f.String("expires", "", "`DURATION` after which the session expires, up to 720h (default 12h)")
 		},
 	}
 }
@@ -54,7 +57,7 @@ func logIn(s *session) error {
 	var session model.Session
 	switch {
 	case s.on("no-browser") && s.text("user") != "":
-		return usagef("--no-browser is for a login without --user: pass only one of them")
+		return usagef("--no-browser cannot be combined with --user, which logs in with a password: pass only one of them")
 	case s.on("no-browser") || user == "":
 		session, user, err = logInWithBrowser(s, server)
 	default:
@@ -77,7 +80,7 @@ func logIn(s *session) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("keep the login: %w", err)
+		return fmt.Errorf("store the login: %w", err)
 	}
 
 	s.note("logged in as %s at %s until %s", user, serverOf(server), session.Expires)
@@ -101,7 +104,7 @@ func logInWithPassword(s *session, server, user string) (session model.Session, 
 	if file := s.value("password-file"); file != "" {
 		cfg.Password, err = readSecret(file)
 	} else {
-		cfg.Password, err = s.ask("Password of "+user, "password", "type it, or pass --password-file")
+		cfg.Password, err = s.ask("Password for "+user, "password", "type it, or pass --password-file")
 	}
 
 	if err != nil {
@@ -116,7 +119,7 @@ func logInWithPassword(s *session, server, user string) (session model.Session, 
 	body := map[string]any{"description": sessionDescription(), "expires": s.text("expires")}
 	err = cl.Call(s.ctx, client.Op{Name: "account.sessions.create", Body: body}, &session)
 	if cfg.Code == "" && model.CodeOf(err) == model.Unauthenticated {
-		return session, fmt.Errorf("%w (an account with one-time codes needs the current code: --code)", err)
+		return session, fmt.Errorf("%w (if your account uses one-time codes, pass the current code with --code)", err)
 	}
 
 	return session, err

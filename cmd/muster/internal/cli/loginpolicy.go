@@ -11,14 +11,17 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const loginPolicyHelp = `The policy is any, mfa (a second factor) or oidc (the OpenID provider). Your own login must
-satisfy the policy that you set. Under mfa and oidc, sensitive commands also need a login from the last 15 minutes.
-The emergency account may always use its password and a one-time code, and each use sends an alert.`
+const loginPolicyHelp = `POLICY is any, mfa (requires a second factor) or oidc (requires the OpenID provider). Your own
+login must satisfy the policy that you set. With mfa and oidc, sensitive commands also require a
+login from the last 15 minutes.
+
+The emergency account can always log in with its password and a one-time code. Each time it does,
+Muster sends an alert.`
 
 // organizationLoginPolicyCommand declares "muster org login-policy".
 func organizationLoginPolicyCommand() command {
 	c := loginPolicyCommand("loginpolicy")
-	c.short = "Require a second factor or the OpenID provider from members"
+	c.short = "Require members to log in with a second factor or the OpenID provider"
 	c.example = "  muster org login-policy --org acme\n" +
 		"  muster org login-policy oidc --org acme --emergency-account rescue"
 	return c
@@ -27,7 +30,7 @@ func organizationLoginPolicyCommand() command {
 // clusterLoginPolicyCommand declares "muster cluster login-policy".
 func clusterLoginPolicyCommand() command {
 	c := loginPolicyCommand("cluster.loginpolicy")
-	c.short = "Require a second factor or the OpenID provider from cluster administrators"
+	c.short = "Require cluster administrators to log in with a second factor or the OpenID provider"
 	c.example = "  muster cluster login-policy\n  muster cluster login-policy mfa"
 	return c
 }
@@ -36,11 +39,11 @@ func clusterLoginPolicyCommand() command {
 func loginPolicyCommand(route string) command {
 	return command{
 		use:   "login-policy [POLICY]",
-		long:  "Show the login policy, or replace it.\n\n" + loginPolicyHelp,
+		long:  "Show or set the login policy.\n\n" + loginPolicyHelp,
 		route: route + ".set",
 		extra: 1,
 		flags: func(f *pflag.FlagSet) {
-			f.String("emergency-account", "", "user who may always log in with a password and a one-time code")
+			f.String("emergency-account", "", "`USER` who can always log in with a password and a one-time code")
 		},
 		run: func(s *session) error {
 			cols := columns("LOGIN", "login", "EMERGENCY ACCOUNT", "emergencyAccount")
@@ -63,10 +66,10 @@ func loginPolicyRequest(s *session, op *client.Op) error {
 func enrollmentLinkCommand() command {
 	return command{
 		use:   "mfa-link NAME",
-		short: "Create a one-time link with which a user sets up one-time codes",
-		long: `Create a link with which a user sets up one-time codes although their login doesn't satisfy a login
-policy yet. The link works once, within 3 days, and only together with the user's own login. The user opens it in a
-browser, or pastes it into muster account mfa enroll.`,
+		short: "Create a link that lets a user set up one-time codes",
+		long: `Create a link that lets a user set up one-time codes, even though their login doesn't satisfy the
+login policy yet. The link works once, expires after 3 days, and requires the user's own login. The
+user opens it in a browser, or pastes it into muster account mfa enroll.`,
 		example: "  muster user mfa-link anna",
 		route:   "users.totp.link",
 		raw:     true,

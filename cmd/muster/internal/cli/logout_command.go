@@ -10,7 +10,7 @@ import (
 func logoutCommand() command {
 	return command{
 		use:     "logout",
-		short:   "Log out: delete the session at the server, and the stored token",
+		short:   "Log out, and delete the stored login",
 		access:  offline,
 		example: "  muster logout",
 		run: func(s *session) error {

@@ -11,18 +11,18 @@ import (
 func logsCommand() command {
 	return command{
 		use:   "logs HOST",
-		short: "Print the journal of a host's machine",
+		short: "Print a host's systemd journal",
 		route: "host.ssh.key.show",
 		raw:   true,
 		send:  printJournal,
-		long: "A short form of muster ssh root@HOST -- journalctl. " +
-			"It needs the same permission, and is a session like others.",
+		long: `Print a host's systemd journal. This is short for muster ssh root@HOST -- journalctl, so it requires
+the shell permission and is recorded like any other SSH session.`,
 		example: "  muster logs web1\n  muster logs web1 -u nginx -f",
 		flags: func(f *pflag.FlagSet) {
-			f.StringArrayP("unit", "u", nil, "only the lines of this systemd unit; repeat it for more")
+			f.StringArrayP("unit", "u", nil, "show only the lines of this systemd `UNIT`; may be repeated")
 			f.BoolP("follow", "f", false, "keep printing new lines")
-			f.UintP("lines", "n", 100, "how many of the last lines")
-			f.String("as", "root", "account that reads the journal")
+			f.UintP("lines", "n", 100, "`NUMBER` of recent lines to show")
+			f.String("as", "root", "read the journal as this `ACCOUNT`")
 		},
 	}
 }

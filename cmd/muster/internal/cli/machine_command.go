@@ -21,54 +21,57 @@ func machineColumns() []column {
 }
 
 func machineCommand() command {
-	turnOff := powerCommand("off", "turn the machines off immediately", model.InstanceStopped)
+	turnOff := powerCommand("off", "cut the power instead of shutting down cleanly", model.InstanceStopped)
 	turnOff.use = ""
 	turnOff.when = "force"
 	turnOff.verb = "off"
 
 	return command{
 		use:    "machine",
-		short:  "Create, start, stop and destroy the machines of hosts",
+		short:  "Provision, start, stop and destroy virtual or physical machines",
 		plural: "machines",
 		example: "  muster machine provision web1\n" +
 			"  muster machine show web1 -o yaml\n" +
 			"  muster machine reboot -l env:Dev --batch 5",
 		sub: []command{
 			machineListCommand(),
-			{use: "show HOST", short: "Show the machine of a host", route: "host.instance.show", columns: machineColumns()},
+			{use: "show HOST", short: "Show a host's machine", route: "host.instance.show", columns: machineColumns()},
 			{
 				use:     "provision HOST...",
-				short:   "Create the machine of a host",
+				short:   "Create a host's machine on its platform",
 				route:   "host.instance.set",
 				waits:   waitsItself,
 				timeout: 2 * time.Hour,
 				send:    provisionAndFollow,
-				long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, " +
-					"its agent has\n" +
-					"enrolled and its applications are installed. On a platform of class FreeDriver, create the machine\n" +
-					"yourself, and start the agent there with the token that muster token create --machine prints. " +
-					"If the distribution's setting\n" +
-					"provision.agent is none, the host gets no agent, and is ready when its first boot reports done.\n\n" +
-					"The platform is checked first; if it has problems, all are listed and nothing is created. " +
-					"After a failure, run the\n" +
-					"command again to continue with the same machine, or to replace one that was deleted on the platform.",
+				long: `Create a host's machine on its platform. The host is ready when the machine is running, its agent
+has enrolled and its applications are installed. To add a server that already exists, use
+muster token create instead.
+
+Muster checks the platform first. If it finds problems, it lists them and creates nothing. If
+provisioning fails later, run the command again to continue with the same machine, or to replace a
+machine that was deleted on the platform.
+
+On a platform with the driver free, create the machine yourself, and start its agent with the token
+from muster token create --machine. If the distribution sets provision.agent to none, the machine
+gets no agent, and the host is ready when its first boot reports that it is done.`,
 				example: "  muster machine provision web1\n" +
 					"  muster machine provision web1 --property ip.eth0=192.0.2.7",
 				flags: func(f *pflag.FlagSet) {
-					f.StringArray("property", nil, "KEY=VALUE of a machine that exists already: none is created; may be repeated")
+					f.StringArray("property", nil,
+						"register an existing machine with this property, as `KEY=VALUE`, instead of creating one; may be repeated")
 				},
 				request: provision,
 			},
 			{
 				use:     "destroy HOST...",
-				short:   "Destroy the machine of a host; the host stays, without one",
+				short:   "Destroy a host's machine, but keep the host",
 				route:   "host.instance.delete",
 				example: "  muster machine destroy web1\n  muster machine list --operations",
 			},
 			adoptMachineCommand(),
 			{
 				use:   "forget HOST...",
-				short: "Delete the record of a host's machine and leave the machine alone",
+				short: "Stop managing a host's machine, without destroying it",
 				route: "host.instance.forget",
 				waits: waitsForHost,
 				variants: []command{
@@ -76,8 +79,8 @@ func machineCommand() command {
 						when: "operation",
 						use:  "forget",
 						flags: func(f *pflag.FlagSet) {
-							f.String("operation", "", "stop trying to destroy the machine of the operation with this `ID`; it may "+
-								"continue to exist")
+							f.String("operation", "",
+								"stop retrying the destroy operation with this `ID`; its machine may continue to exist")
 						},
 						route: "machines.delete",
 						extra: -1,
@@ -88,16 +91,17 @@ func machineCommand() command {
 					},
 				},
 			},
-			{use: "retry ID", short: "Retry an operation of muster machine list --operations now", route: "machines.retry"},
+			{use: "retry ID", short: "Retry a failed operation from muster machine list --operations", route: "machines.retry"},
 			powerCommand("start", "Start machines", model.InstanceRunning),
 			powerCommand("stop", "Shut down machines", model.InstanceStopped).or(turnOff),
-			powerCommand("reboot", "Reboot machines through their platform; see also muster reboot", model.InstanceRunning),
-			powerCommand("pause", "Pause machines", model.InstancePaused),
-			powerCommand("resume", "Resume paused machines", model.InstanceRunning),
+			powerCommand("reboot", "Reboot machines through their platform, for example when muster reboot can't "+
+				"reach the agent", model.InstanceRunning),
+			powerCommand("pause", "Suspend virtual machines", model.InstancePaused),
+			powerCommand("resume", "Resume suspended virtual machines", model.InstanceRunning),
 			consoleCommand(),
 			{
 				use:     "render HOST FILE",
-				short:   "Print a file of a host's distribution or platform as it is rendered, with secrets masked",
+				short:   "Preview a distribution or platform file with a host's settings, with secrets masked",
 				route:   "host.distribution.files.show",
 				raw:     true,
 				run:     renderMachineFile,
@@ -111,17 +115,18 @@ func machineCommand() command {
 				waits: waitsItself,
 				send:  onMachine(isIdle),
 				flags: func(f *pflag.FlagSet) {
-					f.Bool("distribution", false, "create a distribution with this name, too")
-					f.StringArray("setting", nil, "KEY=VALUE of an image parameter of the platform's driver; may be repeated")
+					f.Bool("distribution", false, "also create a distribution with the same name")
+					f.StringArray("setting", nil, "set an image parameter of the platform's driver, as `KEY=VALUE`; may be repeated")
 				},
 				request: image,
 			},
 			{
 				use:   "lock HOST...",
-				short: "Protect the machine of a host against being destroyed, stopped and turned off",
+				short: "Protect a host's machine from being destroyed, stopped or rebooted",
 				route: "host.instance.lock",
 			},
-			{use: "unlock HOST...", short: "End the protection of a host's machine", route: "host.instance.unlock"},
+			{use: "unlock HOST...", short: "Unlock a host's machine, so that it can be destroyed, " +
+				"stopped or rebooted", route: "host.instance.unlock"},
 		},
 	}
 }
@@ -142,7 +147,7 @@ func machineListCommand() command {
 		},
 		variants: []command{{
 			when:  "operations",
-			short: "list the machines that are being created, started, stopped or destroyed",
+			short: "list the operations that are creating, starting, stopping or destroying machines instead",
 			route: "machines.list",
 			list:  true,
 			columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step",
@@ -354,10 +359,11 @@ func adoptMachineCommand() command {
 		route:   "host.machine.adopt",
 		extra:   1,
 		columns: machineColumns(),
-		long: "Assign an orphaned machine to a host. muster platform machines lists the IDs.\n\n" +
-			"The host needs the machine's platform and must have no machine. " +
-			"You can start, stop and destroy the machine immediately.\n" +
-			"The host is ready when the agent has enrolled again: run the line of muster agent reenroll on the machine.",
+		long: `Assign an orphaned machine to a host. To find its ID, run muster platform machines.
+
+The host must use the same platform, and must not have a machine yet. You can start, stop and
+destroy the machine immediately. To make the host ready, run muster agent reenroll, and run the
+command that it prints on the machine.`,
 		example: "  muster machine adopt web1 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7",
 		request: func(s *session, op *client.Op) error {
 			op.Query.Set("machine", s.args[1])

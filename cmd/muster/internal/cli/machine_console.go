@@ -19,12 +19,12 @@ import (
 func consoleCommand() command {
 	return command{
 		use:   "console HOST",
-		short: "Print the output of the serial console of a host's machine",
+		short: "Print the output of a machine's serial console",
 		route: "host.machine.console.show",
 		send:  printConsole,
-		long: "The leader records the console while a machine is created, started or stopped and while you read it, " +
-			"and keeps the\n" +
-			"last 256 KiB. Known secrets are masked. After a failed installation you also get the end of the installer's log.",
+		long: `Print the output of a machine's serial console. Muster records the console while it creates, starts
+or stops the machine, and while you are reading it. It keeps the last 256 KiB, and masks known
+secrets. After a failed installation, the output also includes the end of the installer's log.`,
 		example: "  muster machine provision web1 && muster machine console web1 --follow",
 		flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") },
 		variants: []command{
@@ -34,10 +34,11 @@ func consoleCommand() command {
 				raw:   true,
 				send:  saveScreenshot,
 				flags: func(f *pflag.FlagSet) {
-					f.String("screenshot", "", "write a PNG of the screen to this `PATH`; - writes standard output")
+					f.String("screenshot", "", "save a PNG screenshot to this `PATH` instead; - writes to standard output")
 				},
 			},
-			{when: "vnc", short: "print the VNC address of the screen", route: "host.instance.vnc.show", send: printVNCAddress},
+			{when: "vnc", short: "print the VNC address of the machine's " +
+				"screen instead", route: "host.instance.vnc.show", send: printVNCAddress},
 		},
 	}
 }
@@ -76,7 +77,7 @@ func printConsole(s *session, op client.Op) error {
 		case s.whole() && (first || out.Text != ""):
 			err = s.printDocument(model.ToJSON(out))
 		case out.Text == "" && !s.on("follow"):
-			s.note("no output was recorded: --follow waits for some")
+			s.note("no output was recorded: pass --follow to wait for output")
 		default:
 			_, err = io.WriteString(s.w, out.Text)
 		}

@@ -42,11 +42,12 @@ type fieldFlag struct {
 }
 
 func descriptionField() fieldFlag {
-	return fieldFlag{name: "description", field: "description", help: "what it is for"}
+	return fieldFlag{name: "description", field: "description", help: "`TEXT` that describes its purpose"}
 }
 
 func driftField() fieldFlag {
-	return fieldFlag{name: "drift", field: "drift", help: "report, enforce or report-only: see muster drift mode"}
+	return fieldFlag{name: "drift", field: "drift", help: "drift `MODE`: report, enforce or report-only; see " +
+		"muster drift mode --help"}
 }
 
 // typeNamed returns one of the model's types, which must exist.
@@ -86,7 +87,7 @@ func (n noun) create() command {
 		extra: 1,
 		run:   n.createObject,
 		flags: func(f *pflag.FlagSet) {
-			f.StringP("file", "f", "", "read it from this JSON or YAML `FILE`; - reads standard input")
+			f.StringP("file", "f", "", "read the definition from this YAML or JSON `FILE`; - reads standard input")
 			n.addFlags(f, true)
 		},
 	}
@@ -99,7 +100,7 @@ func (n noun) createFrom() command {
 		use:   "create " + n.argument,
 		route: n.Route + ".clone",
 		flags: func(f *pflag.FlagSet) {
-			f.String("from", "", "copy the "+n.word+" with this `NAME`")
+			f.String("from", "", "create it as a copy of the "+n.word+" with this `NAME`")
 		},
 		columns: n.columns,
 		request: func(s *session, op *client.Op) error {
@@ -139,7 +140,7 @@ func (n noun) edit() command {
 		waits:   n.waits,
 		secrets: routeNamed(n.Route+".show", "").MasksSecrets(),
 		flags: func(f *pflag.FlagSet) {
-			f.StringP("file", "f", "", "replace it with this JSON or YAML `FILE`; - reads standard input")
+			f.StringP("file", "f", "", "replace the whole definition with this YAML or JSON `FILE`; - reads standard input")
 			n.addFlags(f, false)
 		},
 	}
@@ -166,7 +167,7 @@ func (n noun) editSwitch(flag, help, on, off string) command {
 
 // editLocked returns the variant of edit that locks and unlocks an object.
 func (n noun) editLocked() command {
-	return n.editSwitch("locked", "refuse changes until you pass --locked=false", "lock", "unlock")
+	return n.editSwitch("locked", "lock it against changes; --locked=false unlocks it", "lock", "unlock")
 }
 
 func (n noun) delete() command {
@@ -407,7 +408,8 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 
 	// In an update, a mask is fine: it means that the stored secret stays unchanged.
 	if masked := archive.MaskedFields("", doc); masked != nil && !target.IsUpdate() {
-		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets",
+		return nil, usagef("%s contains a masked secret at %s: write the real value there, or export the object again "+
+			"with --show-secrets",
 			path, strings.Join(masked, ", "))
 	}
 
@@ -423,7 +425,7 @@ func decodeDocument(path string, text []byte) (*ordered.Object, error) {
 
 	doc, ok := value.(*ordered.Object)
 	if !ok {
-		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
+		return nil, usagef("%s must contain one YAML or JSON object, such as \"name: web\": see muster help fields", path)
 	}
 
 	return doc, nil

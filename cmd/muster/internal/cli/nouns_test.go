@@ -223,7 +223,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"org list -o xml", exitUsage, "not \"xml\""},
 		{"org create", exitUsage, "needs ORGANIZATION"},
 		{"org create -f /nonexistent", exitUsage, "reading the document"},
-		{"org create -f " + sh.file("bad", "- a\n- b"), exitUsage, "neither JSON nor YAML"},
+		{"org create -f " + sh.file("bad", "- a\n- b"), exitUsage, "one YAML or JSON object"},
 		{"setting list --app web", exitUsage, "pass --host too"},
 		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},

@@ -20,7 +20,8 @@ func orgNoun() noun {
 			{
 				name:  "max-key-lifetime",
 				field: "maxKeyLifetime",
-				help:  "how long an API key may work after it was created or rotated, such as 90d; empty for no limit",
+				help: "maximum `DURATION` that an API key works after it is created or rotated, such as 90d; an empty value " +
+					"removes the limit",
 			},
 		},
 		flags:    defaultWaveFlags,
@@ -36,18 +37,18 @@ func orgCommand() command {
 
 	showKeys := command{
 		when:    "keys",
-		short:   "show its encryption keys, and the progress of their rotation",
+		short:   "show the organization's encryption keys and the progress of their rotation instead",
 		route:   "organizations.key.show",
 		columns: orgKeyColumns(),
 	}
 
 	create := orgs.create().withFlags(func(f *pflag.FlagSet) {
-		f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
+		f.Bool("populate", false, "also create a first environment, platform, distribution and application")
 	})
 
 	return command{
 		use:     "org",
-		short:   "Manage organizations, with their quotas and keys",
+		short:   "Manage organizations, which keep teams or customers separate",
 		aliases: []string{"organization", "organizations"},
 		plural:  "orgs",
 		example: "  muster org create acme --description 'ACME Ltd'\n" +
@@ -60,17 +61,20 @@ func orgCommand() command {
 			orgs.delete(),
 			{
 				use:     "suspend ORGANIZATION",
-				short:   "Lock the users and keys of an organization out, and make its work wait",
+				short:   "Lock out an organization's users and API keys, and hold its pending work",
 				long:    suspendHelp,
 				example: "  muster org suspend acme --reason 'Invoice 1042 is overdue: write to billing@example.org'",
 				route:   "suspensions.set",
 				request: suspensionBody,
 				send:    noteSuspension("suspended"),
-				flags:   func(f *pflag.FlagSet) { f.String("reason", "", "what its users read; required") },
+				flags: func(f *pflag.FlagSet) {
+					f.String("reason", "",
+						"`TEXT` that tells the organization's users why it is suspended (required)")
+				},
 			},
 			{
 				use:   "resume ORGANIZATION",
-				short: "End the suspension of an organization; the work that has waited continues",
+				short: "Resume a suspended organization and its pending work",
 				route: "suspensions.delete",
 				send:  noteSuspension("resumed"),
 			},
@@ -92,22 +96,24 @@ func rotateKeysCommand() command {
 	return command{
 		use:   "rotate-keys ORGANIZATION",
 		short: "Replace the keys that encrypt an organization's secrets and messages",
-		long: `Replace the keys for an organization's stored secrets, and for the messages of its agents.
+		long: `Replace the keys that encrypt an organization's stored secrets and its agents' messages.
 
-Stored data is encrypted again in the background. Connected agents get the new keys
-within seconds, others when they return, and enrollment tokens stay valid. With --agents, each agent also replaces
-its own keys, which it otherwise does once a year. A machine that then returns to an older copy of its disk needs
-muster agent reenroll.
+Stored data is re-encrypted in the background. Connected agents receive the new keys within seconds,
+and other agents when they reconnect. Enrollment tokens stay valid.
 
-After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
-signing key can still deceive the agents that have old keys: replace their keys with muster agent reenroll.`,
+With --agents, each agent also replaces its own keys, which it otherwise does once a year. If you
+later restore a machine from an older copy of its disk, run muster agent reenroll for it.
+
+If keys were stolen, run muster cluster key rotate first, because signing keys are derived from the
+cluster key. Someone who has the old signing key can still deceive agents that have the old keys, so
+run muster agent reenroll for those hosts.`,
 		example: "  muster org rotate-keys acme\n  muster org rotate-keys acme --agents\n  muster org show acme --keys",
 		route:   "organizations.key.rotate",
 		columns: orgKeyColumns(),
 		flags:   func(f *pflag.FlagSet) { f.Bool("agents", false, "also make each agent replace its own keys") },
 		variants: []command{{
 			when:    "access-key",
-			short:   "replace only the secret key for boot media and ComodIT's agents",
+			short:   "replace only the secret key that boot media and ComodIT's agents use",
 			verb:    "reset",
 			route:   "access.set",
 			columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"),
@@ -122,9 +128,10 @@ func quotaCommand() command {
 		"SUSPENDED", "suspended.reason")
 
 	return command{
-		use:     "quota [ORGANIZATION]",
-		short:   "Show or change the quota of an organization",
-		long:    "Show the quota of an organization, and how much of it is used. Only cluster administrators can change it.",
+		use:   "quota [ORGANIZATION]",
+		short: "Show or change the quota of an organization",
+		long: `Show an organization's quota and how much of it is used, or change the quota. Only cluster
+administrators can change it.`,
 		example: "  muster org quota\n  muster org quota --all\n  muster org quota acme -f quota.yaml",
 		route:   "quota.show",
 		columns: cols,
@@ -154,23 +161,26 @@ func quotaCommand() command {
 				when:  "reset",
 				use:   "quota ORGANIZATION",
 				verb:  "reset",
-				short: "return to the default quota",
+				short: "reset the organization to the default quota",
 				route: "quotas.delete",
 			},
 		},
 	}
 }
 
-const suspendHelp = `Suspend an organization. Only cluster administrators may.
+const suspendHelp = `Suspend an organization. You must be a cluster administrator.
 
-Its users and keys get 403 with the reason, and their open sessions and consoles end. Changes, commands, jobs,
-rollouts, provisioning, webhooks and notifications wait. Its machines keep running, and finish the work that they
-already have. Run it again to replace the reason. muster org quota --all shows which organizations are
-suspended.`
+Requests from the organization's users and API keys are refused with your reason, and their SSH
+sessions and consoles end. Changes, commands, workflows, rollouts, provisioning and notifications
+wait until you run muster org resume. Machines keep running, and finish the work that they have
+already received.
+
+To change the reason, run the command again. To see which organizations are suspended, run
+muster org quota --all.`
 
 func suspensionBody(s *session, op *client.Op) error {
 	if s.text("reason") == "" {
-		return usagef("pass --reason: the organization's users read it")
+		return usagef("a suspension needs a reason: pass --reason with a message for the organization's users")
 	}
 
 	op.Body = map[string]string{"reason": s.text("reason")}

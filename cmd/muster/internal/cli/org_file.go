@@ -21,21 +21,25 @@ import (
 func organizationExport() command {
 	return command{
 		use:   "export ORGANIZATION",
-		short: "Write an organization to one file",
+		short: "Export an organization to one file, to move or copy it",
 		run:   exportOrganization,
 		raw:   true,
-		long: `Write a consistent copy of an organization to one file: everything that describes it, with
-files, settings, and the members of its groups. Machines, changes, drift, API keys and tokens are not exported.
-The file is an archive of the directory of muster comodit export: tar --zstd -xf unpacks it for muster comodit import.
+		long: `Export a consistent copy of an organization to one file, including its configuration, files,
+settings and group members. Machines, change history, drift, API keys and tokens are not exported.
+You must be an administrator of the organization.
 
-Secrets are only exported if they are encrypted, with a passphrase or with age public keys. The file is created with
-mode 0600 once it is complete and checked. This needs an administrator of the organization.`,
+Secrets are exported only if you encrypt them with --passphrase-file or --recipient. The file is
+created with mode 0600 after it is complete and verified.
+
+The file is an archive with the layout of muster comodit export, and you can unpack it with tar
+--zstd -xf. To manage the configuration in Git instead, use muster export.`,
 		example: "  muster org export acme --file acme.muster --passphrase-file /run/pass\n" +
 			"  muster org export acme --file acme.muster --recipient age1...",
 		flags: func(f *pflag.FlagSet) {
-			f.StringP("file", "f", "", "file to write, or - for the standard output; an existing file is replaced")
-			f.String("passphrase-file", "", "file with the passphrase that encrypts the secrets, at least 12 characters")
-			f.StringArray("recipient", nil, "age public key that encrypts the secrets; may be repeated")
+			f.StringP("file", "f", "", "`FILE` to write or replace; - writes to standard output")
+			f.String("passphrase-file", "",
+				"encrypt the secrets with the passphrase in this `FILE`, which needs at least 12 characters")
+			f.StringArray("recipient", nil, "encrypt the secrets for this age public `KEY`; may be repeated")
 		},
 	}
 }
@@ -46,7 +50,7 @@ func exportOrganization(s *session) (err error) {
 	path := s.text("file")
 	request := spec.ExportRequest{Recipients: s.list("recipient")}
 	if path == "" {
-		return usagef("name the file: --file")
+		return usagef("the output file is missing: pass --file FILE")
 	}
 
 	if file := s.text("passphrase-file"); file != "" {
@@ -167,22 +171,24 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 func organizationImport() command {
 	return command{
 		use:   "import FILE",
-		short: "Create an organization from a file that export wrote, or from a directory",
+		short: "Create an organization from an exported file or directory",
 		route: "organizations.import",
 		extra: 1,
 		run:   importOrganization,
-		long: `Create an organization from a file that muster org export wrote, in this cluster or another,
-with its name or a new one. FILE may also be a directory: an unpacked file, or the result of muster comodit export.
+		long: `Create an organization from a file that muster org export wrote on this cluster or another one. FILE
+can also be an unpacked export, or a directory that muster comodit export wrote. You must be a
+cluster administrator.
 
-The organization is invisible until the import is complete, and is deleted after an error. Identifiers and access
-keys are new. Members of groups are users with the same names; unknown names become invitations. Secrets that are
-not in the file, or cannot be decrypted, are listed, and must be set again. This needs a cluster administrator.`,
+The organization is invisible until the import is complete, and is deleted if the import fails. It
+gets new IDs and access keys. Group members are matched by user name, and unknown names become
+invitations. The command lists any secrets that are missing from the file or can't be decrypted, so
+that you can set them again.`,
 		example: "  muster org import acme.muster --passphrase-file /run/pass\n" +
 			"  muster org import acme.muster --name acme-copy\n  muster org import ./acme",
 		flags: func(f *pflag.FlagSet) {
-			f.String("name", "", "name of the new organization (default: the name in the file)")
-			f.String("passphrase-file", "", "file with the passphrase for the secrets")
-			f.String("identity-file", "", "file of age-keygen with the key for the secrets")
+			f.String("name", "", "`NAME` of the new organization (default: the name in the file)")
+			f.String("passphrase-file", "", "decrypt the secrets with the passphrase in this `FILE`")
+			f.String("identity-file", "", "decrypt the secrets with the age private key in this `FILE`")
 		},
 	}
 }

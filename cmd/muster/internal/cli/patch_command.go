@@ -16,13 +16,16 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-const patchHelp = `Install the pending updates of hosts with apt, dnf or zypper. The hosts first refresh their
-package index, also for --dry-run. The plan then fixes each version, so the last wave gets what the first one got.
-Nothing is removed or downgraded. Packages that are held or phased, or whose version an application states, are left
-alone.
+const patchHelp = `Install operating system updates on hosts with apt, dnf or zypper.
 
-A host that reboots has its turn until it is back. After a failed installation it is not rebooted.
-muster rollout hosts -o csv lists the versions before and after.`
+The hosts first refresh their package index, even with --dry-run. The plan then pins each version, so
+the last wave gets the same versions as the first. Nothing is removed or downgraded. Packages that are
+held, phased or pinned by an application are skipped.
+
+If a host reboots, the next wave waits until it is back. A host is not rebooted if its installation
+failed. To list the versions before and after, run muster rollout hosts -o csv.
+
+To patch on a schedule, such as once a month, see muster workflow create --help.`
 
 // refreshWait is how long a command waits for hosts to refresh their package index.
 const refreshWait = 5 * time.Minute
@@ -35,13 +38,12 @@ func patchCommand() command {
 		route:   "hosts.patch",
 		waits:   waitsForHost,
 		timeout: 4 * time.Hour,
-		example: "  muster patch web1 --dry-run\n" +
-			"  muster patch -l env:prod --security --reboot if-needed " +
-			"--canary web1 --batch 10%",
+		example: `  muster patch web1 --dry-run
+  muster patch -l env:Prod --security --reboot if-needed --canary web1 --batch 10%`,
 		flags: func(f *pflag.FlagSet) {
-			f.Bool("security", false, "only security updates")
+			f.Bool("security", false, "install only security updates")
 			f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
-			f.Bool("restart", false, "restart the services that run replaced programs or libraries")
+			f.Bool("restart", false, "restart the services that still run old versions of updated programs or libraries")
 			rebootTimeoutFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -58,7 +60,8 @@ func patchCommand() command {
 }
 
 func rebootTimeoutFlag(f *pflag.FlagSet) {
-	f.Duration("reboot-timeout", patch.DefaultTimeout, "a host fails if it is not back from its reboot within this time")
+	f.Duration("reboot-timeout", patch.DefaultTimeout,
+		"fail a host if it is not back within this `DURATION` after a reboot")
 }
 
 func readPatchArguments(s *session, a *model.HostAction) {
@@ -115,7 +118,7 @@ func (s *session) refreshUpdates(org, query string) error {
 	}
 
 	if len(stale) > 0 {
-		s.note("offline or slow, so the plan uses what they last reported: %s", someHosts(stale))
+		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s", someHosts(stale))
 	}
 
 	return nil
@@ -136,8 +139,8 @@ func listUpdates(s *session, op client.Op) error {
 	}
 
 	if len(names) > 0 {
-		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -l updates:unknown refreshes "+
-			"them, or says why not", someHosts(names))
+		s.note("the updates of these hosts are unknown: %s; to refresh them or see why they are unknown, run "+
+			"muster inventory run updates -l updates:unknown", someHosts(names))
 	}
 
 	return err

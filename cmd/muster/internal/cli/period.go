@@ -49,8 +49,8 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 		return time.Time{}, nil
 	}
 
-	return time.Time{}, usagef("%q is not a valid time: specify yesterday, a day like 2026-01-31, "+
-		"a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
+	return time.Time{}, usagef("%q is not a valid time: specify yesterday, a date such as 2026-01-31, a time such as "+
+		"2026-01-31T12:00:00Z, or an age such as 24h or 7d", text)
 }
 
 // setPeriod replaces words like yesterday in the parameters since and until.
@@ -63,8 +63,8 @@ func setPeriod(op *client.Op) {
 }
 
 func periodFlags(f *pflag.FlagSet) {
-	f.String("since", "", "start of the period: yesterday, a day like 2026-01-01, a time, or an age like 30d")
-	f.String("until", "", "end of the period, which is not included: a day like 2026-02-01, a time, or an age")
+	f.String("since", "", "start of the period, as a `TIME` such as yesterday, 2026-01-01 or 30d")
+	f.String("until", "", "end of the period (exclusive), as a `TIME` such as today or 2026-02-01")
 }
 
 func periodRequest(_ *session, op *client.Op) error {

@@ -16,23 +16,27 @@ func planCommand() command {
 		short: "Show what muster apply would change",
 		run:   planDirectory,
 		forms: []string{formMarkdown},
-		long: `Compare a site with the server: what
-muster apply would create (+) and change (~), and what it would delete (-) with --prune. Missing fields, collections
-without a directory, and fields that only the server sets are ignored. Secrets are not shown.
+		long: `Compare a site with the server, and show what muster apply would do on each host. Nothing is
+changed. DIR defaults to the current directory.
 
---detailed-exitcode also exits with 2 while one of its rollouts is unfinished or a host is failing it.
+The plan marks objects that would be created with +, changed with ~, and deleted by --prune with -.
+It ignores fields and types of objects that the site doesn't mention, and fields that only the
+server sets. It never shows secrets.
 
--o markdown prints a comment for a pull request. It also has the plan for hosts, and fails if apply would
-be refused. Its last line has the id of the plan, for muster apply --prune --plan ID.`,
+With --detailed-exitcode, the exit status is also 2 while one of the site's rollouts is unfinished
+or failing on a host.
+
+-o markdown prints the plan as a comment for a pull request, and fails if muster apply would be
+refused. The last line contains the plan's ID, which you can pass to muster apply --prune --plan.`,
 		example: "  muster plan\n" +
 			"  muster plan ./site --detailed-exitcode || echo differs\n" +
 			"  muster plan -o markdown > comment.md",
 		aliases: []string{"diff"},
 		flags: func(f *pflag.FlagSet) {
 			onlyFlag(f)
-			f.Bool("take-over", false, "with -o markdown, plan as muster apply --take-over would")
-			f.IntSlice("override", nil, "with -o markdown, plan as muster apply --override `REVISION` would")
-			f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
+			f.Bool("take-over", false, "with -o markdown, show the plan for muster apply --take-over")
+			f.IntSlice("override", nil, "with -o markdown, show the plan for muster apply --override `REVISION`")
+			f.Bool("detailed-exitcode", false, "exit with status 2 if there are differences, and 0 only if there are none")
 		},
 	}
 }

@@ -29,16 +29,16 @@ func platformNoun() noun {
 func platformCommand() command {
 	platforms := platformNoun()
 	create := platforms.create().withFlags(func(f *pflag.FlagSet) {
-		f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, "+
-			"or the full name of a driver's class; implies --default")
+		f.String("driver", "", "`DRIVER` that creates the machines: libvirt, agent (libvirt through a host's agent), ec2, "+
+			"pxe, free, program.NAME or a full class name; implies --default")
 		settingFlag(f)
 		f.Bool("default", false, "add the files, parameters and settings that the driver needs")
-		f.Bool("test", false, "check the settings with the driver")
+		f.Bool("test", false, "test the settings with the driver before saving them")
 	})
 
 	dhcp := command{
 		when:  "dhcp",
-		short: "with the driver pxe: print the lines for your own DHCP server (dnsmasq, ISC dhcpd, Kea)",
+		short: "print the configuration for your DHCP server (dnsmasq, ISC dhcpd or Kea) instead; for the driver pxe",
 		route: "platforms.dhcp.show",
 		send:  printDHCP,
 	}
@@ -47,9 +47,9 @@ func platformCommand() command {
 		use:    "platform",
 		short:  "Define where machines are created, such as libvirt, EC2 or PXE",
 		plural: "platforms",
-		example: "  muster platform create cloud -f cloud.yaml\n" +
-			"  muster setting set zone=eu-1 --platform cloud\n" +
-			"  muster platform edit cloud --upload boot.ipxe=./boot.ipxe",
+		example: `  muster platform create lab --driver libvirt --setting libvirt.connectUrl=qemu:///system --test
+  muster platform images lab
+  muster platform machines lab`,
 		sub: []command{
 			platforms.list(),
 			platforms.show().or(dhcp, platforms.showContent()),
@@ -58,20 +58,23 @@ func platformCommand() command {
 			platforms.delete(),
 			{
 				use:   "machines PLATFORM",
-				short: "List the machines, disks and images on a platform, and whose they are",
+				short: "List the machines, disks and images on a platform, and who owns them",
 				route: "platforms.machines.list",
 				send:  listPlatformObjects,
-				long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this " +
-					"organization, and\n" +
-					"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.\n\n" +
-					"With the driver pxe, STATUS is used, or unknown for a machine that has booted from the network in the last " +
-					"7 days and\n" +
-					"belongs to no host. Its serial number, vendor and product are its own claims.",
+				long: `List the machines, disks and images on a platform. Muster never deletes any of them automatically.
+STATUS is one of:
+
+  used      a host uses it; for an image, a disk or a distribution uses it
+  orphan    this cluster created it for this organization, but nothing uses it anymore
+  foreign   another cluster or a person created it
+  unknown   with the driver pxe, it booted from the network in the last 7 days and belongs to no host
+
+Machines report their own serial number, vendor and product, and Muster can't verify them.`,
 				example: "  muster platform machines lab\n  muster platform machines lab -o wide",
 			},
 			{
 				use:     "images PLATFORM",
-				short:   "List the images that a platform has",
+				short:   "List the images that are available on a platform",
 				route:   "platforms.images.show",
 				list:    true,
 				columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays"),
@@ -88,13 +91,15 @@ func platformCommand() command {
 				short: "Delete the orphaned machines, disks and images of a platform",
 				route: "platforms.machines.list",
 				send:  cleanPlatform,
-				long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, " +
-					"or created after the backup\n" +
-					"that you restored, are orphans too: adopt those that you need first. Foreign objects are never deleted.",
+				long: `List a platform's orphaned machines, disks and images, ask for confirmation, and delete them with
+their data. Objects that another cluster or a person created are never deleted.
+
+Orphans include machines that you removed with muster machine forget, and machines that are newer
+than a backup that you restored. To keep one, run muster machine adopt first.`,
 				example: "  muster platform clean lab --dry-run\n  muster platform clean lab --yes",
 				flags: func(f *pflag.FlagSet) {
-					f.BoolP("yes", "y", false, "do not ask")
-					f.Bool("dry-run", false, "only list the orphans")
+					f.BoolP("yes", "y", false, "do not ask for confirmation")
+					f.Bool("dry-run", false, "list the orphans without deleting them")
 				},
 			},
 		},
@@ -185,7 +190,7 @@ func printDHCP(s *session, op client.Op) error {
 
 	_, err := fmt.Fprint(s.w, strings.Join(parts, "\n"))
 	if len(doc.Nodes) > 1 {
-		s.note("the lines name %s; you can also name %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
+		s.note("this configuration points to %s; you can also use %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
 	}
 
 	return err

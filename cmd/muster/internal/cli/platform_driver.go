@@ -13,7 +13,8 @@ import (
 )
 
 func settingFlag(f *pflag.FlagSet) {
-	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and not a secret; may be repeated")
+	f.StringArray("setting", nil,
+		"add a setting, as `KEY=VALUE`; the value is a string and is not secret; may be repeated")
 }
 
 // addDriverAndSettings applies --driver and --setting to the document of a new object. A short driver name is expanded

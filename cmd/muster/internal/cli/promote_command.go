@@ -18,15 +18,20 @@ import (
 func promoteCommand() command {
 	return command{
 		use:   "promote [ENVIRONMENT]",
-		short: "Promote released changes to an environment, or list what is waiting",
-		long: `Deliver the changes that another environment has released, such as Staging, to an environment whose
-promoteFrom names it. The command shows the plan and asks before it changes anything. The promotion is a revision, and
-passes the environment's gates and waves like any other change.
+		short: "Promote changes from one environment to the next, or list what is waiting",
+		long: `Promote changes from one environment to the next, such as from Staging to Prod. To set this up, run
+muster env edit Prod --promote-from Staging. From then on, Prod receives shared changes only when
+you promote them.
 
-It is refused if it would replace a hotfix, restore something that was canceled or reverted in the environment, or
-deliver a revision that is failing in the source. The error names the revision to pass to --override.
+The command shows the plan and asks for confirmation. A promotion is a revision, so it goes through
+the environment's gates and waves like any other change.
 
-Without an environment, list the revision and commit that each environment runs, and what is waiting.`,
+A promotion is refused if it would overwrite a hotfix, bring back a change that was canceled or
+reverted in the environment, or deliver a revision that is failing in the source environment. To
+promote anyway, pass the revision from the error message to --override.
+
+Without ENVIRONMENT, the command lists the revision and commit that each environment runs, and the
+changes that are waiting.`,
 		example: "  muster promote\n  muster promote Prod --diff\n  muster promote Prod --canary web1\n" +
 			"  muster promote Prod --to 41 --yes",
 		run:    promote,
@@ -34,8 +39,8 @@ Without an environment, list the revision and commit that each environment runs,
 		writes: true,
 		flags: func(f *pflag.FlagSet) {
 			f.Int("to", 0, "promote only the revisions up to this `NUMBER`")
-			f.IntSlice("override", nil, "promote despite the `REVISION` that an error has named; may be repeated")
-			f.Bool("diff", false, "show how applications, roles and settings would change, and promote nothing")
+			f.IntSlice("override", nil, "promote even though this `REVISION` blocks the promotion; may be repeated")
+			f.Bool("diff", false, "show how applications, roles and settings would change, without promoting")
 			f.BoolP("yes", "y", false, "promote without asking for confirmation")
 		},
 	}
@@ -106,7 +111,7 @@ func (s *session) firstPassed(flags []string) string {
 
 func showPromotionDiff(s *session) error {
 	if name := s.firstPassed(deliveryFlags()); name != "" {
-		return usagef("--diff promotes nothing: omit --diff or --%s", name)
+		return usagef("--diff only shows the changes, so --%s would have no effect: omit one of them", name)
 	}
 
 	op := client.Op{Name: "promotion.diff.show"}

@@ -26,8 +26,9 @@ func rebootCommand() command {
 	}
 }
 
-const rebootHelp = `Ask the agent for an orderly reboot. A host has its turn until its agent is back and its
-services are started, so the next wave waits for it. A reboot is never repeated.
+const rebootHelp = `Reboot hosts cleanly through their agents. A host is done when its agent has reconnected and its
+services have started, and the next wave waits for that. Muster never repeats a reboot
+automatically.
 
-Use this command for a machine that works. For one whose agent does not answer, muster machine reboot goes through
-the platform.`
+If a host's agent doesn't respond, use muster machine reboot, which goes through the platform
+instead.`

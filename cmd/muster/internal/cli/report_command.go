@@ -19,46 +19,48 @@ func reportCommand() command {
 		sub: []command{
 			{
 				use:   "patches",
-				short: "List the packages that were patched in a period, and the security updates that were still missing",
+				short: "List the packages that were patched in a period, and missing security updates",
 				route: "reports.patches.list",
 				list:  true,
 				flags: func(f *pflag.FlagSet) {
 					periodFlags(f)
-					f.String("env", "", "only hosts that were in this environment")
+					f.String("env", "", "include only hosts that were in this `ENVIRONMENT`")
 				},
 				request: periodRequest,
 				columns: columns("HOST", "host", "ENVIRONMENT", "environment", "TIME", "time", "STATUS", "status",
 					"PACKAGE", "package", "BEFORE", "before", "AFTER", "after", "BY", "actor", "NOTE", "note"),
-				long: `List a row for each package that patching upgraded on a host during a period, with the time, the person
-and the versions. Rows with the status "missing" are security updates that a host still lacked at the end of the period.
-The report covers 400 days, and includes hosts that have since been deleted.`,
+				long: `List each package that patching upgraded on a host during a period, with the time, the user and the
+versions. Rows with the status "missing" are security updates that a host still lacked at the end of
+the period.
+
+The report covers the last 400 days, and includes hosts that have been deleted.`,
 				example: "  muster report patches --since 2026-01-01 --until 2026-02-01 -o csv > january.csv\n" +
 					"  muster report patches --since 7d --env Prod",
 			},
 			{
 				use:   "usage [ORGANIZATION]",
-				short: "List host-hours, hosts, changes and bytes for each day",
+				short: "List the daily host-hours, hosts, changes and storage of organizations",
 				long:  usageHelp,
 				run:   listUsage,
 				example: "  muster report usage acme\n" +
 					"  muster report usage --from 2026-01-01 --to 2026-01-31 -o csv",
 				flags: func(f *pflag.FlagSet) {
-					f.String("from", "", "first day, like 2026-01-01 (default 30 days before the last)")
-					f.String("to", "", "last day (default today)")
+					f.String("from", "", "first `DATE` to list, such as 2026-01-01 (default: 30 days before the last date)")
+					f.String("to", "", "last `DATE` to list (default: today)")
 				},
 			},
 		},
 	}
 }
 
-const usageHelp = `List what organizations have used on each day, in UTC: by default on the last 31 days.
+const usageHelp = `List what organizations used on each day, in UTC. By default, the report covers the last 31 days.
+Usage is kept for at least 400 days, even after an organization is deleted.
 
-HOST-HOURS adds up the largest number of hosts in each hour that has started. CHANGES counts those that were sent to
-agents. BYTES is the most that the organization stored, measured every 5 minutes. Days are kept for at least 400
-days, also after the organization's deletion.
+HOST-HOURS is the sum of the peak number of hosts in each hour. CHANGES counts the changes that were
+sent to agents. BYTES is the organization's peak storage, measured every 5 minutes.
 
-Cluster administrators see all organizations. Administrators of an organization see theirs: without a name, the
-current one.`
+Cluster administrators see all organizations. An organization's administrators see only that
+organization, which defaults to the current one.`
 
 // listUsage lists daily usage. It first tries the route for cluster administrators, which covers all organizations. If
 // that is forbidden, it falls back to the route for the named or current organization.

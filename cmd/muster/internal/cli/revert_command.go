@@ -17,25 +17,31 @@ import (
 func revertCommand() command {
 	return command{
 		use:   "revert [REVISION]",
-		short: "Undo a revision or a rollout, or return to an earlier time",
-		long: `Undo a revision by restoring the earlier values as a new revision. The command shows the plan and asks
-before it changes anything. It fails if a later revision has edited the same objects. For a canceled
-revision, it returns the hosts that still have the revision to the released state.
+		short: "Roll back a revision or a rollout, or return to an earlier time",
+		long: `Roll back a change. Every change to the desired state is a numbered revision, which you can look up
+with muster revision list. Reverting a revision creates a new revision with the earlier values, and
+rolls it out to the hosts. The command shows the plan and asks for confirmation.
 
-REVISION may also be the ID of a rollout. That undoes all its revisions, and the hosts that it has not reached get
-nothing.
+A revert fails if a later revision changed the same objects. If you revert a canceled revision, the
+hosts that still have it return to the released state.
 
-With --to, undo all revisions since a time, and cancel the open rollouts. Secrets keep their current values, and hosts
-that have enrolled since keep their own settings. With --env, only that environment returns, which must have
-promoteFrom. Without it, all environments without promoteFrom return.`,
-		example: "  muster revert 41 --dry-run\n  muster revert 41 --canary web1\n" +
-			"  muster revert --env Prod --to 'tue 09:00'",
+REVISION can also be a rollout ID. That reverts all of the rollout's revisions, and leaves the hosts
+that it hasn't reached untouched.
+
+With --to, the command reverts all revisions since a point in time, and cancels unfinished rollouts.
+Secrets keep their current values, and hosts that enrolled later keep their own settings. This
+applies to all environments without promoteFrom. To roll back an environment that has promoteFrom,
+pass --env.`,
+		example: `  muster revision list    # find the revision's number
+  muster revert 41 --dry-run
+  muster revert 41 --canary web1
+  muster revert --env Prod --to 'tue 09:00'`,
 		run:    revert,
 		waits:  waitsForAll,
 		writes: true,
 		flags: func(f *pflag.FlagSet) {
-			f.String("to", "", "return to this `TIME`, such as \"tue 09:00\", 2026-01-31T12:00:00Z or 24h")
-			f.String("env", "", "with --to, return only this `ENVIRONMENT`")
+			f.String("to", "", "return to the state at this `TIME`, such as 'tue 09:00', 2026-01-31T12:00:00Z or 24h")
+			f.String("env", "", "with --to, roll back only this `ENVIRONMENT`")
 			f.BoolP("yes", "y", false, "revert without asking for confirmation")
 		},
 	}

@@ -22,23 +22,28 @@ func revisionCommand() command {
 		use:    "revision",
 		short:  "Browse the history of the desired state",
 		plural: "revisions",
-		long: "Every change to applications, roles, settings, labels and installations is a numbered revision.\n" +
-			"A revision is open while its rollout takes it from host to host, and released once new hosts receive it too.\n" +
-			"To undo a revision, run muster revert.",
-		example: "  muster revision list --host web1\n  muster revision show 41\n  muster revision diff 41",
+		long: `Browse the history of the desired state. Every change to applications, roles, settings, labels and
+installations creates a numbered revision, much like a commit in Git.
+
+A revision is open while its rollout delivers it to hosts. After that it is released, which means
+that new hosts receive it too. To undo a revision, run muster revert NUMBER.`,
+		example: `  muster revision list --host web1
+  muster revision diff 41
+  muster revert 41`,
 		sub: []command{
 			{
 				use:   "list",
-				short: "List revisions, the newest first",
+				short: "List revisions, newest first",
 				route: "revisions.list",
 				send:  listRevisions,
 				flags: func(f *pflag.FlagSet) {
 					f.String("site", "", "list only the revisions of the site with this `NAME`")
-					f.String("actor", "", "list only the revisions of this user or API key")
-					f.String("host", "", "list only the revisions that concern this host, as HOST or ENVIRONMENT/HOST")
-					f.Int("limit", 100, "maximum number of revisions; 0 lists all")
+					f.String("actor", "", "list only the revisions by the user or API key with this `NAME`")
+					f.String("host", "", "list only the revisions that affect this `HOST`")
+					f.Int("limit", 100, "maximum `NUMBER` of revisions to list; 0 lists all")
 				},
-				example: "  muster revision list --site shop --limit 10",
+				example: `  muster revision list
+  muster revision list --site shop --limit 10`,
 			},
 			{
 				use:     "show NUMBER",
@@ -89,7 +94,7 @@ func readPages[T any](s *session, cl *client.Client, op client.Op, limit int) (a
 		}
 
 		if len(all) == limit {
-			s.note("these are the newest %d: --limit 0 lists all", limit)
+			s.note("showing the newest %d: pass --limit 0 to list all", limit)
 			return all, nil
 		}
 

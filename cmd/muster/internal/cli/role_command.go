@@ -10,23 +10,24 @@ func roleNoun() noun {
 		waits: waitsForAll,
 		fields: []fieldFlag{
 			descriptionField(),
-			{name: "selector", short: "l", field: "q", help: "hosts that have the role: see muster help selectors"},
+			{name: "selector", short: "l", field: "q", help: "`SELECTOR` for the hosts that have the role, such as tier=web; " +
+				"see muster help selectors"},
 			{
 				name:  "app",
 				field: "applications",
-				help:  "application that the matching hosts get; may be repeated, and replaces the former ones",
+				help:  "`NAME` of an application to install on the role's hosts; may be repeated, and replaces the current list",
 				list:  true,
 			},
 			{
 				name:  "after",
 				field: "after",
-				help:  "role whose hosts receive changes first; may be repeated, and replaces the former ones",
+				help:  "`ROLE` whose hosts must receive changes first; may be repeated, and replaces the current list",
 				list:  true,
 			},
 			{
 				name:  "label",
 				field: "labels",
-				help:  "KEY=VALUE that the matching hosts get; may be repeated, and replaces the former labels",
+				help:  "label to add to the role's hosts, as `KEY=VALUE`; may be repeated, and replaces the current list",
 				list:  true,
 			},
 		},
@@ -37,14 +38,26 @@ func roleCommand() command {
 	roles := roleNoun()
 	create := roles.create()
 	create.waits = waitsForAll
+	create.long = `Create a role, and install its applications on the hosts that match its selector. An application
+that your organization doesn't have yet is copied from the library: see muster library list.
+
+To check which hosts a selector matches, run muster host list SELECTOR. To preview what would be
+installed, pass --dry-run.`
 
 	return command{
 		use:    "role",
-		short:  "Assign applications, settings and labels to all hosts that match a selector",
+		short:  "Assign applications and settings to all hosts that match a selector",
 		plural: "roles",
-		example: "  muster role create web -l tier=web --app nginx\n" +
-			"  muster setting set port=8080 --role web\n" +
-			"  muster host list role:web",
+		long: `Assign applications and settings to all hosts that match a selector, including hosts that you add
+later. A role does the job of an Ansible play and its group_vars.
+
+Roles usually select hosts by label. You can label hosts when they enroll, with muster token create
+--label, or later with muster host label. To add settings to a role, run muster setting set --role.
+
+When a host leaves a role, Muster uninstalls the role's applications from it.`,
+		example: `  muster role create web -l tier=web --app nginx
+  muster setting set nginx_connections=2048 --role web
+  muster host list role:web`,
 		sub: []command{
 			roles.list(),
 			roles.show(),

@@ -41,7 +41,7 @@ func showChangeVariant() command {
 		when:  "host",
 		waits: waitsOnRequest,
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "show the tasks on this `HOST`; ID may then be the number of a change")
+			changeHostFlag(f, "show the tasks on this `HOST` instead; ID can then also be a change number")
 		},
 		run: func(s *session) error {
 			if s.isWaiting {
@@ -60,8 +60,8 @@ func retryChangeVariant() command {
 		waits: waitsForRollout,
 		run:   retryChange,
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "repeat only the failed tasks of this `HOST`; ID may then be the number of a change")
-			f.Bool("skip-interrupted", false, "with --host: skip the interrupted task, as if it was done")
+			changeHostFlag(f, "retry only the failed tasks on this `HOST`; ID can then also be a change number")
+			f.Bool("skip-interrupted", false, "with --host, treat the interrupted task as done instead of running it again")
 		},
 	}
 }
@@ -71,7 +71,7 @@ func cancelChangeVariant() command {
 		when:  "host",
 		route: "host.changes.cancel",
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "end only the change of this `HOST`, before its next task; ID may then be its number")
+			changeHostFlag(f, "cancel only the change on this `HOST`, before its next task; ID can then also be a change number")
 		},
 		run: func(s *session) error {
 			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
@@ -83,9 +83,9 @@ func cancelChangeVariant() command {
 func dismissCommand() command {
 	return command{
 		use:   "dismiss [ID]",
-		short: "Delete a failed change of a host, so that the host no longer counts as failed",
-		long: "Delete a change of a host. ID is the number of the change or the ID of its rollout. Without it, this means\n" +
-			"the host's newest failed change.",
+		short: "Dismiss a host's failed change, so that the host no longer counts as failed",
+		long: `Delete a failed change from a host, so that the host no longer counts as failed. ID is a change
+number or a rollout ID, and defaults to the host's newest failed change.`,
 		example: "  muster rollout dismiss 7 --host web1",
 		route:   "host.changes.delete",
 		run: func(s *session) error {
@@ -173,7 +173,7 @@ func retryChange(s *session) error {
 // each change.
 func listChanges(s *session) error {
 	if state := s.text("state"); state != "" && state != "open" {
-		return usagef("with --host, --state can only be open")
+		return usagef("--state can only be open when you pass --host: omit --state to list all changes")
 	}
 
 	op := client.Op{Name: "host.changes.list"}

@@ -28,35 +28,47 @@ func rolloutCommand() command {
 		}
 	}
 
-	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have started finish their change.")
+	pause := control("pause", "Pause a rollout until you resume it", "Hosts that have already started finish "+
+		"their change.")
 	pause.waits = waitsNot
-	retry := control("retry", "Repeat it on the hosts on which it failed",
-		"Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
+	retry := control("retry", "Retry a rollout on the hosts where it failed",
+		"Other hosts are not touched. To continue a rollout that has stopped, run muster rollout resume.")
 	retry.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "continue the run of a workflow without what has failed, or without the host that it waits for")
 	}
 
-	cancel := control("cancel", "Skip the hosts that have not started",
-		"Its revisions are removed from the desired state. Hosts that already have them keep them until you run\n"+
-			"muster revert. A released revision can only be reverted.")
+	cancel := control("cancel", "Cancel a rollout on the hosts that have not started",
+		`The rollout's revisions are removed from the desired state. Hosts that already have them keep them
+until you run muster revert. You can't cancel a revision that has been released, but you can revert
+it.`)
 	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
 	return command{
 		use:   "rollout",
-		short: "Follow and control changes on their way to hosts",
-		long: "A rollout is what one request does on all its hosts. With --batch, --max-failures or --canary, " +
-			"a change reaches them in\n" +
-			"waves: a wave begins when the one before has ended, and none begins after too many failures. " +
-			"Hosts that are offline or\n" +
-			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
-			"hosts, and pause, resume and cancel the only one for which they are possible.",
-		example: "  muster app install shop -l 'env:Prod label.tier:web' --batch 10% --max-failures 2\n" +
-			"  muster setting set port=8443 --env Prod --canary web1 --batch 5\n  muster rollout show\n" +
-			"  muster rollout retry",
+		short: "Follow, pause, retry and cancel changes as they reach hosts",
+		long: `Follow and control rollouts. A rollout delivers one change, such as a new setting or a patch run, to
+all the hosts that it affects. Commands that change hosts start one automatically.
+
+To limit the risk, pass these flags to the command that makes the change:
+
+  --canary HOST       change this host first, and stop if it fails
+  --batch SIZE        change the hosts in waves, like serial in Ansible
+  --max-failures N    stop starting new waves when N hosts have failed
+  --check COMMAND     run a health check on each host after the change
+
+Each wave starts when the previous wave has finished. Hosts that are offline or paused join a later
+wave. To undo a rollout, run muster revert.
+
+You can usually omit ID. The commands show, hosts and output then use the newest rollout, and retry
+uses the newest rollout with failed hosts. The commands pause, resume and cancel need an ID only if
+they could apply to several rollouts.`,
+		example: `  muster setting set nginx_connections=2048 --role web --canary web1 --batch 25%
+  muster rollout show
+  muster rollout retry`,
 		plural: "rollouts",
 		sub: []command{
 			{
 				use:      "list",
-				short:    "List the requests that changed hosts, the newest first",
+				short:    "List rollouts, newest first",
 				run:      listRollouts,
 				flags:    rolloutFilterFlags,
 				aliases:  []string{"history"},
@@ -65,7 +77,7 @@ func rolloutCommand() command {
 			},
 			{
 				use:      "show [ID]",
-				short:    "Show its progress, its errors, and what it waits for",
+				short:    "Show a rollout's progress and errors, and what it is waiting for",
 				run:      showRollout,
 				waits:    waitsOnRequest,
 				aliases:  []string{"status"},
@@ -73,10 +85,10 @@ func rolloutCommand() command {
 			},
 			{
 				use:   "hosts [ID]",
-				short: "List its hosts",
+				short: "List a rollout's hosts and their results",
 				run:   listRolloutHosts,
 				flags: func(f *pflag.FlagSet) {
-					f.String("state", "", "only pending, running, succeeded, failed, canceled or skipped")
+					f.String("state", "", "list only hosts in this `STATE`: pending, running, succeeded, failed, canceled or skipped")
 				},
 			},
 			rolloutOutputCommand(),
@@ -85,20 +97,22 @@ func rolloutCommand() command {
 			cancel.or(cancelChangeVariant()),
 			dismissCommand(),
 			control("resume", "Continue a paused or stopped rollout",
-				"After a stop, failures are counted from zero. If hosts would get something other than\n"+
-					"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
+				`If the rollout stopped because of failures, its failure count starts again from zero. If the
+remaining hosts would now receive something other than the original plan, review the new plan with
+--dry-run, and accept it with --plan ID.`),
 		},
 	}
 }
 
 func rolloutFilterFlags(f *pflag.FlagSet) {
-	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
-	f.String("until", "", "before this time")
-	f.String("env", "", "only rollouts that have a host in this environment")
+	f.String("since", "", "list only rollouts after this `TIME`, such as yesterday, 2026-01-31, 24h or 7d")
+	f.String("until", "", "list only rollouts before this `TIME`")
+	f.String("env", "", "list only rollouts that include a host in this `ENVIRONMENT`")
 	pathFlag(f, "env")
-	f.String("actor", "", "only rollouts started by this user or key")
-	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, canceled, reverted or replaced")
-	f.Int("limit", 100, "how many; 0 lists all")
+	f.String("actor", "", "list only rollouts started by the user or API key with this `NAME`")
+	f.String("state", "", "list only rollouts in this `STATE`: open, running, paused, stopped, succeeded, failed, "+
+		"canceled, reverted or replaced")
+	f.Int("limit", 100, "maximum `NUMBER` of rollouts to list; 0 lists all")
 }
 
 // listRollouts implements "muster rollout list".
@@ -159,7 +173,7 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		return verb != "" && !slices.Contains(ro.Actions, verb)
 	})
 	if len(recent) > 1 && verb != "" && verb != "retry" {
-		return op, usagef("which rollout? you can %s %d: specify an ID from muster rollout list --state open",
+		return op, usagef("you can %s %d rollouts: specify an ID from muster rollout list --state open",
 			verb, len(recent))
 	}
 

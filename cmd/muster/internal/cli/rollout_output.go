@@ -32,14 +32,15 @@ const maxStreamedBytes = 128 << 10
 func rolloutOutputCommand() command {
 	return command{
 		use:   "output [ID]",
-		short: "Show what its commands have printed, with equal results in one group",
+		short: "Show the output of the commands that a rollout ran",
 		run:   showRolloutOutput,
-		long: "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, " +
-			"and needs the group users or admin.",
+		long: `Show the output of the commands that a rollout ran, for example with muster run. Hosts with
+identical results are grouped together. Output is kept for 7 days, and reading it requires the shell
+permission.`,
 		example: "  muster rollout output\n" +
 			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
 		flags: func(f *pflag.FlagSet) {
-			f.String("host", "", "only this host, as HOST or ENVIRONMENT/HOST")
+			f.String("host", "", "show only the output from this `HOST`")
 			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
 		},
 	}
@@ -72,7 +73,7 @@ func showRolloutOutput(s *session) error {
 	}
 
 	if len(out.Groups) == 0 {
-		s.note("rollout %s has run no command there", op.Params["rollout"])
+		s.note("rollout %s has not run a command on these hosts", op.Params["rollout"])
 	} else if out.Command != "" {
 		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
 	}
@@ -445,12 +446,14 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 	case len(unfinished) > 0 && (progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded):
 		return &statusError{
 			status: exitWaitOver,
-			err:    fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", progress.ID),
+			err: fmt.Errorf("some hosts are offline, and will run the command if they reconnect in time: see "+
+				"muster rollout output %s", progress.ID),
 		}
 	case progress.State != model.RolloutSucceeded:
 		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 	case progress.Counts.Succeeded == 0:
-		return &statusError{status: exitTasksFailed, err: errors.New("it ran on no host")}
+		return &statusError{status: exitTasksFailed, err: errors.New("the command ran on no host: see " +
+			"muster rollout hosts for the reasons")}
 	}
 
 	return nil

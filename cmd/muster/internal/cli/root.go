@@ -61,13 +61,9 @@ func tree() []section {
 // comes first in the section of the help that its GroupID names.
 func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
-		Use:   "muster",
-		Short: "Keep hosts in their desired state",
-		Long: `Muster keeps hosts in their desired state.
-
-  Try it out:      muster dev                      (one process; prints what to type next)
-  Run a node:      muster server --help
-  Use one:         muster login --server http://HOST:8000`,
+		Use:           "muster",
+		Short:         "Keep hosts in their desired state",
+		Long:          `Muster keeps hosts in their desired state. For a tour, run muster help getting-started.`,
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -163,7 +159,7 @@ func refuseHelpOfProgram(cmd *cobra.Command) error {
 	runsProgram := strings.Contains(cmd.Use, "ARGUMENT...")
 	namesProgram := f.NArg() > 1 || (f.NArg() == 1 && f.Changed("selector"))
 	if f.Changed("help") && runsProgram && namesProgram {
-		return usagef("nothing was run, because -h and --help ask for this help: write -- before the program")
+		return usagef("nothing was run, because -h or --help printed this help instead: write -- before the program")
 	}
 
 	return nil

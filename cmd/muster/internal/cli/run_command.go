@@ -16,39 +16,46 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
-const hostCommandHelp = `Run a command or a script once on hosts, through their agents, and show what it prints.
+const hostCommandHelp = `Run a command or a script once on hosts, like an ad hoc command in Ansible, and show its
+output. The command runs as root through each host's agent, and requires the shell permission on
+every host.
 
-The words after -- are the program and its arguments. No shell runs, and the input is empty: for pipes and variables,
-write -- sh -c '...'. With --script, the words are the arguments of the script. Hosts with equal results are shown as
-one group. With one host or --stream, lines appear as they are printed.
+Everything after -- is the program and its arguments. There is no shell and no input, so for pipes
+and variables, write -- sh -c '...'. With --script, everything after -- is passed to the script.
+Hosts with identical results are grouped together. With one host or --stream, lines appear as they
+are printed.
 
-A command is never repeated automatically: if the agent dies while it runs, it is interrupted, and only
-muster rollout retry repeats it. It does not wait behind changes, and a failure does not change the status of the
-host. Paused hosts are skipped. Offline hosts are named, and run it if they return before --expires.
+The command doesn't wait for pending changes, and a failure doesn't affect the host's status. Paused
+hosts are skipped. Offline hosts are listed, and run the command if they reconnect before --expires.
+Muster never repeats a command automatically, even if the agent dies while running it. To repeat it,
+use muster rollout retry.
 
-The first Ctrl-C cancels the hosts that have not started. The second kills the running commands.
-The exit status is 3 if it failed, was canceled or ran nowhere, and 4 if offline hosts may still run it.
-muster rollout output shows the output again, for 7 days. You need the group users or admin at each host.`
+Press Ctrl-C once to cancel the hosts that haven't started, and again to kill the running commands.
+The output remains available for 7 days with muster rollout output.
+
+The exit status is 3 if the command failed, was canceled or ran on no host. It is 4 if offline hosts
+may still run it.`
 
 func runCommand() command {
 	return command{
 		use:   "run [HOST...] [flags] -- PROGRAM [ARGUMENT...]",
 		short: "Run a command or a script once on hosts",
 		long:  hostCommandHelp,
-		example: "  muster run -l env:prod -- df -h /\n" +
-			"  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
-			"  muster run -l app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
+		example: `  muster run -l env:Prod -- df -h /
+  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'
+  muster run -l role:web --script rotate.sh --as www-data --batch 10% -- --keep 5`,
 		run:     runHostCommand,
 		writes:  true,
 		aliases: []string{"exec"},
 		flags: func(f *pflag.FlagSet) {
 			selectionFlags(f)
 			waveFlags(f)
-			f.String("script", "", "run this `FILE`, which begins with #!; - is standard input")
-			f.String("as", "", "run it as this `ACCOUNT`, instead of root")
-			f.String("max-runtime", "30m", "kill it with its process group after this `TIME`")
-			f.String("expires", "10m", "offline hosts may join for this `TIME` after the last wave, up to 7d")
-			f.Bool("stream", false, "show lines as they are printed, each with its host")
+			f.String("script", "", "upload and run the script in this `FILE`, which must start with #!; - reads standard input")
+			f.String("as", "", "run the command as this `ACCOUNT` instead of root")
+			f.String("max-runtime", "30m", "kill the command and its process group after this `DURATION`")
+			f.String("expires", "10m",
+				"let offline hosts run the command if they reconnect within this `DURATION` after the last wave, up to 7d")
+			f.Bool("stream", false, "show lines as they are printed, prefixed with their host")
 			f.Bool("wait-offline", false, "also wait for hosts that are offline")
 		},
 	}
@@ -125,7 +132,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 		script, err := s.readInput(file)
 		c.Script = string(script)
 		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
-			err = usagef("the script is empty or not UTF-8: it must be text that begins with #!")
+			err = usagef("the script is empty or not UTF-8: pass a text file that starts with #!")
 		}
 
 		if err != nil {
@@ -136,10 +143,12 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 			"use muster inventory run %s",
 			model.ShellWord(hosts[len(hosts)-1]))
 	case len(c.Argv) == 0:
-		return nil, usagef("which command? write it after --, as in muster run -l env:prod -- df -h, or pass --script FILE")
+		return nil, usagef("the command is missing: write it after --, as in muster run -l env:Prod -- df -h, or pass " +
+			"--script FILE")
 	case len(c.Argv) == 1 && strings.ContainsAny(c.Argv[0], " |;") && !strings.HasPrefix(c.Argv[0], "/"):
 		return nil, usagef(
-			"no shell runs, so this would be the name of one program: omit the quotes, or write -- sh -c %s",
+			"the command runs without a shell, so the quoted text would be treated as one program name: omit the quotes, or "+
+				"write -- sh -c %s",
 			model.ShellWord(c.Argv[0]))
 	}
 
@@ -157,7 +166,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 // selectCommandHosts sets the hosts of a request from their names or from --selector.
 func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(names) > 0) {
-		return usagef("which hosts? specify either their names before --, or -l SELECTOR; -l '*' selects all")
+		return usagef("specify the hosts either by name before --, or with -l SELECTOR; -l '*' selects all hosts")
 	} else if selects {
 		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
 		return err

@@ -114,7 +114,7 @@ func TestAPICommandSendsAnyRequestToItsOwnServer(t *testing.T) {
 	sh.ok("api POST organizations/{org}/applications/web/files/motd/content --upload " + sh.file("motd", "{ }"))
 	sh.outputs("app show web --download motd", "{ }")
 	sh.expect("api GET organizations/{org}/hostgroups/H", exitFailed, `"H"`)
-	sh.expect("api GET http://example.org/api/users", exitUsage, "PATH is a URL")
+	sh.expect("api GET http://example.org/api/users", exitUsage, "PATH must not be a full URL")
 	sh.expect("api GET @example.org/users", exitFailed, "")
 }
 

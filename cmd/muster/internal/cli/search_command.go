@@ -14,7 +14,7 @@ func searchCommand() command {
 		short:   "Find hosts, applications, settings, files and other objects by name",
 		run:     searchObjects,
 		example: "  muster search nginx\n  muster search 10.57.189",
-		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "maximum number of results, best first") },
+		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "maximum `NUMBER` of results to list, best match first") },
 	}
 }
 
@@ -35,7 +35,7 @@ func searchObjects(s *session) error {
 	}
 
 	if found.Total > found.Count {
-		s.note("%d of %d results: specify more words, or --limit", found.Count, found.Total)
+		s.note("showing %d of %d results: add more words, or raise --limit", found.Count, found.Total)
 	}
 
 	return nil

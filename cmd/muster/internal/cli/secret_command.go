@@ -18,21 +18,21 @@ func secretCommand() command {
 
 	return command{
 		use:    "secret",
-		short:  "Set secrets, seal them for Git, and share them",
+		short:  "Store passwords and keys, encrypt them for Git, and share them",
 		plural: "secrets",
 		example: "  muster secret set db_password --generate --role db\n" +
 			"  muster secret share stripe_key --with Dev",
 		sub: []command{
 			{
 				use:   "list",
-				short: "List the secrets of a level",
+				short: "List the secrets that are set on one level",
 				route: "settings.list",
 				level: settingLevel,
 				flags: settingLevelFlags,
 				send:  listSecrets,
 				variants: []command{{
 					when:    "shared",
-					short:   "list the secrets of all levels that are shared, and with whom",
+					short:   "list the shared secrets of all levels instead, and where they are shared",
 					route:   "shares.list",
 					list:    true,
 					columns: columns("SETTING", "setting", "WITH", "with"),
@@ -40,7 +40,7 @@ func secretCommand() command {
 			},
 			{
 				use:     "show KEY",
-				short:   "Show a secret of a level; --show-secrets reveals its value",
+				short:   "Show a secret, with its value masked unless you pass --show-secrets",
 				route:   "settings.show",
 				level:   settingLevel,
 				flags:   settingLevelFlags,
@@ -50,10 +50,13 @@ func secretCommand() command {
 			{
 				use:   "set KEY[=VALUE] [VALUE]",
 				short: "Set or generate a secret",
-				long: "Set a secret, which is a setting whose value is masked. Other users can read arguments, so omit the " +
-					"value:\n" +
-					"Muster then asks for it, or reads it from standard input.",
-				example: "  muster secret set db_password --generate --role db\n  muster secret set tls_key --env Prod < site.key",
+				long: `Set or generate a secret, which is a setting whose value is masked in all output. Pass --env, --role
+or --host to choose its level. Without them, the level is the organization.
+
+Other users on this machine can see a command's arguments, so omit the value. Muster then asks for
+it, or reads it from standard input.`,
+				example: `  muster secret set db_password --generate --role db
+  muster secret set nginx_key --env Prod < example.org.key`,
 				aliases: []string{"create", "update"},
 				route:   "settings.bulk",
 				level:   settingLevel,
@@ -64,14 +67,14 @@ func secretCommand() command {
 				send:    sendSetting,
 				flags: func(f *pflag.FlagSet) {
 					settingWriteFlags(f)
-					f.Bool("json", false, "use the value as JSON instead of a string")
-					f.Bool("generate", false, "store a new secret of random letters and digits")
-					f.Int("length", 32, "with --generate: the number of characters")
+					f.Bool("json", false, "parse the value as JSON instead of storing it as a string")
+					f.Bool("generate", false, "generate a random value of letters and digits")
+					f.Int("length", 32, "`NUMBER` of characters for --generate")
 				},
 			},
 			{
 				use:     "delete KEY",
-				short:   "Delete a secret from a level",
+				short:   "Delete a secret from one level",
 				route:   "settings.delete",
 				level:   settingLevel,
 				oneHost: true,
@@ -81,30 +84,34 @@ func secretCommand() command {
 			},
 			{
 				use:   "seal KEY",
-				short: "Encrypt a secret for a site in git",
+				short: "Encrypt a secret so that you can commit it to Git",
 				route: "organizations.sealing-key.show",
 				extra: 1,
 				run:   sealSetting,
-				long: "Encrypt the value on standard input, without its last line break, and print it for the file of a site. " +
-					"Only the server can open it,\n" +
-					"and only as this key at the level that the flags name. That level must exist already. " +
-					"Nothing is stored.",
-				example: "  muster secret seal tls_key < site.key\n" +
-					"  muster secret seal db_password --role database",
+				long: `Encrypt a secret so that you can commit it to Git, like ansible-vault encrypt_string. The command
+reads the value from standard input, without its final newline, and prints the text to paste into
+muster.yaml. Nothing is stored on the server.
+
+Only the server can decrypt the result, and only for this KEY on the level that your flags select.
+That level must already exist.`,
+				example: `  muster secret seal nginx_key < example.org.key
+  muster secret seal db_password --role db`,
 				flags: settingLevelFlags,
 			},
 			{
 				use:     "share KEY",
-				short:   "Let a secret reach another environment or host",
+				short:   "Share a secret with another environment or host",
 				route:   "shares.add",
 				extra:   1,
 				request: shareRequest,
 				send:    sendShare("%s is now shared with %s"),
 				flags:   shareFlags,
-				long: "Let a secret reach an environment or a host outside of the level at which it is set. Anyone who can " +
-					"deploy there can then read it.\n\n" +
-					"The flags name the level at which the secret is set. Without any, that is the organization.\n" +
-					"With --app but without --host, the secret is the default of that application's parameter.",
+				long: `Share a secret with an environment or a host outside the level where it is set. Anyone who can
+deploy there can then read the secret.
+
+Pass --env, --role or --host to say where the secret is set. Without them, it is a secret of the
+organization. With --app and without --host, it is the default value of that application's
+parameter.`,
 				example: "  muster secret share stripe_key --with Dev\n" +
 					"  muster secret share db_password --host Prod/db1 --with Prod/web1",
 				variants: []command{
@@ -114,8 +121,9 @@ func secretCommand() command {
 						route:   "shares.remove",
 						extra:   1,
 						request: shareRequest,
-						send:    sendShare("%s is no longer shared with %s. Machines keep what they have, so change its value too"),
-						flags:   shareFlags,
+						send: sendShare("%s is no longer shared with %s. Machines keep the value that they already have, so change " +
+							"the secret too"),
+						flags: shareFlags,
 					},
 				},
 			},
@@ -125,7 +133,8 @@ func secretCommand() command {
 
 func shareFlags(f *pflag.FlagSet) {
 	settingLevelFlags(f)
-	f.String("with", "", "`ENVIRONMENT`, ENVIRONMENT/HOST, or * for every environment that is not isolated")
+	f.String("with", "",
+		"`TARGET` to share with: ENVIRONMENT, ENVIRONMENT/HOST, or * for every environment that is not isolated")
 }
 
 // isSecret reports whether the schema in a setting's document marks any part of its value as secret.
@@ -157,7 +166,7 @@ func checkIsSecret(s *session, op *client.Op) error {
 
 func shareRequest(s *session, op *client.Op) error {
 	if s.text("with") == "" {
-		return usagef("pass --with to name the environment or host that receives the secret")
+		return usagef("the recipient is missing: pass --with and the environment or host that receives the secret")
 	}
 
 	level, err := secretLevel(s)
@@ -184,7 +193,7 @@ func secretLevel(s *session) (segments []string, err error) {
 	case len(objects) == 0:
 		return segments, nil
 	case len(objects) > 1:
-		return nil, usagef("specify one of --app, --platform, --distribution and --role")
+		return nil, usagef("a secret belongs to one level: specify one of --app, --platform, --distribution and --role")
 	}
 
 	flag := objects[0]
@@ -197,7 +206,7 @@ func secretLevel(s *session) (segments []string, err error) {
 		return append(segments, kind+"s", name), nil
 	}
 
-	return nil, usagef("--%s and --env or --host name two levels: specify one", flag)
+	return nil, usagef("--%s selects a different level than --env or --host: pass only one of them", flag)
 }
 
 // sendShare returns a function that sends a share, and confirms it with a format for the setting and the recipient.
@@ -225,7 +234,8 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 		// The value "-" makes typedValue prompt or read standard input.
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {
-		s.note("warning: other users can read arguments: omit the secret, and type it or send it to standard input")
+		s.note("warning: other users can read arguments: omit the value, and type it at the prompt or pipe it to " +
+			"standard input")
 	}
 
 	value, err := s.typedValue()

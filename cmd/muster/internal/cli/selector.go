@@ -22,7 +22,8 @@ const fleetPage = "10000"
 
 // selectorFlag adds --selector, and --env, which narrows the selector.
 func selectorFlag(f *pflag.FlagSet) {
-	f.VarP(new(queryValue), "selector", "l", "hosts to select, like 'role:web tier=front': see muster help selectors")
+	f.VarP(new(queryValue), "selector", "l",
+		"select hosts with this `SELECTOR`, such as tier=web or 'role:web env:Prod'; see muster help selectors")
 	pathFlag(f, "env")
 }
 
@@ -215,32 +216,38 @@ func completeSelector(env func(string) string) cobra.CompletionFunc {
 func selectorTopic() *cobra.Command {
 	return &cobra.Command{
 		Use:   "selectors",
-		Short: "How to select hosts",
-		Long: `A selector is a list of terms. A host must match all of them:
+		Short: "Select hosts by name, label, role, status or facts",
+		Long: `A selector chooses hosts for -l, for muster host list and for roles, like a host pattern in Ansible.
+It is a list of terms, and a host must match all of them:
 
-  web*                     a pattern of the name; * alone is all hosts
-  web                      a bare word: part of the name, address or id. Actions then ask, or need --yes
-  state:drifted            failed, drifted, updating, offline, not-applied, in-sync, no-agent, not-provisioned;
-                           also ready, error, defined, provisioning
-  env:prod app:web         likewise name, id, os, platform, distribution, hostgroup, reason
-  address:10.1.0.0/16      an address, a pattern or a network
-  agent:offline            online, offline, none; agent.version<1.4
-  drift:site.conf          a resource that has drifted; drift:* is any
-  updates:security         security, any, none, unknown; reboot:required
-  tier=web                 a label; short for label.tier:web. label:tier is any value
-  setting.port:8443        the effective value for an application of the host; never a secret
-  fact.os:debian           fact.cpus>=8
-  package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does; setting.python<v3.9 compares versions
-  document.facter.a.b:x    a value in the response to an inventory command; document:facter is any response
-  role:shop                a role: see muster role
+  web*                     a name pattern; * alone matches all hosts
+  web                      a bare word: part of a name, address or ID. Commands that change hosts ask first
+  tier=web                 a label; short for label.tier:web. label:tier matches any value
+  role:web                 a role
+  env:Prod app:nginx       an environment and an application; also name, id, os, platform, distribution,
+                           hostgroup and reason
+  state:drifted            a status: failed, drifted, updating, offline, not-applied, in-sync, no-agent or
+                           not-provisioned; also ready, error, defined or provisioning
+  address:10.1.0.0/16      an IP address, a pattern or a network
+  agent:offline            online, offline or none; agent.version<1.4 compares the version
+  drift:site.conf          a resource that has drifted; drift:* matches any drift
+  updates:security         pending updates: security, any, none or unknown
+  reboot:required          a pending reboot
+  setting.port:8443        the effective value of a setting, unless it is a secret; setting.python<v3.9
+                           compares versions
+  fact.os:debian           a fact; fact.cpus>=8 compares numbers
+  package:nginx            an installed package; package.openssl<3.0.15 compares versions as dpkg or rpm does
+  document.facter.a.b:x    a value in the output of an inventory command; document:facter matches any output
 
--TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
-quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the
-details.
+To exclude hosts, write -TERM. To match either of two values, write key:a,b. You can combine terms
+with "or" and parentheses. Put values that contain spaces in double quotes. Braces enclose an
+expression that uses arithmetic, regular expressions or two keys. For details, see
+docs/reference/hosts.md.
 
-A selector covers the whole organization, unless you pass --env.`,
-		Example: `  muster host list 'app:web env:prod -state:ready'
+A selector covers the whole organization unless you pass --env.`,
+		Example: `  muster host list tier=web
+  muster host list 'app:nginx env:Prod -state:in-sync'
   muster host list 'package.openssl<3.0.15'
-  muster host list '(app:web or label.tier:web) {setting.workers > fact.cpus * 2}'`,
+  muster host list '(app:nginx or tier=web) {setting.nginx_workers > fact.cpus * 2}'`,
 	}
 }

@@ -130,7 +130,7 @@ func readSecret(path string) (string, error) {
 
 	secret := strings.TrimRight(string(b), "\r\n")
 	if secret == "" {
-		return "", usagef("%s is empty: it must hold the secret", path)
+		return "", usagef("%s is empty: write the secret into this file", path)
 	}
 
 	return secret, nil

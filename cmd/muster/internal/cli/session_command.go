@@ -28,17 +28,17 @@ func sessionCommand() command {
 		sub: []command{
 			{
 				use:     "list [HOST]",
-				short:   "List the sessions of the last 90 days, newest first",
+				short:   "List the SSH sessions of the last 90 days, newest first",
 				route:   "hostsessions.list",
 				extra:   1,
 				list:    true,
 				example: "  muster session list --open\n  muster session list Prod/web1",
-				long: "List your sessions, and all on the hosts where you are in the group admin. " +
-					"The sessions of deleted hosts are kept.",
+				long: `List the SSH sessions of the last 90 days, newest first. You see your own sessions, and all sessions
+on the hosts that you administer. Sessions on deleted hosts are included.`,
 				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
 					"USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
-					f.Bool("open", false, "only those that have not ended")
+					f.Bool("open", false, "list only sessions that are still open")
 					limitFlag(f)
 				},
 				request: func(s *session, op *client.Op) error {
@@ -53,11 +53,11 @@ func sessionCommand() command {
 			},
 			{
 				use:     "request HOST",
-				short:   "Ask for an hour of sessions on a host, where they need approval",
+				short:   "Request an hour of SSH access to a host that requires approval",
 				route:   "host.ssh.request",
 				columns: columns("UNTIL", "until"),
-				long: "Ask for sessions on a host that the gates of its environment would refuse. " +
-					"The hour begins with the approval, and sessions end with it.",
+				long: `Request SSH access to a host whose environment requires approval for sessions. Access lasts for one
+hour from the approval, and open sessions end when the hour is over.`,
 			},
 			{
 				use:   "play ID",
@@ -65,16 +65,17 @@ func sessionCommand() command {
 				route: "hostsessions.recording.show",
 				raw:   true,
 				send:  play,
-				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. " +
-					"Pauses last at most 2\n" +
-					"seconds; into a pipe there are none. It needs the group admin at the host, and is audited.",
+				long: `Play the recording of a session's terminal output. Commands, SFTP paths and port forwards appear in
+brackets. Pauses are shortened to 2 seconds, and skipped if the output is not a terminal.
+
+You must be an administrator of the host. Playing a recording is logged in the audit log.`,
 				example: "  muster session play 5c1e9a07b2d43f60 --speed 4\n" +
 					"  muster session play 5c1e9a07b2d43f60 | " +
 					"grep -a passwd\n" +
 					"  muster session play 5c1e9a07b2d43f60 --cast > web1.cast && asciinema play web1.cast",
 				flags: func(f *pflag.FlagSet) {
-					f.Float64("speed", 1, "how many times faster than it happened")
-					f.Bool("cast", false, "print the recording as asciicast v2")
+					f.Float64("speed", 1, "playback speed, as a `FACTOR` of the original speed")
+					f.Bool("cast", false, "print the recording in the asciicast v2 format instead of playing it")
 				},
 			},
 			{
@@ -88,7 +89,7 @@ func sessionCommand() command {
 			},
 			{
 				use:     "kill ID",
-				short:   "End a session: your own, or any on a host that you administer",
+				short:   "End one of your sessions, or any session on a host that you administer",
 				route:   "hostsessions.kill",
 				example: "  muster session kill 5c1e9a07b2d43f60",
 			},

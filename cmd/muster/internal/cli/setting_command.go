@@ -21,16 +21,24 @@ func settingCommand() command {
 
 	return command{
 		use:    "setting",
-		short:  "Set the values that templates use, from the organization down to a host",
+		short:  "Set the variables that applications use, for the organization, a role or a host",
 		plural: "settings",
-		long:   "--env, --role or --host selects the level of a setting. Without them, the level is the organization.",
-		example: "  muster setting set domain=example.org\n" +
-			"  muster setting set port=8443 --role web\n" +
-			"  muster setting explain port --host web1 --app nginx",
+		long: `Manage settings, which are the variables that applications use in their templates. When you change a
+setting, Muster updates the hosts that use it.
+
+Pass --env, --role or --host to choose the level of a setting. Without them, the level is the
+organization. As with group_vars and host_vars in Ansible, the most specific level takes precedence:
+host, then role, then environment, then organization, and finally the application's default.
+
+To see which settings an application has, run muster app show or muster library show. For passwords
+and keys, use muster secret.`,
+		example: `  muster setting set nginx_max_body=10m --env Prod
+  muster setting set nginx_connections=2048 --role web --canary web1
+  muster setting explain nginx_connections --host web1 --app nginx`,
 		sub: []command{
 			{
 				use:     "list",
-				short:   "List the settings of a level",
+				short:   "List the settings that are set on one level",
 				route:   "settings.list",
 				level:   settingLevel,
 				flags:   settingLevelFlags,
@@ -39,7 +47,7 @@ func settingCommand() command {
 				variants: []command{
 					{
 						when:    "effective",
-						short:   "list the values that apply at the level, and where each comes from",
+						short:   "also list inherited values, and show where each value comes from",
 						route:   "settings.explain.list",
 						level:   settingLevel,
 						flags:   settingLevelFlags,
@@ -51,7 +59,7 @@ func settingCommand() command {
 			},
 			{
 				use:     "show KEY",
-				short:   "Show a setting of a level",
+				short:   "Show a setting as it is set on one level",
 				route:   "settings.show",
 				level:   settingLevel,
 				flags:   settingLevelFlags,
@@ -60,7 +68,7 @@ func settingCommand() command {
 			setSettingCommand(),
 			{
 				use:     "delete KEY",
-				short:   "Delete a setting from a level",
+				short:   "Delete a setting from one level, so that the inherited value applies again",
 				aliases: []string{"unset"},
 				route:   "settings.delete",
 				level:   settingLevel,
@@ -69,7 +77,7 @@ func settingCommand() command {
 			},
 			{
 				use:   "explain KEY",
-				short: "Show why a setting has its value: all candidates, the one in use, and the targets of links",
+				short: "Explain where a setting's value comes from, and which values it overrides",
 				route: "settings.explain.show",
 				level: settingLevel,
 				send:  explain,
@@ -87,13 +95,14 @@ func settingColumns() []column {
 // settingWriteFlags adds the flags of the commands that change a setting.
 func settingWriteFlags(f *pflag.FlagSet) {
 	settingLevelFlags(f)
-	f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then not-applied")
+	f.Bool("no-handlers", false,
+		"save the setting without writing files or running handlers, which leaves the hosts not-applied")
 }
 
 func setSettingCommand() command {
 	return command{
 		use:     "set KEY[=VALUE] [VALUE]",
-		short:   "Set the value of a setting, or create it",
+		short:   "Set a setting, and update the hosts that use it",
 		aliases: []string{"create", "update"},
 		route:   "settings.bulk",
 		level:   settingLevel,
@@ -101,21 +110,29 @@ func setSettingCommand() command {
 		waits:   waitsForAll,
 		request: setSetting,
 		send:    sendSetting,
-		long: `Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates print
-as you typed it: 8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a
-string, the value is one.
+		long: `Set a setting, and update the hosts that use it. Pass --env, --role or --host to choose its level.
+Without them, the level is the organization.
 
-The value - is asked for, or read from standard input without its last line break. For a secret, use muster secret
-set.`,
-		example: `  muster setting set port=8443 --role web
+To try the change on one host first, pass --canary. To undo it, run muster revert with its revision
+number.
+
+Values such as 8080, true, lists and objects are stored as JSON. Anything else is a string,
+including numbers that JSON would print differently, such as 3.10, 007 and 1e3. If the setting's
+schema requires a string, the value is always a string.
+
+If VALUE is -, Muster asks for the value, or reads it from standard input without its final newline.
+For passwords and keys, use muster secret set.`,
+		example: `  muster setting set nginx_connections=2048 --role web
+  muster setting set nginx_connections=4096 --role web --canary web1 --check 'curl -fsS localhost'
   muster setting set motd - --env Prod < motd.txt
-  muster setting set backends --hosts role:web --role proxy`,
+  muster setting set haproxy_backends --hosts role:web --role balancer`,
 		flags: func(f *pflag.FlagSet) {
 			settingWriteFlags(f)
-			f.Bool("string", false, "use the value as a string, even if it is valid JSON")
-			f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
-			f.String("hosts", "", "keep the value a list of the hosts that match this `SELECTOR`, each with name, "+
-				"environment and address")
+			f.Bool("string", false, "store the value as a string, even if it is valid JSON")
+			f.Bool("json", false,
+				"store the value as JSON, even if it is a number such as 3.10 that templates print differently")
+			f.String("hosts", "", "make the value an automatically updated list of the hosts that match this `SELECTOR`, "+
+				"with their names, environments and addresses")
 			f.StringP("file", "f", "", "read the whole setting, such as a link or a schema, from this JSON or YAML `FILE`")
 		},
 	}
@@ -171,7 +188,8 @@ func (s *session) readValue() (string, error) {
 	}
 
 	if err == nil && text == "" {
-		err = usagef("there is no value on standard input: type it, or send it there; --json '\"-\"' sets a dash")
+		err = usagef("there is no value on standard input: type it or pipe it in; to set the value to a dash, pass " +
+			"--json '\"-\"'")
 	}
 
 	// The newline after a single line is not part of the value. A file with several lines keeps it, as with !file in a
@@ -245,7 +263,7 @@ func setSetting(s *session, op *client.Op) error {
 		// --generate is the only source left. Atoi cannot fail, because --length is an integer flag.
 		doc.Generate, _ = strconv.Atoi(s.text("length"))
 		if s.on("generate") && doc.Generate == 0 {
-			return usagef("--length 0 would store nothing: specify a length")
+			return usagef("--length must be greater than 0: specify the number of characters to generate")
 		}
 	}
 

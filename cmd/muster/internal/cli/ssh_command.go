@@ -21,27 +21,29 @@ import (
 func sshCommand() command {
 	return command{
 		use:   "ssh [DESTINATION] [flags] [-- ARGUMENT...]",
-		short: "Open a shell on a host, without an open port",
+		short: "Open a shell on a host through its agent",
 		run:   runSSH,
 		raw:   true,
 		in:    []string{"env"},
-		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open
-port. DESTINATION is ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a
-command. The exit status comes from ssh.
+		long: `Open a shell on a host through its agent. The host needs no sshd and no open port, but your own
+machine needs the OpenSSH client. DESTINATION is ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST.
+Everything after -- is passed to ssh: first its options, then a command. The exit status comes from
+ssh.
 
-You need the group users or admin at the host. Sessions are audited and recorded: see muster session. One ends
-after 30 idle minutes, after 12 hours, or when you lose the permission.
+You need the shell permission on the host. Sessions are audited and recorded: see muster session. A
+session ends after 30 idle minutes, after 12 hours, or when you lose the permission.
 
-With the output of --config in ~/.ssh/config, ssh, scp, sftp, rsync and Ansible reach hosts as HOST.muster,
-ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSSH 8.5 or later.`,
+To use ssh, scp, sftp, rsync or Ansible directly, add the output of --config to ~/.ssh/config. You
+can then reach hosts as HOST.muster, ENVIRONMENT+HOST.muster or
+ORGANIZATION+ENVIRONMENT+HOST.muster. This requires OpenSSH 8.5 or later.`,
 		example: `  muster ssh root@web1
   muster ssh deploy@Prod/web1 -- df -h /
   muster ssh root@db1 -- -N -L 5432:localhost:5432
   muster ssh --config >> ~/.ssh/config && rsync -a site/ deploy@Prod+web1.muster:/srv/`,
 		flags: func(f *pflag.FlagSet) {
-			f.Bool("config", false, "print the lines for ~/.ssh/config, with the flags given here")
-			f.Bool("stdio", false, "for ProxyCommand: connect standard input and output to the SSH server of DESTINATION")
-			f.Bool("known-hosts", false, "for KnownHostsCommand: print the host key of DESTINATION")
+			f.Bool("config", false, "print the configuration for ~/.ssh/config, including the connection flags that you pass")
+			f.Bool("stdio", false, "connect standard input and output to the SSH server of DESTINATION; used by ProxyCommand")
+			f.Bool("known-hosts", false, "print the host key of DESTINATION; used by KnownHostsCommand")
 		},
 	}
 }
@@ -55,7 +57,7 @@ func runSSH(s *session) error {
 	switch {
 	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
 		return usagef(
-			"pass --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
+			"pass --config alone, or either --stdio or --known-hosts with only a DESTINATION: see muster ssh --help")
 	case config:
 		return s.printSSHConfig()
 	case len(s.args) == 0:
@@ -121,7 +123,7 @@ func (s *session) hostKey(params map[string]string) (string, error) {
 	var key spec.SSHHostKey
 	err := s.cl.Call(s.ctx, client.Op{Name: "host.ssh.key.show", Params: params}, &key)
 	if err == nil && !hostKeyLine.MatchString(key.Key) {
-		err = errors.New("the response has no host key: is this the API of Muster?")
+		err = errors.New("the response has no host key: check that --server is a Muster server")
 	}
 
 	return key.Key, err
@@ -216,7 +218,7 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 		// ExitCode is -1 if a signal killed ssh.
 		return &statusError{status: max(exit.ExitCode(), exitFailed), err: err, printed: true}
 	} else if errors.Is(err, exec.ErrNotFound) {
-		return errors.New("the program ssh is missing: install OpenSSH's client")
+		return errors.New("the program ssh is missing: install the OpenSSH client")
 	}
 
 	return err

@@ -16,10 +16,14 @@ func tokenCommand() command {
 
 	return command{
 		use:    "token",
-		short:  "Create the tokens with which machines enroll as hosts",
+		short:  "Enroll existing servers as hosts, using enrollment tokens",
 		plural: "tokens",
-		example: "  muster token create --env Dev      # prints the line to paste on each machine\n" +
-			"  muster token create --token-only --uses 2 --expires 1h --env Dev > token",
+		long: `Enroll existing servers as hosts. muster token create prints a command that installs the agent and
+enrolls the server that you run it on. Agents only connect outbound, so the servers need no open ports.
+
+To let servers ask to join without a token, see muster agent discovery --help.`,
+		example: `  muster token create --env Prod --label tier=web    # prints the command to run on each server
+  muster host list                                   # shows the servers after they enroll`,
 		sub: []command{
 			{
 				use:   "list",
@@ -39,7 +43,8 @@ func machineTokenVariant() command {
 		when: "machine",
 		in:   []string{"env"},
 		flags: func(f *pflag.FlagSet) {
-			f.String("machine", "", "print only the token for the machine that muster machine provision expects for this `HOST`")
+			f.String("machine", "",
+				"instead, print the token for this `HOST`'s machine, which muster machine provision is waiting for")
 		},
 		run: func(s *session) error {
 			host, err := s.splitHost(s.text("machine"))
@@ -71,7 +76,7 @@ func (s *session) readTokens() (tokens []map[string]any, err error) {
 		op := client.Op{Name: "enrolltokens.list", Params: map[string]string{"org": org, "env": env}}
 		own, err := client.List[map[string]any](s.ctx, s.cl.Direct(), op)
 		if model.CodeOf(err) == model.Forbidden && len(envs) > 1 {
-			s.note("warning: you may not list the tokens of %s", oneLine(env))
+			s.note("warning: you don't have permission to list the tokens of %s", oneLine(env))
 		} else if err != nil {
 			return nil, err
 		}
@@ -122,25 +127,28 @@ func deleteToken(s *session) error {
 func enrollTokenCreate() command {
 	return command{
 		use:   "create",
-		short: "Create a token, and print the line that installs and enrolls a machine with it",
+		short: "Create a token, and print the command that installs the agent and enrolls a server",
 		route: "enrolltokens.create",
 		send:  printInstallLine,
-		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, " +
-			"checks its SHA-256 and runs it.\n" +
-			"Each machine becomes a host of the environment, named after its host name, with the labels and applications " +
-			"given here.\n" +
-			"An existing host without a machine is taken over by its name. If it has secrets or other labels, " +
-			"that needs --host or --take-over.\n" +
-			"The line contains the token, which is a secret and is printed only now.",
+		long: `Create an enrollment token, and print an install command. Run that command as root on each server
+that you want to manage. It downloads install.sh from Muster, verifies its SHA-256 checksum, and
+installs the agent. The command contains the token, so keep it secret. It is shown only once.
+
+Each server becomes a host in the environment, named after its hostname. It gets the labels and
+applications that you pass here, and joins the roles that match it. You can omit --env if there is
+only one environment.
+
+If a host with that name already exists and has no machine, the server becomes that host. If the
+existing host has secrets or different labels, you must allow this with --host or --take-over.`,
 		flags: func(f *pflag.FlagSet) {
-			f.Int("uses", 0, "how many machines may enroll with it (default: any number, until it expires)")
-			f.String("expires", "24h", "how long it is valid")
-			f.StringSlice("label", nil, "label of its hosts, as `KEY=VALUE`; may be repeated")
-			f.StringSlice("app", nil, "application to install on its hosts; may be repeated")
+			f.Int("uses", 0, "`NUMBER` of servers that can enroll with the token (default: no limit)")
+			f.String("expires", "24h", "`DURATION` after which the token expires")
+			f.StringSlice("label", nil, "label to add to each enrolled host, as `KEY=VALUE`; may be repeated")
+			f.StringSlice("app", nil, "`NAME` of an application to install on each enrolled host; may be repeated")
 			annotate(f, namesKind, "app", "app")
-			f.String("host", "", "the existing host that the machine becomes, whatever its name; the token works once")
+			f.String("host", "", "enroll one server as the existing host with this `NAME`, regardless of its hostname")
 			f.Bool("take-over", false,
-				"let machines become existing hosts by their name, even those with secrets or other labels")
+				"let servers become existing hosts with the same name, even hosts that have secrets or different labels")
 			tokenOnlyFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -170,7 +178,7 @@ func enrollTokenCreate() command {
 }
 
 func tokenOnlyFlag(f *pflag.FlagSet) {
-	f.Bool("token-only", false, "print only the token, for the agent's --token-file")
+	f.Bool("token-only", false, "print only the token, for use with muster-agent run --token-file")
 }
 
 // printInstallLine requests an enrollment token, and prints the shell command that installs the agent with it. If the

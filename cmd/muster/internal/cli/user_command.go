@@ -16,8 +16,8 @@ func userNoun() noun {
 		columns: columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "DISABLED",
 			"disabled"),
 		fields: []fieldFlag{
-			{name: "fullname", field: "fullname", help: "the person's name"},
-			{name: "email", field: "email", help: "email address"},
+			{name: "fullname", field: "fullname", help: "the user's full `NAME`"},
+			{name: "email", field: "email", help: "the user's email `ADDRESS`"},
 		},
 	}
 }
@@ -25,10 +25,12 @@ func userNoun() noun {
 func userCommand() command {
 	users := userNoun()
 	return command{
-		use:     "user",
-		short:   "Manage user accounts, and offboard people",
-		plural:  "users",
-		example: "  muster user create anna --new-password-file /run/anna.pw\n  muster group add users anna",
+		use:    "user",
+		short:  "Manage user accounts, and offboard people",
+		plural: "users",
+		example: `  muster user create anna --new-password-file anna.pw
+  muster group add deployers anna --env Staging
+  muster user offboard bob --dry-run`,
 		sub: slices.Concat([]command{users.list(), showUserCommand(), users.edit(), users.delete()},
 			credentialCommands(), offboardCommands()),
 	}
@@ -45,7 +47,7 @@ func showUserCommand() command {
 		},
 		command{
 			when:    "identities",
-			short:   "list the user's logins at OpenID providers instead",
+			short:   "list the OpenID logins that are linked to the user instead",
 			route:   "users.identities.list",
 			columns: identityColumns(),
 			list:    true,
@@ -55,10 +57,10 @@ func showUserCommand() command {
 
 // credentialCommands returns the commands with which cluster administrators create users and manage their logins.
 func credentialCommands() []command {
-	password := func(f *pflag.FlagSet) { f.String("new-password-file", "", "file holding the new password") }
+	password := func(f *pflag.FlagSet) { f.String("new-password-file", "", "`FILE` that contains the new password") }
 	read := func(s *session) (string, error) {
 		if s.text("new-password-file") == "" {
-			return "", usagef("specify the new password in a file: --new-password-file")
+			return "", usagef("the new password is missing: put it in a file, and pass --new-password-file")
 		}
 
 		return readSecret(s.text("new-password-file"))
@@ -73,9 +75,9 @@ func credentialCommands() []command {
 			columns: userNoun().columns,
 			flags: func(f *pflag.FlagSet) {
 				password(f)
-				f.String("fullname", "", "the person's name")
-				f.String("email", "", "email address")
-				f.Bool("admin", false, "cluster administrator: manages users, organizations and the cluster")
+				f.String("fullname", "", "the user's full `NAME`")
+				f.String("email", "", "the user's email `ADDRESS`")
+				f.Bool("admin", false, "make the user a cluster administrator, who manages users, organizations and the cluster")
 			},
 			request: func(s *session, op *client.Op) error {
 				secret, err := read(s)
@@ -106,26 +108,27 @@ func credentialCommands() []command {
 			},
 		},
 		enrollmentLinkCommand(),
-		{use: "logout NAME", short: "End all sessions of a user", route: "users.sessions.delete"},
+		{use: "logout NAME", short: "Log a user out everywhere", route: "users.sessions.delete"},
 		{
 			use:     "reset-mfa NAME",
-			short:   "Turn off a user's one-time codes, if the user has lost the device",
+			short:   "Turn off a user's one-time codes, for example after they lose their device",
 			route:   "users.totp.delete",
 			request: confirmPassword,
 		},
 		{
 			use:     "link NAME",
-			short:   "Link a login at an OpenID provider to a user",
+			short:   "Link an OpenID login to a user",
 			route:   "users.identities.create",
 			columns: identityColumns(),
 			flags: func(f *pflag.FlagSet) {
-				f.String("issuer", "", "issuer of the provider")
-				f.String("subject", "", "subject at the provider, which is not a name or email address")
+				f.String("issuer", "", "issuer `URL` of the OpenID provider (the iss claim)")
+				f.String("subject", "", "the user's `ID` at the OpenID provider (the sub claim), not their name or email address")
 			},
 			request: func(s *session, op *client.Op) error {
 				op.Body = map[string]string{"issuer": s.text("issuer"), "subject": s.text("subject")}
 				if s.text("issuer") == "" || s.text("subject") == "" {
-					return usagef("pass --issuer and --subject, as the provider's tokens have them (iss and sub)")
+					return usagef("the OpenID login is incomplete: pass --issuer and --subject with the iss and sub claims from " +
+						"the provider's tokens")
 				}
 
 				return confirmPassword(s, op)
@@ -133,7 +136,7 @@ func credentialCommands() []command {
 		},
 		{
 			use:     "unlink NAME ID",
-			short:   "Remove a login at an OpenID provider from a user; ends the user's sessions",
+			short:   "Unlink an OpenID login from a user, and end the user's sessions",
 			route:   "users.identities.delete",
 			request: confirmPassword,
 		},

@@ -23,20 +23,23 @@ func offboardCommands() []command {
 	return []command{
 		{
 			use:   "offboard NAME",
-			short: "Remove a person from an organization, with their keys, tokens and jobs",
-			long: `Remove a person from every group of an organization, end their sessions, and revoke everything that acts
-in their name. The report also lists what you should follow up: their unreleased edits, the secrets that they read or
-set, and the hosts on which they had root. You must be an administrator of the organization.`,
+			short: "Remove a person from an organization, along with their API keys, tokens and workflows",
+			long: `Remove a person from every group in an organization, end their sessions, and revoke everything that
+acts in their name. You must be an administrator of the organization.
+
+The report also lists what you should follow up on: their unreleased edits, the secrets that they
+read or set, and the hosts where they had root access.`,
 			example: "  muster user offboard bob --transfer-to alice --dry-run\n  muster user offboard bob",
 			flags: func(f *pflag.FlagSet) {
-				f.String("transfer-to", "", "`USER` who takes over their jobs, webhooks and API keys; the keys get new secrets")
+				f.String("transfer-to", "",
+					"`USER` who takes over their workflows, webhooks and API keys; the keys get new secrets")
 			},
 			route: "members.offboard",
 			send:  offboard,
 		},
 		{
 			use:     "disable NAME",
-			short:   "Block an account, and stop its sessions, API keys, tokens and jobs",
+			short:   "Block an account, and stop its sessions, API keys, tokens and workflows",
 			route:   "users.update",
 			request: setDisabled(true),
 		},

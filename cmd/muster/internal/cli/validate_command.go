@@ -16,15 +16,20 @@ import (
 func validateCommand() command {
 	return command{
 		use:    "validate [DIR]",
-		short:  "Check a site, without a server",
+		short:  "Check a site for mistakes, without a server",
 		run:    validateSite,
 		access: offline,
-		long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors,
-applications and their templates. Each mistake is printed with file and line, and the exit status is 2. What depends
-on hosts is checked by muster apply --dry-run.`,
-		example: "  muster validate site\n  muster validate --schema site > site/.schema/site.json",
+		long: `Check a site's YAML, keys, types, selectors, applications and templates. This needs neither a server
+nor the site's secrets, so it is suitable for CI. DIR defaults to the current directory.
+
+The command prints each mistake with its file and line, and exits with status 64 if it finds any. To
+also check what depends on your hosts, run muster plan.`,
+		example: `  muster validate
+  muster validate ./site
+  muster validate --schema site > .schema/site.json`,
 		flags: func(f *pflag.FlagSet) {
-			f.String("schema", "", "print a JSON Schema instead: site for muster.yaml, application, or a key like roles")
+			f.String("schema", "",
+				"print the JSON Schema with this `NAME` instead: site (for muster.yaml), application, or a key such as roles")
 		},
 	}
 }
@@ -62,7 +67,7 @@ func (s *session) readSite(dir string, getenv func(string) string) (*sitedir.Tre
 			s.note("%s", oneLine(text))
 		}
 
-		return nil, usagef("the site has these %d mistakes; nothing was done", len(all.Messages))
+		return nil, usagef("the site has %d mistakes, which are listed above; nothing was done", len(all.Messages))
 	}
 
 	if err != nil {

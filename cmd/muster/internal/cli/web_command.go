@@ -20,11 +20,13 @@ func webCommand() command {
 		short: "Open the web interface in a browser, signed in",
 		run:   openWeb,
 		raw:   true,
-		long: `Open the web interface at the current organization, signed in as you. The page names your account and
-asks first. The address works once, within 60 seconds. Without a desktop it is only printed. $BROWSER names the
-browser. Other users of a machine can see the arguments of its programs: on a shared machine use --print.`,
+		long: `Open the web interface for the current organization, and sign in with your login. The page shows
+your account and asks you to confirm. The URL works once, and expires after 60 seconds.
+
+Set $BROWSER to choose the browser. Without a desktop, the command only prints the URL. On a shared
+machine, pass --print, because other users can see the browser's arguments.`,
 		example: "  muster web\n  muster web --org acme --print",
-		flags:   func(f *pflag.FlagSet) { f.Bool("print", false, "print the address, and open no browser") },
+		flags:   func(f *pflag.FlagSet) { f.Bool("print", false, "print the URL instead of opening a browser") },
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-const adminListenHelp = "private `address` for /metrics, the health checks and RabbitMQ's /bus/auth, like :8003; " +
-	"it asks for no login (default: none, and no metrics are collected)"
+const adminListenHelp = "private `address` for /metrics, health checks and RabbitMQ's /bus/auth, such as :8003; it " +
+	"requires no login (default: none, and no metrics are collected)"
 
 func (c *config) checkAdminListen() error {
 	if c.AdminListen == "" || isAddress(c.AdminListen) {

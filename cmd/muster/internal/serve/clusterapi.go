@@ -153,8 +153,8 @@ func electionWarning(st *cluster.Status, multiplier int) string {
 		return ""
 	}
 
-	return fmt.Sprintf("%d elections in the last %d minutes: the processors, disks or network are slower than the "+
-		"timeouts; relieve them, or raise --raft-multiplier on all nodes (it is %d here)",
+	return fmt.Sprintf("%d elections in the last %d minutes: the CPUs, disks or network are too slow for the timeouts; "+
+		"reduce their load, or raise --raft-multiplier on all nodes (it is %d here)",
 		st.Elections, int(cluster.ElectionsWindow.Minutes()), multiplier)
 }
 
@@ -262,7 +262,8 @@ func (c clusterAPI) ResetTime(ctx context.Context) error { return c.n.ResetTime(
 // Remove removes another member. It returns Conflict for this node, which has to Leave.
 func (c clusterAPI) Remove(ctx context.Context, name string, force bool) error {
 	if name == c.n.Name() {
-		return model.Errorf(model.Conflict, "%s is the node that you asked: use muster cluster leave, or ask another node",
+		return model.Errorf(model.Conflict, "%s is the node that you are connected to: use muster cluster leave, or pass "+
+			"another node with --server",
 			name)
 	}
 
@@ -329,8 +330,8 @@ const joinTimeout = 20 * time.Second
 // checkPristine returns Conflict if joining another cluster would lose data: the server has other members, an
 // organization, or more than one user.
 func checkPristine(r state.Reader, members []cluster.Member) error {
-	const how = "; only a server that holds nothing but its first start can join another cluster: " +
-		"empty its data directory, and start it with --join"
+	const how = "; only a new server without data can join another cluster: empty its data directory, and start " +
+		"it with --join"
 	switch {
 	case len(members) > 1:
 		return model.Errorf(model.Conflict, "this server is a member of a cluster of %d nodes%s", len(members), how)
@@ -370,7 +371,7 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 	defer m.mu.Unlock()
 
 	if m.core == nil || m.core.cluster != old {
-		return model.Errorf(model.Conflict, "this server has joined a cluster meanwhile: see `muster cluster status`")
+		return model.Errorf(model.Conflict, "this server has joined a cluster in the meantime: see muster cluster status")
 	}
 
 	m.handler.Store(notReady())

@@ -105,25 +105,26 @@ func (c *config) define(s *settings) {
 	host, _ := os.Hostname()
 	s.StringVar(&c.Name, "name", strings.ToLower(host),
 		"name of this node; it must be unique in the cluster and cannot be changed later")
-	s.StringVar(&c.Data, "data", "/var/lib/muster", "directory of this node's state, keys and snapshots")
-	s.address(&c.HTTP, "http", ":8000", "address of the REST API")
-	s.address(&c.Cluster, "cluster", ":8001", "address of the port between nodes (mutual TLS)")
-	s.address(&c.Gossip, "gossip", ":8002", "address of the gossip between nodes (TCP and UDP, encrypted)")
+	s.StringVar(&c.Data, "data", "/var/lib/muster", "`directory` for this node's state, keys and snapshots")
+	s.address(&c.HTTP, "http", ":8000", "`address` on which to serve the REST API and the web interface")
+	s.address(&c.Cluster, "cluster", ":8001", "`address` on which to listen for other nodes (mutual TLS)")
+	s.address(&c.Gossip, "gossip", ":8002", "`address` on which to listen for gossip from other nodes (TCP and "+
+		"UDP, encrypted)")
 	s.address(&c.BusListen, "bus-listen", ":5671",
-		"address at which agents reach this node's embedded hub (AMQP over TLS)")
+		"`address` on which to listen for agents (AMQP over TLS)")
 	s.StringVar(&c.AdminListen, "admin-listen", "", adminListenHelp)
 	s.check(c.checkAdminListen)
 	s.StringVar(&c.Bus, "bus", "",
-		"use this broker in place of the embedded hubs: amqp://user@host:5672/vhost or amqps://...")
+		"`URL` of an external message broker to use instead of the built-in one: amqp://user@host:5672/vhost or amqps://...")
 	s.StringVar(&c.BusPassword, "bus-password-file", "", "`file` with the password for --bus")
 	s.StringVar(&c.Advertise, "advertise", "", "host name or IP address at which other nodes reach this one; "+
 		"a name stays valid when addresses change (default: detected from the network interfaces)")
 	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"wait for this many nodes, then form a new cluster (with --join and --token-file)")
-	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by "+
-		"commas); an existing member uses it to find the others if all addresses have changed")
-	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed "+
-		"on a member; with --bootstrap-expect, the shared secret")
+	s.StringVar(&c.Join, "join", "", "join the cluster that has a node at these `addresses`, separated by commas; an "+
+		"existing member uses them to find the other nodes if all addresses have changed")
+	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token from muster cluster token create, or the "+
+		"shared secret for --bootstrap-expect")
 	s.StringVar(&c.RaftStore, "raft-store", "",
 		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, otherwise the store already in use)")
 
@@ -135,20 +136,20 @@ func (c *config) define(s *settings) {
 	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a "+
 		"snapshot replaces it: lower values take less space and speed up restarts, but write more")
 	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0,
-		"interval of snapshots of the cluster to this node's disk; 0 disables them")
+		"how often to save a snapshot of the cluster to this node's disk; 0 disables snapshots")
 	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0,
 		"how many snapshots to keep; the newest single-file snapshot is always kept too")
 	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0,
 		"delete snapshots older than this, except the newest; 0 means no limit")
 	s.StringVar(&c.SnapshotDir, "snapshot-dir", "",
-		"directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
+		"`directory` for the snapshots, which contain secrets (default: snapshots in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day,
 		"how long a node's certificate is valid; it is renewed when a third is left, and a node that was offline until it "+
 			"expired must join again (24h to 43800h)")
 	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day,
 		"how long a gossip key is used before it is replaced (1h to 8760h)")
 	s.StringVar(&c.LogLevel, "log-level", "info",
-		"debug, info, warn or error; SIGHUP reads it again from the configuration file")
+		"log `level`: debug, info, warn or error; SIGHUP reloads it from the configuration file")
 	s.StringVar(&c.Pprof, "pprof", "",
 		"serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineUnlock(s)
@@ -170,8 +171,8 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.PublicURL, "public-url", "", "URL at which clients reach the API, "+
 		"like https://muster.example.org/api, used in one-time file links and install.sh (default: "+
 		"taken from the request)")
-	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, "+
-		"like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
+	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "`URLs` at which new agents connect, such as "+
+		"amqps://muster.example.org:5671, separated by commas (default: the addresses of all nodes, or --bus)")
 	s.check(c.checkPublicBus)
 	s.StringVar(&c.PublicStreamURL, "public-stream-url", "", publicStreamHelp)
 	s.check(func() error {
@@ -189,9 +190,9 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.TrustedProxies, "trusted-proxies", "",
 		"load balancers whose X-Forwarded-For is trusted: addresses and networks separated by commas")
 	s.BoolVar(&c.ProxyProtocol, "proxy-protocol", false, "accept the PROXY protocol at --http from the trusted proxies")
-	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password that the first "+
-		"administrator of a new cluster gets; an existing cluster ignores it (default: "+
-		"a random one, written to admin-password in the data directory)")
+	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password for the first administrator "+
+		"of a new cluster; an existing cluster ignores it (default: a random password, written to admin-password in the "+
+		"data directory)")
 	s.check(c.checkAdminPassword)
 	s.BoolVar(&c.OpenRegistration, "open-registration", false,
 		"let anyone register an account; it is usable once its email address is confirmed")
@@ -219,18 +220,19 @@ func (c *config) defineWeb(s *settings) {
 // defineDuties registers the settings for the leader's background work: the autopilot, retention, webhooks and
 // provisioning. The current leader's values apply, so they should be the same on all nodes.
 func (c *config) defineDuties(s *settings) {
-	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "remove dead members while enough voters remain")
+	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "automatically remove dead nodes from the cluster, as long as "+
+		"enough voters remain")
 
 	// The three values after the name in s.duration and s.number are the default, the minimum and the maximum. A maximum
 	// of 0 means no limit.
 	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond,
-		0, "a member that is unreachable for this long is dead")
+		0, "consider a node dead after it has been unreachable for this long")
 	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0,
-		"a member without contact to the leader for this long is unhealthy")
+		"consider a node unhealthy after it has had no contact with the leader for this long")
 	s.duration(&c.Autopilot.Stabilization, "autopilot-stabilization", 3*time.Second, time.Millisecond,
-		0, "a new member becomes a voter after being healthy for this long")
+		0, "make a new node a voter after it has been healthy for this long")
 	s.number(&c.Autopilot.MinQuorum, "autopilot-min-quorum", 3, 1, 0,
-		"keep dead members if fewer voters than this would remain")
+		"keep dead nodes if removing them would leave fewer than this many voters")
 	documents := inventory.DefaultRetention()
 	s.duration(&c.Documents.Age, "document-age", documents.Age, time.Hour, 0,
 		"how long a version of an inventory document is kept after it was replaced (1h or more)")
@@ -282,7 +284,7 @@ func (c *config) checkNode() error {
 	}
 
 	if c.Data == "" {
-		addErr("--data is empty: name the directory of this node's state")
+		addErr("--data is empty: specify the directory for this node's state")
 	}
 
 	if c.Pprof != "" && (!isAddress(c.Pprof) || !isLoopback(c.Pprof)) {
@@ -343,7 +345,7 @@ func (c *config) checkJoin() error {
 			"and --token-file with a secret that is the same on all of them"))
 	case c.Join != "" && c.TokenFile == "" && !c.isMember(): // a member uses --join only to find the others
 		errs = append(errs,
-			errors.New("--join needs --token-file with the token that `muster cluster token` prints on a member"))
+			errors.New("--join needs --token-file with a token from muster cluster token create"))
 	}
 
 	return errors.Join(errs...)
@@ -375,7 +377,7 @@ func (c *config) checkWeb() error {
 	}
 
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
-		addErr("--http-cert and --http-key go together: pass both, or neither for plain HTTP")
+		addErr("--http-cert and --http-key must be used together: pass both, or neither for plain HTTP")
 	}
 
 	if c.PublicURL != "" && !isRoot(c.PublicURL) {
@@ -423,7 +425,7 @@ func (c *config) checkLogin() error {
 	}
 
 	if c.PublicURL == "" {
-		addErr("--oidc-issuer needs --public-url: browsers come back there from the provider")
+		addErr("--oidc-issuer needs --public-url, because the provider redirects browsers to that URL after a login")
 	}
 
 	return errors.Join(errs...)
@@ -469,11 +471,12 @@ func (c *config) checkSMTP() error {
 	}
 
 	if _, hasPassword := u.User.Password(); hasPassword {
-		return errors.New("--smtp holds a password: put it in a file and pass --smtp-password-file")
+		return errors.New("--smtp contains a password: put the password in a file, and pass --smtp-password-file")
 	}
 
 	if u.User.Username() != "" && c.SMTPPasswordFile == "" {
-		return errors.New("--smtp names a user: put the password in a file and pass --smtp-password-file")
+		return errors.New("--smtp contains a user, but no password is set: put the password in a file, and pass " +
+			"--smtp-password-file")
 	}
 
 	return nil

@@ -63,17 +63,19 @@ func DevCommand(version string) *cobra.Command {
 	var simulate bool
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a whole installation in this process, to try things out",
-		Long: `Run one node, or three, in this process, with embedded hubs, an organization "Dev" with an environment
-"Default", and a token with which any number of agents may enroll. It prints how to use it from another
-terminal, and writes the same to DIR/dev.json once it is ready. State survives a restart with the same --data;
-Ctrl-C stops it.
+		Short: "Run a local Muster server to try things out",
+		Long: `Run a local Muster server to try things out. It creates the organization Dev, the environment
+Default and an enrollment token. It then prints the commands that log you in and start an agent from
+another terminal, and writes the same information to dev.json in the data directory.
 
-Platforms may use this machine's libvirt. With --simulate, platforms of any class are simulated unless they have
-a setting that says where they are, like libvirt.connectUrl. Their machines are agents in this
-process with the real protocol, each on a directory below DIR/machines. Files are written there; packages, their
-repositories, services, users and groups are only written down, and no program is run. Packages whose name begins with
-no-such- fail.`,
+Press Ctrl-C to stop it. Your data is still there when you start it again with the same --data. For
+a tour of the main commands, run muster help getting-started.
+
+Platforms can use this machine's libvirt. With --simulate, a platform is simulated unless it has a
+connection setting, such as libvirt.connectUrl. Each simulated machine is an agent in this process,
+with its own directory below machines in the data directory. It writes files there, but only records
+packages, repositories, services, users and groups, and never runs programs. To simulate a failure,
+install a package whose name starts with no-such-.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if nodes != 1 && nodes != 3 {
 				return usagef("--nodes %d: specify 1 or 3", nodes)
@@ -109,14 +111,14 @@ no-such- fail.`,
 		},
 	}
 
-	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: "+
-		"agents in this process, each on a scratch directory below --data")
+	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate the machines of platforms that have no connection "+
+		"setting, each in a scratch directory below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "number of nodes: 1 or 3")
-	cmd.Flags().StringVar(&dataDir, "data", "muster-dev", "directory for the state of all nodes")
-	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
-	cmd.Flags().StringVar(&logLevel, "log-level", "warn", "debug, info, warn or error")
+	cmd.Flags().StringVar(&dataDir, "data", "muster-dev", "`directory` for the state of all nodes")
+	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "`address` of the first node's REST API and web interface")
+	cmd.Flags().StringVar(&logLevel, "log-level", "warn", "log `level`: debug, info, warn or error")
 	return cmd
 }
 
@@ -335,7 +337,7 @@ func (d *dev) loadOrChoosePorts(host string, nodes int) ([]int, error) {
 	}
 
 	if len(ports) > 0 {
-		return nil, fmt.Errorf("%s was made with --nodes %d: pass the same number again, or use another --data",
+		return nil, fmt.Errorf("%s was created with --nodes %d: pass the same number again, or use another --data",
 			d.dir, len(ports)/portsPerNode)
 	}
 
@@ -545,11 +547,11 @@ func (d *dev) printInstructions(i devInfo) {
 		"MUSTER_ORG=%s\n",
 		strings.TrimSuffix(i.API, "/api"), i.Admin.Username, shellQuote(i.Admin.PasswordFile), i.Organization)
 	fmt.Fprintf(d.out,
-		"\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
+		"\nStart an agent (it writes only below ./agent-root; omit --root and --simulate to manage this machine):\n"+
 			"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n",
 		shellQuote(agentProgram()), i.Bus, shellQuote(i.EnrollToken))
-	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n"+
-		"  muster app install nginx web1\n  muster init site\n\nCtrl-C stops it.\n")
+	fmt.Fprint(d.out, "\nInstall an application from the library, or take a tour of the main commands:\n"+
+		"  muster app install nginx web1\n  muster help getting-started\n\nCtrl-C stops the server.\n")
 }
 
 // agentProgram returns the agent's name if it is in PATH, else its path beside this program.

@@ -16,8 +16,8 @@ import (
 
 const (
 	agentPackagesDir  = "/usr/share/muster/agent"
-	agentPackagesHelp = "`directory` with the agent's packages and binaries, used to install and upgrade agents; " +
-		"the server's package fills it, and make packages writes dist/agent"
+	agentPackagesHelp = "`directory` with the packages and binaries that install and upgrade agents; the server's " +
+		"package includes them, and make packages builds them in dist/agent"
 )
 
 func (c *config) checkPublicBus() error {

@@ -79,7 +79,7 @@ func readSecret(path string) (string, error) {
 
 	s := strings.TrimRight(string(b), "\r\n")
 	if s == "" {
-		return "", usagef("%s is empty: it must hold the secret", path)
+		return "", usagef("%s is empty: write the secret into this file", path)
 	}
 
 	return s, nil

@@ -80,7 +80,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	}()
 
 	if err := os.MkdirAll(cfg.Data, 0o700); err != nil {
-		return nil, fmt.Errorf("the data directory cannot be made; choose another with --data: %w", err)
+		return nil, fmt.Errorf("cannot create the data directory; choose another with --data: %w", err)
 	}
 
 	if err := cfg.prepareDataDir(); err != nil {
@@ -259,7 +259,8 @@ func (c config) readTokenFile() ([]byte, error) {
 	text = bytes.TrimSpace(text)
 	if len(text) == 0 {
 		return nil, fmt.Errorf(
-			"the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
+			"the token file %s is empty: write the join token into it, or the shared secret if you use "+
+				"--bootstrap-expect", c.TokenFile)
 	}
 
 	return text, nil
@@ -283,8 +284,8 @@ func (c config) leftFile() string { return filepath.Join(c.clusterDir(), "left")
 // the join or restores the previous state.
 func (c config) prepareDataDir() error {
 	if b, err := os.ReadFile(c.leftFile()); err == nil {
-		return fmt.Errorf("this node left its cluster at %s, or was removed then: "+
-			"delete its directory %s to join again or to start from scratch, or choose another with --data",
+		return fmt.Errorf("this node left its cluster or was removed at %s: to join again or start from scratch, delete "+
+			"its directory %s, or choose another with --data",
 			strings.TrimSpace(string(b)), c.clusterDir())
 	}
 

@@ -15,10 +15,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const platformAllowHelp = "what platforms may use besides public addresses, separated by commas: " +
-	"a private network like 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; " +
-	"pxe, for network boot; or program.NAME, for a program in --driver-dir. " +
-	"A prefix like acme=local limits an entry to one organization"
+const platformAllowHelp = "what platforms can use in addition to public addresses, separated by commas: a private " +
+	"network such as 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; pxe, for network " +
+	"boot; or program.NAME, for a program in --driver-dir. A prefix such as acme=local limits an entry to one organization"
 
 // realDrivers returns the built-in provisioning drivers by class name.
 func realDrivers() map[string]drivers.Driver {

@@ -37,8 +37,8 @@ func (c *s3Config) define(s *settings) {
 		"region of the --backup-url bucket (default: from its host name or the server)")
 
 	// The three values after the name are the default, the minimum and the maximum. A maximum of 0 means no limit.
-	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "interval of backups to S3")
-	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
+	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "how often to upload a backup to S3")
+	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 keeps all")
 	s.check(func() error {
 		if c.URL == "" {
 			// Other backup settings without a URL are probably a mistake that would leave the cluster without backups.

@@ -39,28 +39,31 @@ func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 	var configFile string
 	cmd := &cobra.Command{
 		Use:   "server",
-		Short: "Run one orchestrator node",
-		Long: `Run one orchestrator node: the REST API, its share of the replicated state, and a hub for agents.
+		Short: "Run a node of the Muster server",
+		Long: `Run a node of the Muster server. Each node serves the REST API and the web interface, accepts
+connections from agents, and stores a copy of the cluster's data. Run three nodes for high
+availability.
 
-On an empty data directory it creates a single-node cluster, with its own certificate authority and a first
-administrator, whose password it writes to DATA/admin-password unless you pass --admin-password-file.
-To add more nodes:
+With an empty data directory, the node creates a single-node cluster with its own certificate
+authority and a first administrator named admin. It writes that user's password to
+DATA/admin-password unless you pass --admin-password-file. To add more nodes:
 
   muster cluster token create --uses 2 > join-token                   # on the first node
   muster server --name n2 --join n1:8001 --token-file join-token      # on each other node
 
-Identically configured nodes can form a cluster automatically. Give each the same secret file, and the
-cluster addresses of all:
+Alternatively, identically configured nodes can form a cluster automatically. Pass each node the
+same secret file and the cluster addresses of all nodes:
 
   muster server --name n1 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file secret
 
-The secret only admits nodes. To replace it, write another into the file on all nodes.
+The secret is used only to admit nodes. To replace it, write a new secret to that file on all nodes.
 
-Every flag is also a key of the YAML file given with --config, and an environment variable: --bus-listen is
-bus-listen and MUSTER_BUS_LISTEN. Flags take precedence over the environment, and the environment over the file.
+You can also set every flag in the YAML file in --config, or in an environment variable. For
+example, --bus-listen is bus-listen in the file and MUSTER_BUS_LISTEN in the environment. Flags take
+precedence over the environment, and the environment over the file.
 
-SIGHUP reads the log level from that file again, and the files with passwords and certificates. SIGUSR1 writes a
-debug bundle to DATA/bundle.tar.gz.`,
+SIGHUP reloads the log level from that file, and reloads the password and certificate files. SIGUSR1
+writes a debug bundle to DATA/bundle.tar.gz.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if configFile == "" {
 				configFile = os.Getenv("MUSTER_CONFIG")
@@ -103,7 +106,7 @@ debug bundle to DATA/bundle.tar.gz.`,
 
 	options.FlagSet = cmd.Flags()
 	cfg.define(options)
-	cmd.Flags().StringVar(&configFile, "config", "", "YAML file with any of these settings")
+	cmd.Flags().StringVar(&configFile, "config", "", "YAML `file` whose keys are the names of these flags")
 	return cmd
 }
 

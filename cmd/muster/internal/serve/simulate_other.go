@@ -9,5 +9,5 @@ import (
 
 // newMachines fails: simulated machines are agents, which run on Linux only.
 func newMachines(string, string, []string, *slog.Logger) (machineDriver, error) {
-	return nil, errors.New("--simulate works on Linux only, since its machines are agents: leave it out here")
+	return nil, errors.New("--simulate works only on Linux, because simulated machines run the agent: omit the flag")
 }

@@ -44,8 +44,8 @@ func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch
 		Endpoints: func() ([]string, string, error) {
 			addresses, err := c.streamAddresses()
 			if c.Bus != "" && len(addresses) == 0 {
-				err = model.Errorf(model.Conflict, "agents have no address of a node for streams, since this cluster uses an "+
-					"external broker: ask its operator to set --public-stream-url on the nodes")
+				err = model.Errorf(model.Conflict, "agents have no address for sessions and other streams, because this cluster "+
+					"uses an external broker: ask a cluster administrator to set --public-stream-url on the nodes")
 			}
 
 			return addresses, cluster.BusFingerprint(n.Local()), err

@@ -28,11 +28,12 @@ func DriverTestCommand() *cobra.Command {
 	var image, file string
 	cmd := &cobra.Command{
 		Use:   "test PROGRAM",
-		Short: "Check that a program works as the driver of a platform",
-		Long: `Check that a program works as the driver of a platform. It needs no server.
+		Short: "Check that a program works as a platform driver",
+		Long: `Check that a program works as a platform driver. This needs no server.
 
-The checks create and destroy about 10 real machines, at most 2 at a time, which may cost money. They repeat
-calls, lose responses and use the power actions. Also a failed or interrupted check destroys its machines.`,
+The checks create and destroy about 10 real machines, at most 2 at a time, which may cost money.
+They repeat calls, drop responses and use the power actions. The machines are destroyed even if a
+check fails or you interrupt it.`,
 		Example: "  muster platform test examples/drivers/lxd --image debian\n" +
 			"  muster platform test ./cloud --image debian --settings settings.json",
 		Annotations: map[string]string{"parent": "platform"},
@@ -122,7 +123,8 @@ func testDriver(
 	if _, lists := subject.Driver.(drivers.Discoverer); lists {
 		subject.Cut = loseResponses(d)
 	} else {
-		fmt.Fprintln(out, "without discover, nothing shows whether a repeated create makes a second machine")
+		fmt.Fprintln(out, "the driver has no discover operation, so the test cannot tell whether a repeated create makes "+
+			"a second machine")
 	}
 
 	settingsCheck := drivertest.Check{

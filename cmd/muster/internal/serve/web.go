@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/api/ui"
 )
 
-const uiDirHelp = "serve the web interface from this `directory`, like api/ui/static, to work on it without building"
+const uiDirHelp = "serve the web interface from this `directory`, such as api/ui/static, so that you can edit it " +
+	"without rebuilding"
 
 // withWeb serves the web interface on the paths that the REST API doesn't use. A program that omits /api by mistake
 // still gets an API error instead of HTML.

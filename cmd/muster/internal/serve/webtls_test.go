@@ -179,8 +179,8 @@ func TestCertificateAtStart(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--http-cert", cert}, "--http-cert and --http-key go together"},
-		{[]string{"--http-key", key}, "--http-cert and --http-key go together"},
+		{[]string{"--http-cert", cert}, "--http-cert and --http-key must be used together"},
+		{[]string{"--http-key", key}, "--http-cert and --http-key must be used together"},
 		{[]string{"--cors-origins", "https://a.example.org, *"},
 			`--cors-origins "*": each origin must be a scheme and a host`},
 		{[]string{"--cors-origins", "https://a.example.org/x"}, "each origin must be a scheme and a host"},
