@@ -156,7 +156,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	before := r.expectMuster(0, 0, "host list -o csv") // all that follows runs beside a stopped rollout
 
 	r.putFile("root-h02/odd", "")
-	out := r.shell("-q name:h*", "echo same; ! test -e odd").ends(3, "production/h00",
+	out := r.shell("-l name:h*", "echo same; ! test -e odd").ends(3, "production/h00",
 		"production/h02: failed: exit status 1\n    same\n", "2 of 3 hosts succeeded")
 	r.expectMuster(0, 0, "rollout output "+rolloutIn(out),
 		"production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")

@@ -82,7 +82,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 		}
 
 		if out := r.muster("backup", "restore", file, "--yes"); strings.Count(out,
-			"muster rollout resume|cancel|revert") != 2 {
+			"muster rollout resume|cancel ") != 2 {
 			t.Errorf("the two open rollouts are not listed:\n%s", out)
 		}
 
