@@ -378,6 +378,7 @@ func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
+	v.WithEffects = c.flag("effects", false)
 	return list(v.Hosts(ro, want)), nil
 }
 

@@ -96,27 +96,6 @@ func (c *Client) WaitChanges(
 	interval time.Duration,
 	report func([]model.ChangeView),
 ) ([]model.ChangeView, error) {
-	return c.waitChanges(ctx, host, after, interval, report, func(model.ChangeView) bool { return false })
-}
-
-// WaitQueuedChanges is like WaitChanges, but does not wait for the host's turn in a rollout that has not reached it.
-func (c *Client) WaitQueuedChanges(
-	ctx context.Context, host map[string]string, after int, interval time.Duration, report func([]model.ChangeView),
-) ([]model.ChangeView, error) {
-	return c.waitChanges(ctx, host, after, interval, report, isAwaitedTurn)
-}
-
-// isAwaitedTurn reports whether a listed change only stands for a turn that the host has not had yet.
-func isAwaitedTurn(ch model.ChangeView) bool { return ch.Rollout != "" && ch.UUID == ch.Rollout }
-
-func (c *Client) waitChanges(
-	ctx context.Context,
-	host map[string]string,
-	after int,
-	interval time.Duration,
-	report func([]model.ChangeView),
-	isIgnored func(model.ChangeView) bool,
-) ([]model.ChangeView, error) {
 	if report == nil {
 		report = func([]model.ChangeView) {}
 	}
@@ -133,7 +112,7 @@ func (c *Client) waitChanges(
 		case ctx.Err() != nil:
 			return last, context.Cause(ctx)
 		case err == nil:
-			last = slices.DeleteFunc(all, func(ch model.ChangeView) bool { return ch.OrderNum <= after || isIgnored(ch) })
+			last = slices.DeleteFunc(all, func(ch model.ChangeView) bool { return ch.OrderNum <= after })
 			report(last)
 			if !moreComing && !slices.ContainsFunc(last, model.ChangeView.Pending) {
 				return last, nil

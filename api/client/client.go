@@ -74,6 +74,7 @@ type Client struct {
 	base    string
 	track   string   // see InTrack
 	rollout *Rollout // nil unless the client was returned by TrackRollout
+	review  Reviewer // nil unless the client was returned by Reviewed
 
 	token    *sessionToken
 	planUsed *atomic.Bool // a write with Config.Plan has succeeded
@@ -151,16 +152,18 @@ func (c *Client) DryRun() *Client {
 	out.cfg.DryRun = true
 	out.cfg.Warn = nil
 	out.rollout = nil
+	out.review = nil
 	return &out
 }
 
-// Direct returns a copy of c with dry runs, the plan, wave parameters and rollout tracking turned off.
+// Direct returns a copy of c with dry runs, the plan, wave parameters, reviews and rollout tracking turned off.
 func (c *Client) Direct() *Client {
 	out := *c
 	out.cfg.DryRun = false
 	out.cfg.Plan = ""
 	out.cfg.Waves = nil
 	out.rollout = nil
+	out.review = nil
 	return &out
 }
 
@@ -345,6 +348,11 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 // send performs op with an encoded body. It retries mutating requests if Config.RetryFor allows it and the route
 // accepts an idempotency key. It also records the rollout that the request started, and passes warnings to Config.Warn.
 func (c *Client) send(ctx context.Context, op Op, body []byte, contentType string) (response, error) {
+	op, err := c.reviewed(ctx, op, body, contentType)
+	if err != nil {
+		return response{}, err
+	}
+
 	route, path, err := c.target(op)
 	if err != nil {
 		return response{}, err
@@ -365,7 +373,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 
 	if err == nil {
 		// A rollout is the set of changes that a write causes on hosts. track does nothing unless the client tracks them.
-		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout), resp.header.Get(spec.HeaderBatch) != "")
+		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout))
 	}
 
 	c.reportRevision(resp.header)

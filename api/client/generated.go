@@ -3859,6 +3859,7 @@ func (c *Client) ListRollouts(ctx context.Context, org string, opts ...Option) (
 //
 // Options:
 //   - [WithState]: Only hosts in this state.
+//   - [WithEffects]: Also list the tasks that have changed each host that has succeeded.
 func (c *Client) ListRolloutHosts(ctx context.Context, org string, rollout string, opts ...Option) ([]model.RolloutHost, error) {
 	return items[model.RolloutHost](ctx, c.request("rollouts.hosts.list", "", opts, org, rollout))
 }
@@ -5292,6 +5293,9 @@ func WithDescending(value bool) Option { return withQuery("descending", value) }
 
 // WithDiff sets the query parameter diff.
 func WithDiff(value bool) Option { return withQuery("diff", value) }
+
+// WithEffects sets the query parameter effects.
+func WithEffects(value bool) Option { return withQuery("effects", value) }
 
 // WithEmergency sets the query parameter emergency.
 func WithEmergency(value string) Option { return withQuery("emergency", value) }

@@ -27,7 +27,6 @@ type Rollout struct {
 // trackedWrite identifies the changes that one write caused.
 type trackedWrite struct {
 	org, id string
-	inWaves bool
 }
 
 // TrackRollout returns a client like c, and the rollout of all its writes.
@@ -39,7 +38,7 @@ func (c *Client) TrackRollout() (*Client, *Rollout) {
 }
 
 // Add starts tracking an existing rollout by its ID.
-func (f *Rollout) Add(org, id string) { f.track(org, id, false) }
+func (f *Rollout) Add(org, id string) { f.track(org, id) }
 
 // HasChanges reports whether a write has caused changes of hosts.
 func (f *Rollout) HasChanges() bool {
@@ -59,17 +58,24 @@ func (f *Rollout) Last() string {
 	return f.writes[len(f.writes)-1].id
 }
 
-// InWaves returns the ids of the writes that reach their hosts in waves.
-func (f *Rollout) InWaves() (ids []string) {
+// Current returns the organization and the IDs of the rollouts that deliver the tracked writes. A rollout that Progress
+// has found to be replaced is represented by its successor.
+func (f *Rollout) Current() (org string, ids []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.writes {
-		if p.inWaves {
-			ids = append(ids, p.id)
+	for _, write := range f.writes {
+		id := write.id
+		for f.successors[id] != "" {
+			id = f.successors[id]
+		}
+
+		org = write.org
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
 		}
 	}
 
-	return ids
+	return org, ids
 }
 
 // Successors returns the replaced rollouts that Progress has followed so far. It maps the ID of each to the ID of the
@@ -81,14 +87,14 @@ func (f *Rollout) Successors() map[string]string {
 }
 
 // track adds the rollout that a response named. It does nothing if f is nil or the response named none.
-func (f *Rollout) track(org, id string, inWaves bool) {
+func (f *Rollout) track(org, id string) {
 	if f == nil || id == "" || org == "" {
 		return
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if p := (trackedWrite{org, id, inWaves}); !slices.Contains(f.writes, p) {
+	if p := (trackedWrite{org, id}); !slices.Contains(f.writes, p) {
 		f.writes = append(f.writes, p)
 	}
 }

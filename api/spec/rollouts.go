@@ -29,8 +29,11 @@ func rollouts() []Section {
 			Path:     "{O}/rollouts/{rollout}/hosts/",
 			Status:   200,
 			Response: listOf[model.RolloutHost](),
-			Query: []Param{param[string]("state", "Only hosts in this state.", "pending", "running",
-				"succeeded", "failed", "canceled", "skipped")},
+			Query: []Param{
+				param[string]("state", "Only hosts in this state.", "pending", "running", "succeeded", "failed", "canceled",
+					"skipped"),
+				param[bool]("effects", "Also list the tasks that have changed each host that has succeeded."),
+			},
 			Func: "ListRolloutHosts",
 			Doc:  "returns the hosts of a rollout with their states.",
 		},

@@ -66,7 +66,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(false, "host create shop1 --distribution win -", none, "selector")
 	site := "site: s\norganization: " + info.Organization + "\nenvironments: {" + info.Environment + ": {}}\n" +
 		"applications: {web: {packages: [{name: nginx}]}}\nhosts:\n  " + info.Environment + "/win1: {applications: [web]}\n"
-	try(false, "apply "+filepath.Dir(write("site/muster.yaml", site))+" --detach", none)
+	try(false, "apply "+filepath.Dir(write("site/muster.yaml", site))+" --yes --detach", none)
 	try(true, "app install web -l name:win1 --yes", "skipped", none)
 	try(true, "host reapply -l name:win1 --yes", "skipped", none)
 	try(true, "setting set color red --host win1 -")
@@ -74,7 +74,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "host list -", "no-agent", "its machine is STOPPED")
 	try(true, "machine start win1 -")
 	try(true, "machine console win1 -", "Simulated machine win1")
-	try(true, "machine destroy win1 -")
+	try(true, "machine destroy win1 --yes -")
 
 	// The distribution changes under a host that has an application.
 	try(true, "host create web1 --platform lab --distribution linux --app web -")

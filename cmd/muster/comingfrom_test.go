@@ -13,7 +13,7 @@ import (
 func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
 	t.Parallel()
 	shell := devShell(t)
-	shell("muster apply examples --detach && muster host create web1 --platform simulated && muster machine " +
+	shell("muster apply examples --yes --detach && muster host create web1 --platform simulated && muster machine " +
 		"provision web1")
 	for page, file := range map[string]string{
 		"docs/how-to/from-ansible.md": "fail2ban.yaml",

@@ -76,7 +76,7 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 		t.Fatalf("adding data to a nearly full disk: %v", err)
 	}
 
-	n.do(pw, "org", "delete", "deleted")
+	n.do(pw, "org", "delete", "deleted", "--yes")
 
 	rest := fillDisk(t, disk, 0)
 	for err = nil; err == nil && acked > 64<<10; { // writes that add nothing still fill the log

@@ -211,7 +211,7 @@ func (m *machineTest) commands(info devInfo) {
 	}
 
 	do("machine", "start", "h2")
-	do("machine", "destroy", "h2")
+	do("machine", "destroy", "h2", "--yes")
 	poll.Until(m.t, "the machine to be destroyed", func() bool {
 		return org("machine", "list", "--operations", "-o", "name") == ""
 	})
@@ -220,8 +220,8 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("a machine that was attached: %s", out)
 	}
 
-	do("machine", "destroy", "h2")
-	do("host", "delete", "h2")
+	do("machine", "destroy", "h2", "--yes")
+	do("host", "delete", "h2", "--yes")
 }
 
 // powers runs all power actions. Then an application fails, and the host becomes READY again when it is removed.

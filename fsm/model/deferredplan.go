@@ -118,7 +118,8 @@ type RolloutWait struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	OrderNum    int    `json:"orderNum"`
-	Waiting     string `json:"waiting"` // why the change is not done yet
+	Waiting     string `json:"waiting"`        // why the change is not done yet
+	Step        string `json:"step,omitempty"` // the task that is running
 }
 
 // RolloutFailure is a failed change with its first failed task.

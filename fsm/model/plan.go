@@ -13,6 +13,8 @@ type Plan struct {
 	// Count is how many hosts that the caller may read would get changes.
 	Count int        `json:"count"`
 	Hosts []PlanHost `json:"hosts"` // hosts that would receive changes
+	// Environments has the names of the environments of the hosts in Count.
+	Environments []string `json:"environments,omitempty"`
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
 	// Unchecked is, for a site, a promotion or a stored request, how many of LeftOut were not checked for steps that are

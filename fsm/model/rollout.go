@@ -322,9 +322,19 @@ type RolloutHost struct {
 	Failure     *Failure     `json:"failure,omitempty"` // set if a task of one of its changes failed
 	Reason      string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
 	Check       CheckState   `json:"check,omitempty"`   // progress of the health check and soak
+	Offline     bool         `json:"offline,omitempty"` // it has not finished, and its agent is disconnected
+	// Effects says what a host that has succeeded has changed. It is present only on request, and only if the host has
+	// run tasks and the caller may see its secrets.
+	Effects *HostEffects `json:"effects,omitempty"`
 
 	Packages []PackageChange `json:"packages,omitempty"` // packages to upgrade, and their dependencies
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`
+}
+
+// HostEffects lists the tasks that have changed a machine. It is empty if the machine needed no change.
+type HostEffects struct {
+	Tasks []string `json:"tasks"`          // descriptions of the first tasks
+	More  int      `json:"more,omitempty"` // number of additional tasks
 }
 
 // PackageChange has the versions of a package around the patching of a host.

@@ -112,7 +112,7 @@ func (d *demo) applySite(ctx context.Context) (string, error) {
 		shown += "\n$ cat " + f[0] + "\n" + f[1]
 	}
 
-	applied, err := d.muster(ctx, "apply site --detach", "role web created")
+	applied, err := d.muster(ctx, "apply site --yes --detach", "role web created")
 	if err != nil {
 		return "", err
 	}

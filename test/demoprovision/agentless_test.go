@@ -21,7 +21,7 @@ func (r *rig) wantReadyWithoutAgent() {
 	r.sh(`echo '{"name": "web"}' | muster app create -f -; ! muster app install web web1`, "it has no agent")
 	r.sh("muster machine stop web1 --force; muster host show web1", "its machine is STOPPED")
 	r.sh("muster machine start web1; muster machine show web1", "RUNNING")
-	r.sh("muster machine destroy web1")
+	r.sh("muster machine destroy web1 --yes --detach")
 	r.until(idle)
 }
 
@@ -40,10 +40,10 @@ func TestEC2GuestWithoutAgentFailsWithItsLogAndIsReadyAfterDone(t *testing.T) {
 	r.until("muster host show web1 -o wide | grep -E 'READY|ERROR'")
 	r.sh("muster host show web1; muster machine console web1", "the first boot has failed", "the disk is full")
 	r.inContainer("sync")
-	r.sh("virsh -c lxc:///system destroy box; muster machine destroy web1")
+	r.sh("virsh -c lxc:///system destroy box; muster machine destroy web1 --yes --detach")
 	r.until(idle)
 
-	r.sh("muster setting delete broken --host web1 --detach; muster machine provision web1 --detach")
+	r.sh("muster setting delete broken --yes --host web1 --detach; muster machine provision web1 --detach")
 	r.boot(m)
 	r.wantReadyWithoutAgent()
 	r.inContainer("[ ! -e /etc/muster-agent ]")
@@ -108,6 +108,6 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 	r.sh(run + " || :")
 	r.sh("muster host timeline win1; muster host show win1; muster machine console win1", "reports: started",
 		"the first boot has failed", "Get-LocalUser")
-	r.sh("muster setting delete administrator_password --distribution win --detach; muster machine provision win1 --detach\n" + run)
+	r.sh("muster setting delete administrator_password --yes --distribution win --detach; muster machine provision win1 --detach\n" + run)
 	r.until("muster host show win1 -o wide", "READY", "no-agent")
 }

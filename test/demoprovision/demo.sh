@@ -33,7 +33,7 @@ await muster host inspect web1 /etc/motd
 run muster machine show web1
 expect RUNNING
 
-run muster machine destroy web1
+run muster machine destroy web1 --yes
 await nothing_is_left
 run virsh list --all
 run muster host timeline web1

@@ -159,7 +159,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.addHost()
 	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`,
 		"only the platform")
-	r.sh(`muster setting delete ec2.endpoint --host web1 --detach; muster setting set ec2.zone eu-west-1x --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`, "has no zone")
+	r.sh(`muster setting delete ec2.endpoint --yes --host web1 --detach; muster setting set ec2.zone eu-west-1x --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`, "has no zone")
 
 	launches := 0
 	r.cloud.Hide(true)
@@ -172,7 +172,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		return launches == 1
 	})
 
-	r.sh("muster setting delete ec2.zone --host web1 --detach; muster machine provision web1 --detach")
+	r.sh("muster setting delete ec2.zone --yes --host web1 --detach; muster machine provision web1 --detach")
 	r.until("muster machine show web1 -o json", "ec2.instanceId")
 	r.cloud.Hide(false)
 	r.cloud.Break(nil)
@@ -201,7 +201,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 			t.Errorf("the copy has the machine id %s", id)
 		}
 
-		r.sh("muster machine destroy from-" + distribution)
+		r.sh("muster machine destroy --yes --detach from-" + distribution)
 		r.until(idle)
 	}
 
@@ -277,7 +277,7 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 		t.Errorf("the images are %v", images)
 	}
 
-	r.killLeaders("muster machine destroy web1", before("TerminateInstances"), after("TerminateInstances"))
+	r.killLeaders("muster machine destroy web1 --yes --detach", before("TerminateInstances"), after("TerminateInstances"))
 	r.wantNothingLeft(1)
 }
 

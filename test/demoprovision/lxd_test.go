@@ -121,7 +121,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	}
 
 	t.Log(r.sh(`muster machine stop web1; muster machine start web1; muster host timeline web1
-		muster platform machines containers; muster machine destroy web1`, "used"))
+		muster platform machines containers; muster machine destroy web1 --yes --detach`, "used"))
 	r.until(idle)
 	if all := containers(); len(all) > 0 {
 		t.Errorf("%v are left", all)

@@ -350,7 +350,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 		t.Errorf("the installation began after %d resets, and the machine is now %+v", resets, m)
 	}
 
-	r.killLeadersAt(b, func() { r.sh("muster machine destroy web1") }, before("POST"), after("POST"))
+	r.killLeadersAt(b, func() { r.sh("muster machine destroy web1 --yes --detach") }, before("POST"), after("POST"))
 	r.until(idle)
 	if m := b.Machine(); m.On {
 		t.Errorf("the destroyed machine is %+v", m)

@@ -161,7 +161,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.expectMuster(0, 0, "rollout output "+rolloutIn(out),
 		"production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")
 	r.must(os.Remove(r.dir + "/root-h02/odd"))
-	r.expectMuster(0, 0, "rollout retry "+rolloutIn(out), "3 of 3 hosts succeeded")
+	r.expectMuster(0, 0, "rollout retry "+rolloutIn(out), "3 succeeded, 0 failed")
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
 	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: no-such-program is not installed")
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")

@@ -49,7 +49,7 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 	for _, definition := range []string{"stays", "was deleted"} {
 		r.waitInstance("web1", "or migrated")
 		r.refused("machine provision web1 --detach", "its agent is connected", "muster machine forget")
-		r.refused("machine destroy web1", "its agent is connected", "muster machine forget")
+		r.refused("machine destroy web1 --yes --detach", "its agent is connected", "muster machine forget")
 		if definition == "stays" {
 			r.virsh("qemu", "undefine "+id)
 		}
@@ -100,7 +100,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 
 	r.virsh("qemu", "vol-create-as default clone 1M --format qcow2 --backing-vol-format qcow2 --backing-vol "+
 		filepath.Base(r.inPool("*.disk")[0]))
-	r.refused("machine destroy web1", "in use by the volume")
+	r.refused("machine destroy web1 --yes --detach", "in use by the volume")
 	r.waitInstance("web1", "RUNNING")
 }
 

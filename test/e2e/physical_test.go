@@ -289,8 +289,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 		}
 	}
 
-	r.run("machine destroy web1")
-	r.run("host delete web1")
+	r.run("machine destroy web1 --yes --detach")
+	r.run("host delete web1 --yes")
 	r.waitForWork("the destruction", noWork)
 	if m := f.Machine(); m.On || strings.Join(m.Boots, " ") != "Pxe Hdd" ||
 		strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On ForceOff" {

@@ -68,8 +68,8 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r.virsh("test", "destroy "+uuid(second))
 	r.virsh("test", "undefine "+uuid(second))
 	r.waitInstance("web1", "deleted on the platform")
-	r.run("machine destroy web1")
-	r.run("host delete web1")
+	r.run("machine destroy web1 --yes --detach")
+	r.run("host delete web1 --yes")
 	r.waitForWork("the destruction", noWork)
 	r.wantOnly("test")
 	timeline := r.run("host timeline web1")
@@ -135,7 +135,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.run("machine provision web1 --detach")
 	old := r.waitInstance("web1", "copying image os.img").UUID
 	r.refused("machine provision web1 --detach", "in progress since", "at step image")
-	r.run("machine destroy web1")
+	r.run("machine destroy web1 --yes --detach")
 	r.run("machine provision web1 --detach")
 	r.waitInstance("web1", "copying image os.img")
 	close(release)
@@ -155,7 +155,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 		t.Errorf("clean offers what is in use:\n%s", out)
 	}
 
-	r.run("machine destroy web1")
+	r.run("machine destroy web1 --yes --detach")
 	r.waitForWork("the destruction", noWork)
 	r.run("platform clean vms --yes")
 	if left := r.virsh("qemu", "vol-list default"); strings.Contains(left, "muster-image") {
@@ -183,7 +183,7 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 	}
 
 	r := startOn(t, startHypervisor(t, config...), 1)
-	r.run("platform delete lab")
+	r.run("platform delete lab --yes")
 	r.run("platform create lab --driver com.guardis.cortex.server.services.provisioning.LibvirtDriver --test",
 		"--setting=libvirt.connectUrl=test://"+hypervisor.Address+"/default", "--setting=libvirt.caCert="+authority,
 		"--setting=libvirt.clientCert="+certificate, "--setting=libvirt.clientKey="+key)

@@ -40,7 +40,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.application(json.RawMessage(`{"name": "shop", "files": [{"name": "deploy", "path": "/deploy", "mode": "755"}],
 		"handlers": [{"name": "deploy", "on": ["_install"], "do": [{"action": "execute", "resource": "file://deploy"}]}]}`), map[string]string{"deploy": deployScript})
 	r.run(64, "host label tier=web -l web --detach", "production/web49", "--yes")
-	r.run(0, "host label tier=web -l web --yes", "50 of 50 hosts succeeded")
+	r.run(0, "host label tier=web -l web --yes", "to 50 hosts", " 0 failed")
 
 	r.mark(true, "fail-web03", "hold-web12")
 	r.run(0, "app install shop -l label.tier:web --env production --batch 10% --max-failures 2 --detach",
@@ -54,7 +54,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.site.Nodes[leader].Kill()
 	r.mark(false, "hold-web12")
 	r.call(client.Op{Name: "rollouts.list", Params: r.params()}, nil)
-	r.run(3, "rollout show --follow", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
+	r.run(3, "rollout show --follow", "2 failed", "the limit of failed hosts (2) was reached")
 	chosen, err := os.ReadDir(r.shared("chosen"))
 	if err != nil || len(chosen) != 1 {
 		t.Fatalf("hosts that chose to fail: %v, %v", chosen, err)
@@ -62,7 +62,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 
 	second := chosen[0].Name()
 	r.checkStoppedAfter(second)
-	r.run(0, "rollout show", "2 failed (", "web03", second)
+	r.run(0, "rollout show", "of application shop failed on", "web03", second)
 
 	r.mark(false, "fail-web03", "fail-"+second)
 	before := len(r.runs())
@@ -71,7 +71,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 		t.Errorf("the retry ran %q, want only the two failed hosts", again)
 	}
 
-	r.run(0, "rollout resume", "50 of 50 hosts succeeded")
+	r.run(0, "rollout resume", "50 changed, 0 failed")
 	r.checkRuns(5, 50, "web03", second)
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
 }

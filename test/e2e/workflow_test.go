@@ -29,7 +29,7 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(3)
 	r.putFile("site/muster.yaml", rollingSite)
-	r.expectMuster(0, 0, "apply "+r.dir+"/site --detach")
+	r.expectMuster(0, 0, "apply "+r.dir+"/site --yes --detach")
 	expectSteps := func(want ...string) {
 		t.Helper()
 		if got := r.fileOf("h00", "steps"); got != strings.Join(want, "\n")+"\n" {

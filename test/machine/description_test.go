@@ -59,7 +59,7 @@ func TestNewerVersionIsNoDriftAfterPackageUpdate(t *testing.T) {
 	publish("1")
 	r.install(`{"name":"a","packages":[{"name":"demo"},{"name":"marker"}]}`)
 	publish("2")
-	r.muster("patch", host, "--app", "a", "--package", "demo")
+	r.muster("patch", "--yes", host, "--app", "a", "--package", "demo")
 	r.expect("dpkg-query -W demo", "demo\t2")
 	publish("3")
 	r.sh("dpkg -r marker") // makes the agent check all packages

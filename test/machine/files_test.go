@@ -32,7 +32,7 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 	r.waitSh("grep -q changed /srv/many/f1099")
 	r.muster("app", "uninstall", "many", host)
 	r.expect("find /srv -path '/srv/many/*' | wc -l", "0")
-	r.muster("app", "delete", "many")
+	r.muster("app", "delete", "many", "--yes")
 }
 
 func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {

@@ -249,7 +249,7 @@ func removesPackage(r *rig) {
 func restoresConffiles(r *rig) {
 	r.sh("rm /etc/t-c")
 	r.install(`{"name":"conf","packages":[{"name":"t-conf"}],"files":[{"name":"a","path":"/etc/t-a"},{"name":"b","path":"/etc/t-b"},{"name":"c","path":"/etc/t-c"}]}`)
-	r.muster("patch", host, "--app", "conf", "--package", "t-conf")
+	r.muster("patch", "--yes", host, "--app", "conf", "--package", "t-conf")
 	r.sh("rm /etc/t-b.dpkg-dist") // so that the package must be downloaded
 	r.uninstallAsPredicted("conf", "/etc/t-c => restored: the version of package t-conf")
 	r.expect("cat /etc/t-[abc]; dpkg --verify t-conf;"+installedDebs("t-conf"), "222t-conf=2")

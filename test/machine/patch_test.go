@@ -252,10 +252,10 @@ func listsUpdates(f *farm) {
 	f.publish()
 
 	f.mirrorDown.Store(true)
-	f.contains(f.musterFails("patch", "web1", "--detach"), "its updates are unknown", "apt-get update failed")
+	f.contains(f.musterFails("patch", "--yes", "web1", "--detach"), "its updates are unknown", "apt-get update failed")
 	f.waitHosts("updates:unknown", "web1 web2 web3")
 	f.mirrorDown.Store(false)
-	out := f.muster("patch", "-l", "*", "--security", "--dry-run")
+	out := f.muster("patch", "--yes", "-l", "*", "--security", "--dry-run")
 	f.t.Log(out)
 	f.contains(out, "the same on 3 hosts", "tls 1.0 -> 1.1")
 	if strings.Contains(out, "worker") {
@@ -274,7 +274,7 @@ func listsUpdates(f *farm) {
 
 func patchesInWaves(f *farm) {
 	stop := f.underLoad()
-	_, reboots, err := f.withFirmware(nil, "patch", "-l", "*", "--security", "--reboot", "if-needed", "--batch", "1",
+	_, reboots, err := f.withFirmware(nil, "patch", "--yes", "-l", "*", "--security", "--reboot", "if-needed", "--batch", "1",
 		"--check", "systemctl is-active web")
 	stop()
 	if err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
@@ -306,11 +306,11 @@ func patchesWithoutOtherRights(f *farm) {
 
 	const invocation = "systemctl show worker -p InvocationID"
 	before := web1.sh(invocation)
-	f.muster("patch", "web1")
+	f.muster("patch", "--yes", "web1")
 	web1.expect("dpkg-query -W -f '${Version} ' specified worker; "+invocation, "1.0 1.1 "+before)
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "worker=1.0,worker=1.1,not needed")
 	f.waitHosts("updates:none document.updates.restart:worker.service", "web1")
-	f.muster("patch", "web1", "--restart", "--reboot", "if-needed")
+	f.muster("patch", "--yes", "web1", "--restart", "--reboot", "if-needed")
 	if web1.sh(invocation) == before {
 		f.t.Error("the stale service was not restarted")
 	}
@@ -326,7 +326,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 	})
 
 	f.publish()
-	out, reboots, err := f.withFirmware(nil, "patch", "-l", "name:web1", "--reboot", "always")
+	out, reboots, err := f.withFirmware(nil, "patch", "--yes", "-l", "name:web1", "--reboot", "always")
 	f.contains(out, "a reboot is pending")
 	if err == nil || reboots[0] != 0 {
 		f.t.Fatalf("the host rebooted %d times: %v", reboots[0], err)
@@ -344,8 +344,8 @@ func staysUpAfterFailedInstallation(f *farm) {
 
 func stopsAtHostThatStaysDown(f *farm) {
 	web1 := f.webs[0]
-	out, reboots, err := f.withFirmware(web1, "reboot", "-l", "name:web1,web2", "--batch", "1", "--reboot-timeout", "5s")
-	f.contains(out, "not back from its reboot within 5s", "1 failed, 1 pending")
+	out, reboots, err := f.withFirmware(web1, "reboot", "--yes", "-l", "name:web1,web2", "--batch", "1", "--reboot-timeout", "5s")
+	f.contains(out, "not back from its reboot within 5s", "1 failed, 1 waiting")
 	if err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}

@@ -89,7 +89,7 @@ func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 	r.site.Org = "acme"
 	r.site.Env = "Prod"
 	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/rolling-upgrade")))
-	r.muster("apply", "site")
+	r.muster("apply", "site", "--yes")
 	enroll := func(name, role string) *rig {
 		on := *r
 		on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})

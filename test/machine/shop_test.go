@@ -45,11 +45,11 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 		enroll(name, "web")
 	}
 
-	r.muster("apply", "shop")
+	r.muster("apply", "shop", "--yes")
 	lb.expect("grep -c 'server Prod:web' /etc/haproxy/haproxy.cfg", "3")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
 	lb.expect("su ops -c 'sudo -n id -u' 2>/dev/null", "0")
-	if out := r.muster("apply", "shop") +
+	if out := r.muster("apply", "shop", "--yes") +
 		r.muster("plan", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
 		t.Errorf("the second apply wrote: %s", out)
 	}
@@ -60,7 +60,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	web4.sh("test ! -e /usr/sbin/nginx; id ops")
 	lb.waitSh("if grep web4 /etc/haproxy/haproxy.cfg; then exit 1; fi")
 	r.wait("the other backends", func() error { return lb.balances("web1", "web2", "web3") })
-	r.muster("apply", "shop")
+	r.muster("apply", "shop", "--yes")
 }
 
 // balances returns an error unless the guest answers on port 80 with the pages of exactly these hosts.

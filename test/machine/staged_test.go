@@ -39,7 +39,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	r.enrollIn(repo, "Prod", "web2", "web")
 	r.enrollIn(repo, "Prod", "web3", "spare")
 
-	r.muster("apply", "site")
+	r.muster("apply", "site", "--yes")
 	r.muster("promote", "Prod", "--yes")
 	r.wait("the first release", func() error { return lb.balances("web1 1.0", "web2 1.0") })
 	db.expect(migrationsQuery, "1")
@@ -48,7 +48,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	// The revert below has a precision of seconds, and applying takes longer than that.
 	before := time.Now().Add(time.Second).UTC().Format(time.RFC3339)
 	r.editSite(`release: "1.0"`, `release: "2.0"`, "schema: 1", "schema: 2")
-	r.muster("apply", "site")
+	r.muster("apply", "site", "--yes")
 	stagingDB.expect(migrationsQuery, "1\n2")
 	db.expect(migrationsQuery, "1")
 
@@ -58,7 +58,7 @@ func TestStagedExampleMigratesOnceAndMovesARoleWithoutLosingARequest(t *testing.
 	db.expect(migrationsQuery, "1\n2")
 
 	r.editSite("\nroles:", "\nhosts:\n  Prod/web1: {labels: {role: spare}}\n  Prod/web3: {labels: {role: web}}\n\nroles:")
-	r.muster("apply", "site")
+	r.muster("apply", "site", "--yes")
 	web1.sh("test ! -e /usr/sbin/nginx")
 	r.wait("the moved role", func() error { return lb.balances("web2 2.0", "web3 2.0") })
 

@@ -252,7 +252,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 
-	s.sh("muster machine destroy web1")
+	s.sh("muster machine destroy web1 --yes --detach")
 	s.wait(s.leftovers)
 	t.Run("published client", s.checkPublishedClient)
 	s.checkOrderDuringSlowCopy(inNetwork, agent)
@@ -413,7 +413,7 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 	_, err = png.Decode(bytes.NewReader([]byte(s.read(s.dir + "/screen.png"))))
 	s.must(err)
 	s.must(lacks(s.greetingOfVNC(), "RFB 003"))
-	s.sh("muster machine destroy web1")
+	s.sh("muster machine destroy web1 --yes --detach")
 	s.wait(s.leftovers)
 }
 

@@ -183,7 +183,7 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 
-	s.sh("muster machine destroy web1")
+	s.sh("muster machine destroy web1 --yes --detach")
 	s.wait(s.leftovers)
 }
 
@@ -217,7 +217,7 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 		t.Errorf("the copy has the identity of its original:\n%s", out)
 	}
 
-	s.sh("muster machine destroy web1; muster machine destroy web2")
+	s.sh("muster machine destroy web1 --yes --detach; muster machine destroy web2 --yes --detach")
 	s.wait(s.leftovers)
 }
 
@@ -294,7 +294,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
 
-	s.sh("muster machine destroy web1")
+	s.sh("muster machine destroy web1 --yes --detach")
 	s.wait(s.leftovers)
 }
 
@@ -310,7 +310,7 @@ func TestVirtualMachineEnrollsByFirmwareAndReportsEvents(t *testing.T) {
 	s.until("muster machine show web1", "RUNNING")
 	s.sh("muster machine stop web1")
 	s.must(lacks(s.virsh("domstate web1 --reason"), "shut off (shutdown)"))
-	s.sh("muster machine start web1; muster machine destroy web1") // it starts without the token's volume
+	s.sh("muster machine start web1; muster machine destroy web1 --yes --detach") // it starts without the token's volume
 	s.wait(s.leftovers)
 }
 
@@ -341,6 +341,6 @@ func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
 		t.Errorf("the image depends on another:\n%s", info)
 	}
 
-	s.sh("muster machine destroy web1; muster machine destroy web2")
+	s.sh("muster machine destroy web1 --yes --detach; muster machine destroy web2 --yes --detach")
 	s.wait(s.leftovers)
 }

@@ -83,6 +83,11 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		}
 	}
 
+	for _, place := range places {
+		out.Environments = append(out.Environments, place.env)
+	}
+
+	out.Environments = slices.Compact(out.Environments)
 	out.Count = len(places)
 	out.LeftOut = len(places) - len(shown)
 	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {

@@ -31,6 +31,8 @@ type Viewer struct {
 	Grants access.Grants
 	// See reports which settings and secrets the caller may see.
 	See plan.See
+	// WithEffects makes Hosts say what each host has changed, which requires reading all its tasks.
+	WithEffects bool
 
 	index *revision.Index // shared by the documents of one list; nil otherwise
 }
@@ -495,6 +497,14 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 			doc.Reason = cmp.Or(gates.waitReason(row), order.waitOf(row).reason, doc.Reason)
 		}
 
+		if agent, ok := state.Find[model.Agent](v.State, model.AgentOfHost(row.HostID)); ok && doc.State.Open() {
+			doc.Offline = agents.IsOffline(v.State, agent)
+		}
+
+		if v.WithEffects && doc.State == model.RolloutSucceeded {
+			doc.Effects = v.effects(row)
+		}
+
 		if s.mayPatch() {
 			addPatching(v.State, &doc, row)
 		}
@@ -507,6 +517,37 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 		return cmp.Or(cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
 	})
 	return docs
+}
+
+// maxEffects is how many of the tasks that have changed a host are described.
+const maxEffects = 8
+
+// effects returns the tasks that have changed a host, or nil if they are unknown. Whether a task has changed something
+// can reveal a secret, so it also returns nil unless the caller may see the secrets of the changes.
+func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
+	changes := agents.ChangesOf(v.State, row)
+	if len(changes) == 0 || len(changes) < len(row.Changes) {
+		return nil
+	}
+
+	effects := &model.HostEffects{Tasks: []string{}}
+	for _, change := range changes {
+		if !v.See.Secrets(change.Secrets) {
+			return nil
+		}
+
+		for _, task := range lookup.WithTasks(v.State, change).Tasks {
+			switch {
+			case !task.Changed || slices.Contains(effects.Tasks, task.Description):
+			case len(effects.Tasks) < maxEffects:
+				effects.Tasks = append(effects.Tasks, task.Description)
+			default:
+				effects.More++
+			}
+		}
+	}
+
+	return effects
 }
 
 // turnReason returns why a pending host has not started, if nothing else is in its way.
@@ -635,11 +676,16 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	}
 
 	for _, host := range v.hosts(visible, waiting[:min(len(waiting), maxWaits)]) {
+		if host.State != model.RolloutRunning { // its change has not been sent
+			host.Step = ""
+		}
+
 		out.Waiting = append(out.Waiting, model.RolloutWait{
 			Environment: host.Environment,
 			Host:        host.Host,
 			OrderNum:    firstChange(host),
 			Waiting:     cmp.Or(host.Reason, "its driver is at work"),
+			Step:        host.Step,
 		})
 	}
 

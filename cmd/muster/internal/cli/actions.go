@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -136,7 +137,13 @@ func settingAction(s *session, a *model.HostAction) error {
 // prints a plan (the result of a dry run). It then starts a rollout that is tied to the plan's hosts and ID, so that
 // the server does what was shown or nothing. After "pause", it also waits for the agents to confirm.
 func (s *session) onSelection(action string, complete actionFunc) error {
+	s.review.isManual = true // the request has its own kind of dry run
 	op, req, err := s.selectionRequest(action, complete)
+	if err != nil {
+		return err
+	}
+
+	selection, err := s.matchingHosts(req.Q)
 	if err != nil {
 		return err
 	}
@@ -153,12 +160,8 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		return err
 	}
 
-	if s.tabular() {
-		var b strings.Builder
-		writePlanHosts(&b, &plan)
-		if _, err := fmt.Fprintln(s.w, b.String()); err != nil {
-			return err
-		}
+	if err := s.confirmAction(&plan, selection); err != nil {
+		return err
 	}
 
 	// op.Body points to req, so this turns the dry run into the real request.
@@ -177,10 +180,9 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
-// selectionRequest builds the operation that starts an action on the hosts of --selector, and also returns its body. It
-// may ask the user to confirm the selection.
+// selectionRequest builds the operation that starts an action on the hosts of --selector, and also returns its body.
 func (s *session) selectionRequest(action string, complete actionFunc) (client.Op, *model.ActionRequest, error) {
-	// Yes tells the server not to ask for confirmation, which confirmedSelector handles below.
+	// Yes tells the server not to ask for confirmation, which confirmAction handles.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
 	for _, flag := range []string{"host", "role", "platform", "distribution", "no-handlers", "property"} {
@@ -202,10 +204,42 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 		}
 	}
 
-	irreversible := action == "destroy" || action == "delete"
-	query, err := s.confirmedSelector(s.cmd.Name(), irreversible)
-	req.Q = query
-	return op, req, err
+	req.Q = s.selector(s.text("selector"))
+	return op, req, nil
+}
+
+// confirmAction shows the plan of an action on a selection. It asks for confirmation if the command always does, if
+// the hosts are in several environments, or if the selector matches loosely.
+func (s *session) confirmAction(plan *model.Plan, selection spec.HostList) error {
+	var b strings.Builder
+	writePlanHosts(&b, plan)
+
+	var environments []string
+	for _, host := range selection.Items {
+		environments = append(environments, host.Environment)
+	}
+
+	environments = slices.Compact(slices.Sorted(slices.Values(environments)))
+	needsAnswer := s.review.alwaysAsks || len(environments) > 1 || selection.BareWords
+	if !needsAnswer || s.on("yes") {
+		s.showPlan(b.String())
+		return nil
+	}
+
+	// The plan names only the first hosts.
+	b.WriteString("\n" + selectionLines(selection))
+	question := fmt.Sprintf("This will %s %d of %d hosts.", s.verb, selection.Total, selection.All)
+	if !s.review.alwaysAsks {
+		question = fmt.Sprintf("This changes %d of %d hosts, in %s.", selection.Total, selection.All,
+			someHosts(environments))
+	}
+
+	if selection.BareWords {
+		question += " " + capitalize(looseSelectorReason(selection)) + "."
+	}
+
+	_, err := s.confirmPlan(b.String(), question, plan.ID)
+	return err
 }
 
 // planAction sends req as a dry run and returns the plan. If the server rejects the value of a setting as invalid, it

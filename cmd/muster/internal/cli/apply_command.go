@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -23,6 +25,7 @@ func applyCommand() command {
 		run:    applyDirectory,
 		waits:  waitsForAll,
 		writes: true,
+		asks:   true,
 		long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host
 gets one change, and all are one rollout, in the waves of their environments. A step that is known to fail on a host
 refuses it, unless --force is given. --dry-run prints the plan and its id, and --plan ID applies exactly that plan
@@ -48,7 +51,6 @@ was nothing to write. It is 4 if the remaining hosts are offline, paused or outs
 		flags: func(f *pflag.FlagSet) {
 			onlyFlag(f)
 			f.Bool("force", false, "apply a site although steps are known to fail on hosts")
-			f.BoolP("yes", "y", false, "prune the secrets of a site without a question")
 			f.Bool("prune", false, "delete what only the server has")
 			f.StringP("message", "m", "", "`TEXT` that explains the change (default: the subject of the Git commit)")
 			f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
@@ -68,6 +70,7 @@ func applyDirectory(s *session) error {
 		return err
 	}
 
+	s.review.isManual = true // checkPlan shows the differences along with the plan
 	all, err := s.applyDifferences(dir)
 	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
 		return errDifferences
@@ -233,6 +236,11 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	var initial []sitedir.Difference
 	if c.newOrganization && !s.on("dry-run") {
 		initial = c.all
+		question := "This creates the organization " + c.local.Organization + "."
+		if _, err := s.confirmPlan(differencesText(initial), question, ""); err != nil {
+			return nil, err
+		}
+
 		var err error
 		if c, err = s.createSiteOrganization(c.local); err != nil {
 			return nil, err
@@ -258,7 +266,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 
 	s.rememberApply(c.site.checkout, c.site.last.ID)
 	if len(all)+len(initial) == 0 {
-		s.note("%s", oneLine("site "+c.local.Site+" has no changes to apply"))
+		s.note("%s", oneLine("The site "+c.local.Site+" has no changes to apply."))
 	}
 
 	// With --plan, the server must check the ID even if nothing differs.
@@ -322,7 +330,7 @@ func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error
 		return comparison{}, err
 	}
 
-	s.note("%s", oneLine("created organization "+local.Organization))
+	s.note("%s", oneLine("Created organization "+local.Organization))
 	return s.compareWithServer(local)
 }
 
@@ -340,10 +348,19 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 	}
 
 	op := siteOp(c.local.Organization, doc)
-	err = s.checkPlan(op, prunedSecrets)
+	plan, err := s.checkPlan(op, prunedSecrets)
 	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
 	if err != nil || s.on("dry-run") || (len(all) == 0 && !c.site.changesRecord()) {
 		return all, err
+	}
+
+	planID, err := s.confirmSite(c, plan, prunedSecrets)
+	if err != nil {
+		return nil, err
+	}
+
+	if planID != "" {
+		op.Query = url.Values{spec.ParamPlan: {planID}}
 	}
 
 	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
@@ -361,17 +378,16 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 }
 
 // checkPlan sends op, the request that applies a site's configuration, as a dry run, and prints the resulting plan if
-// --dry-run is set. secrets lists the secrets that the request would delete. It returns an error if the request must
-// not be sent: the server refuses it, a step is known to fail and --force is not set, or the user does not confirm the
-// deletion of secrets.
-func (s *session) checkPlan(op client.Op, secrets []string) error {
+// --dry-run is set. secrets lists the secrets that the request would delete. It returns the plan, or an error if
+// the request must not be sent: the server refuses it, or a step is known to fail and --force is not set.
+func (s *session) checkPlan(op client.Op, secrets []string) (*model.Plan, error) {
 	p, err := s.planSite(op)
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
 		err = fmt.Errorf("%w; nothing was done", err)
 	}
 
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	if s.on("dry-run") && !s.tabular() {
@@ -382,13 +398,13 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 		writePlanHosts(&b, p)
 		writePlanID(&b, p)
 		if _, err := io.WriteString(s.w, b.String()); err != nil {
-			return err
+			return nil, err
 		}
 	}
 
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
-		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or pass --force to apply it all the same",
-			failure)
+		return nil, model.Errorf(model.Invalid,
+			"%s; nothing was done: correct the site, or pass --force to apply it all the same", failure)
 	}
 
 	if p.Unchecked > 0 {
@@ -396,17 +412,44 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 			"pass --canary, or set waves for their environments", p.Unchecked, p.Count)
 	}
 
-	if len(secrets) == 0 {
-		return nil
+	if len(secrets) > 0 && s.on("dry-run") {
+		s.note("warning: %s", secretDeletionText(secrets))
 	}
 
-	text := oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
-	if s.on("dry-run") {
-		s.note("warning: %s", text)
-		return nil
+	return p, nil
+}
+
+func secretDeletionText(secrets []string) string {
+	return oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
+}
+
+// confirmSite shows the differences of a site and their plan, and asks for confirmation. It returns the ID of the plan
+// to which the request must be bound, or "".
+func (s *session) confirmSite(c comparison, plan *model.Plan, prunedSecrets []string) (planID string, err error) {
+	question := "This applies the site " + c.local.Site + "."
+	if len(prunedSecrets) > 0 {
+		question += " " + secretDeletionText(prunedSecrets)
 	}
 
-	return s.confirm("yes", text)
+	switch {
+	// A deleted secret cannot be restored, so even a reviewed plan is not enough.
+	case len(prunedSecrets) > 0 && s.peek("plan") != "":
+		return "", s.confirm("yes", oneLine(question))
+	case len(c.site.Differences) == 0:
+		return "", nil
+	}
+
+	var b strings.Builder
+	writeDifferences(&b, c.site.Differences)
+	b.WriteString("\n")
+	writePlanHosts(&b, plan)
+	return s.confirmPlan(b.String(), question, plan.ID)
+}
+
+func differencesText(all []sitedir.Difference) string {
+	var b strings.Builder
+	writeDifferences(&b, all)
+	return b.String()
 }
 
 // firstFailure describes the first step of a plan that is known to fail, or returns "".
@@ -415,7 +458,8 @@ func firstFailure(p *model.Plan) string {
 		for _, ch := range g.Changes {
 			for _, t := range ch.Tasks {
 				if t.Error != "" {
-					return fmt.Sprintf("%s would fail on %s: %s", t.Description, someHosts(g.Hosts), t.Error)
+					return fmt.Sprintf("%s would fail on %s: %s", withApplication(t.Description, t.Application),
+						someHosts(g.Hosts), t.Error)
 				}
 			}
 		}

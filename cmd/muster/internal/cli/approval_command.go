@@ -17,7 +17,7 @@ import (
 )
 
 // reportStored handles the error that says that a request was stored to wait for approval or for its time. It prints
-// the request and the next steps, and returns an error with the status exitStored. It returns other errors unchanged.
+// the request and the next steps, and returns an error with the status exitWaitOver. It returns other errors unchanged.
 func (s *session) reportStored(err error) error {
 	stored, ok := errors.AsType[*client.StoredError](err)
 	if !ok {
@@ -31,7 +31,8 @@ func (s *session) reportStored(err error) error {
 		}
 	}
 
-	s.note("%s", oneLine(fmt.Sprintf("nothing has changed yet: request %s (%s) is stored", req.ID, req.Description)))
+	s.note("%s", oneLine(fmt.Sprintf("Nothing has changed yet: request %s (%s) is waiting for %s", req.ID,
+		req.Description, awaitedBy(req))))
 	for _, reason := range req.Reasons {
 		s.note("  %s", oneLine(reason))
 	}
@@ -41,7 +42,19 @@ func (s *session) reportStored(err error) error {
 	}
 
 	s.note("  to follow it: muster approval show %s --follow; to withdraw it: muster approval cancel %[1]s", req.ID)
-	return &statusError{status: exitStored, err: err, printed: true}
+	return &statusError{status: exitWaitOver, err: err, printed: true}
+}
+
+// awaitedBy says what an open request is waiting for.
+func awaitedBy(req model.StoredRequest) string {
+	switch {
+	case req.State == model.RequestWaiting:
+		return "approval"
+	case req.At != "":
+		return "its time, " + readableTime(req.At)
+	}
+
+	return "its turn or a maintenance window"
 }
 
 func requestColumns() []column {
@@ -244,10 +257,10 @@ func (s *session) decideRequest(route string) error {
 		return s.followRequest(op.Params["org"], req)
 	}
 
-	return s.printRequest(op.Params["org"], req)
+	return s.printRequest(req)
 }
 
-func (s *session) printRequest(org string, req model.StoredRequest) error {
+func (s *session) printRequest(req model.StoredRequest) error {
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(req), requestColumns())
 	}
@@ -257,8 +270,9 @@ func (s *session) printRequest(org string, req model.StoredRequest) error {
 		result = "approved; it has not run yet" + map[bool]string{true: ", and runs at " + req.At}[req.At != ""]
 	}
 
-	s.note("%s", oneLine(fmt.Sprintf("%s: request %s (%s): %s", org, req.ID, req.Description, result)))
+	s.note("%s", oneLine(fmt.Sprintf("Request %s (%s): %s", req.ID, req.Description, result)))
 	if req.Rollout != "" && !s.isWaiting {
+		s.namedRollout = true
 		s.note("  to follow its hosts: muster rollout show %s --follow", req.Rollout)
 	}
 
@@ -288,21 +302,28 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 		return (&runFollower{s: s, org: org, name: req.Pipeline, id: req.Run}).follow()
 	}
 
-	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {
+	if err := s.printRequest(req); err != nil || req.Rollout == "" {
 		return err
 	}
 
 	s.rollout.Add(org, req.Rollout)
-	return s.waitForRollout()
+	return s.waitForHosts()
 }
 
 // pollRequest updates *req until the request is no longer open. It keeps polling while the cluster is unreachable.
 func (s *session) pollRequest(ctx context.Context, org string, req *model.StoredRequest) error {
+	var watch blockedWatch
 	for req.State.Open() {
 		select {
 		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return context.Cause(ctx)
+		}
+
+		// An approved request normally starts within a moment. One that doesn't may wait for days.
+		if s.verb == "approve" && watch.givesUp(true) {
+			return unfinishedf("request %s is approved, but waits for %s: see muster approval show %[1]s --follow",
+				req.ID, awaitedBy(*req))
 		}
 
 		// Use the list, because the server computes a plan each time it shows a single request.

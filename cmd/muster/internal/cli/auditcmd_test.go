@@ -35,9 +35,7 @@ func TestAuditCommand(t *testing.T) {
 	}
 
 	sh.ok("notification webhook create h --hostname hooks.example.org --event host.*")
-	if out := sh.ok("notification webhook deliveries h"); !strings.Contains(out, "ATTEMPT") {
-		t.Errorf("the table is\n%s", out)
-	}
+	sh.expect("notification webhook deliveries h", exitDone, "found.")
 
 	for line, code := range map[string]int{
 		"audit list --limit 0":                           exitUsage,

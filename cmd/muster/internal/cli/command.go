@@ -37,6 +37,7 @@ type command struct {
 	run     func(s *session) error // instead of calling the route
 	access  access
 	waits   waiting
+	asks    bool          // show the plan and ask first, as every command named delete does
 	timeout time.Duration // default of --timeout, if not 10 minutes
 
 	// flags adds the command's own flags. Most other flags follow from the route: see ownFlags.
@@ -72,7 +73,7 @@ type waiting int
 
 const (
 	waitsNot        waiting = iota
-	waitsForHost            // the changes of the host in the path
+	waitsForHost            // like waitsForAll, but it changes one host, so it has no waves
 	waitsForAll             // all changes that its writes cause
 	waitsForRollout         // the rollout that it controls
 	waitsItself             // run does it
@@ -160,6 +161,7 @@ func (c command) name() string {
 func (c command) execute(s *session) error {
 	s.args = c.withHostFlag(s.cmd, s.args)
 	s.verb = cmp.Or(c.verb, c.name())
+	s.variant = c.when
 	if err := c.checkCommandLine(s); err != nil {
 		return err
 	}
@@ -174,6 +176,7 @@ func (c command) execute(s *session) error {
 	}
 
 	s.isWaiting = c.isWaiting(s)
+	c.beginReview(s)
 
 	// With a selector, a command for one host runs as a rollout on all hosts that the selector matches.
 	action, complete := c.selectionAction()
@@ -187,20 +190,19 @@ func (c command) execute(s *session) error {
 		err = c.call(s)
 	}
 
-	s.noteRevisions()
-	s.noteWaves()
 	if s.cl != nil && s.cl.UsedPlan() {
 		// A request was accepted with the ID in --plan. Reading the flag marks it as used, so that noteUnusedFlags does not
 		// warn that it had no effect.
 		s.text("plan")
 	}
 
-	if c.shouldWaitForRollout(s, hasSelector) && isSuccess(err) {
-		if waitErr := s.waitForAllHosts(); waitErr != nil {
+	if c.shouldWaitForHosts(s, hasSelector) && isSuccess(err) {
+		if waitErr := s.waitForHosts(); waitErr != nil {
 			err = waitErr
 		}
-
-		s.noteRelease()
+	} else {
+		s.noteRevisions("")
+		s.noteUnfollowed()
 	}
 
 	if isSuccess(err) {
@@ -269,36 +271,21 @@ func (c command) openClient(s *session) (err error) {
 	return nil
 }
 
-// shouldWaitForRollout reports whether the command waits for its rollout.
-func (c command) shouldWaitForRollout(s *session, hasSelector bool) bool {
-	// A health check or a soak runs after the host's change, and only the rollout has its result. In a rollout with
-	// waves, the host may not even have a change before its turn.
-	checked := c.waits == waitsForHost && (len(s.waves()) > 0 || len(s.rollout.InWaves()) > 0)
-	usesRollout := hasSelector || checked || c.waits == waitsForAll || c.waits == waitsForRollout
-	return usesRollout && s.isWaiting
+// shouldWaitForHosts reports whether the command ends with waitForHosts.
+func (c command) shouldWaitForHosts(s *session, hasSelector bool) bool {
+	switch {
+	case !s.isWaiting:
+		return false
+	case hasSelector:
+		return true
+	case c.waits == waitsNot:
+		return s.rollout.HasChanges()
+	}
+
+	return c.waits != waitsItself && c.waits != waitsOnRequest
 }
 
-// waitForAllHosts waits for the command's rollouts, then for the hosts of its expectation, and then for the readers of
-// their host lists.
-func (s *session) waitForAllHosts() error {
-	if err := s.waitForRollout(); err != nil {
-		return err
-	}
-
-	// This comes second, because the command's own rollout may correct the earlier ones.
-	if err := s.waitForSite(); err != nil {
-		return err
-	}
-
-	if err := s.waitForExpected(); err != nil {
-		return err
-	}
-
-	return s.waitForHostLists()
-}
-
-// call calls the command's route and prints the response. If the command changes one host and is waiting, it then
-// waits for the changes that were queued on that host after the call started.
+// call calls the command's route and prints the response.
 func (c command) call(s *session) error {
 	op, err := c.operation(s)
 	if err != nil {
@@ -306,31 +293,24 @@ func (c command) call(s *session) error {
 	}
 
 	// These commands send several requests, which must all reach the same host even if it is renamed in between.
-	if op.Params["host"] != "" && (s.isWaiting || s.peek("follow") == "true" || op.Name == "hosts.pause") {
+	followsHost := (c.waits == waitsItself && s.isWaiting) || s.peek("follow") == "true" || op.Name == "hosts.pause"
+	if op.Params["host"] != "" && followsHost {
 		if op.Params, err = s.cl.PinHost(s.ctx, op.Params); err != nil {
 			return err
 		}
 	}
 
-	follow := c.waits == waitsForHost && s.isWaiting
-	lastChange := 0
-	if follow {
-		if lastChange, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
-			return err
-		}
-	}
-
-	if err := c.print(s, op); err != nil || !follow {
-		return err
-	}
-
-	// If the command's own rollout gives the host a turn, shouldWaitForRollout covers it.
-	return s.waitForHost(s.cl.WaitQueuedChanges, op.Params, lastChange)
+	return c.print(s, op)
 }
 
 // print calls the route and prints the response. If the request modified something and the output is a table, it also
 // confirms on standard error what was done.
 func (c command) print(s *session, op client.Op) error {
+	var before editable
+	if s.tabular() && s.peek("dry-run") != "true" {
+		before = s.readEditable(op)
+	}
+
 	answer, err := c.printResponse(s, op)
 	err = s.withApplicationLines(err)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
@@ -344,6 +324,7 @@ func (c command) print(s *session, op client.Op) error {
 	needsConfirmation := err == nil && s.tabular() && !c.raw && !s.reported
 	if needsConfirmation && routeNamed(op.Name, op.Level).Method != spec.GET {
 		c.noteWritten(s, op, answer)
+		s.noteEdits(op, before)
 	}
 
 	return err

@@ -253,9 +253,7 @@ func (s *session) printDifferences(all []sitedir.Difference) error {
 		return s.printList(items, columns("PATH", "path"))
 	}
 
-	var b strings.Builder
-	writeDifferences(&b, all)
-	_, err := io.WriteString(s.w, b.String())
+	_, err := io.WriteString(s.w, differencesText(all))
 	return err
 }
 

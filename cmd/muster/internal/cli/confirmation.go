@@ -6,17 +6,26 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/mattn/go-runewidth"
+
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
-// noteWritten confirms a successful request on standard error, as in "acme: created host web1 of environment Dev". The
-// sentence is derived from the command's name and the route. If the work happens later, it says "requested" instead.
+// noteWritten confirms a successful request on standard error, as in "Created host web1 of environment Dev". The
+// sentence is derived from the command's name and the route. If the work happens later, it says "Requested" instead.
 // answer is the response body, or nil.
 func (c command) noteWritten(s *session, op client.Op, answer []byte) {
+	if c.waits == waitsForHost && s.isWaiting && s.rollout.HasChanges() {
+		s.isDescribedByRollout = true
+		return
+	}
+
 	later := c.waits == waitsForHost || c.waits == waitsItself // the work happens after the request returns
 	route := routeNamed(op.Name, op.Level)
 	verb, _, _ := strings.Cut(s.verb, "-")
@@ -35,13 +44,13 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 		name = s.args[n-1]
 	}
 
-	org, object := objectOf(route, op.Params, name)
+	object := objectOf(route, op.Params, name)
 	text := pastTense(verb) + " " + object
 	verb = cmp.Or(map[string]string{"off": "turn off", "image": "create an image of"}[verb], verb)
 	switch {
 	// The response is a change (a numbered list of tasks) that was queued for the host's agent.
 	case later && doc.OrderNum != nil:
-		_, host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
+		host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
 		text = fmt.Sprintf("change %d of %s: %s", *doc.OrderNum, host, doc.Description)
 	case later && doc.Done:
 		text = "nothing to change: " + verb + " " + object
@@ -52,13 +61,90 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 		text = "requested: " + verb + " " + object
 	}
 
-	s.note("%s", oneLine(org+text))
+	s.note("%s", oneLine(capitalize(text)))
+}
+
+func capitalize(text string) string {
+	if text == "" {
+		return ""
+	}
+
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
+// editable has the fields of an object that a user can change, with secrets masked.
+type editable map[string]any
+
+// readEditable reads the object that op updates. It returns nil if op is not an update, or if the object cannot be
+// read, which the update itself then reports.
+func (s *session) readEditable(op client.Op) editable {
+	prefix, isUpdate := strings.CutSuffix(op.Name, ".update")
+	if !isUpdate {
+		return nil
+	}
+
+	show := routeNamed(prefix+".show", op.Level)
+	update := routeNamed(op.Name, op.Level)
+	takesObject := update.Body.Type != nil && update.Body.Type.Kind() == reflect.Struct
+	if show.Pattern != update.Pattern || !takesObject {
+		return nil
+	}
+
+	var doc json.RawMessage
+	read := client.Op{Name: show.Name, Level: show.Level, Params: op.Params, Query: withParam(nil, "obfuscate")}
+	if err := s.cl.Call(s.ctx, read, &doc); err != nil {
+		return nil
+	}
+
+	all, _ := parse(doc).(map[string]any)
+	fields := editable{}
+	for _, f := range reflect.VisibleFields(update.Body.Type) {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Tag.Get("readonly") == "" && name != "version" && all[name] != nil {
+			fields[name] = all[name]
+		}
+	}
+
+	return fields
+}
+
+// editedFields returns the names of the fields that differ, in alphabetical order.
+func editedFields(before, after editable) []string {
+	names := model.Union(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(after)))
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return reflect.DeepEqual(before[name], after[name]) })
+}
+
+// noteEdits prints the old and the new value of each field that an update has changed.
+func (s *session) noteEdits(op client.Op, before editable) {
+	if before == nil {
+		return
+	}
+
+	after := s.readEditable(op)
+	if after == nil { // the object was renamed or moved
+		return
+	}
+
+	const maxWidth = 60
+	cellOf := func(fields editable, name string) string {
+		return runewidth.Truncate(cmp.Or(field(map[string]any(fields), name), noSetting), maxWidth, "…")
+	}
+
+	for _, name := range editedFields(before, after) {
+		change := cellOf(before, name) + " -> " + cellOf(after, name)
+		if cellOf(before, name) == cellOf(after, name) { // a cell has only the names in a list
+			change = "changed"
+		}
+
+		s.note("  %s", oneLine(name+": "+change))
+	}
 }
 
 // objectOf describes the object of a route in words, such as "file motd of application web", by reading the route's
-// path from the end. org is a prefix such as "acme: ", or "" if the organization itself is the object. name is used for
-// an object that is being created, whose name is not in the path.
-func objectOf(route spec.Route, params map[string]string, name string) (org, object string) {
+// path from the end. It names the organization only if that is the object. name is used for an object that is being
+// created, whose name is not in the path.
+func objectOf(route spec.Route, params map[string]string, name string) string {
 	displayNames := map[string]string{
 		"instance":     "machine",
 		"machine":      "machine",
@@ -96,13 +182,11 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 	}
 
 	if len(parts) > 1 && params["org"] != "" {
-		// The first part is the organization, which becomes the prefix.
-		org = params["org"] + ": "
-		parts = parts[1:]
+		parts = parts[1:] // the organization
 	}
 
 	slices.Reverse(parts)
-	return org, cmp.Or(strings.Join(parts, " of "), "account")
+	return cmp.Or(strings.Join(parts, " of "), "account")
 }
 
 // singular returns the name of one object in a collection of the API.
@@ -128,7 +212,7 @@ func pastTense(verb string) string {
 		"set": "set", "reset": "reset", "run": "ran", "edit": "updated", "add": "updated", "remove": "updated",
 		"password": "set the", "logout": "ended all",
 		"off": "turned off", "begin": "prepared", "forget": "forgot", "token": "created",
-		"test": "sent a test message to", "cancel": "canceled",
+		"test": "sent a test message to", "cancel": "canceled", "stop": "stopped",
 		"reenroll": "revoked the keys of the",
 	}
 

@@ -196,7 +196,7 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 	}
 
 	sh.ok("user create anna --new-password-file " + filepath.Join(sh.dir, "pw"))
-	if _, notes, _ := sh.run("group add users anna"); strings.Contains(notes, "invited") {
+	if _, notes, _ := sh.run("group add users anna"); strings.Contains(notes, "is invited") {
 		t.Errorf("adding a user notes %s", notes)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -205,6 +206,7 @@ func commandLines(file string) map[string]string {
 }
 
 // detachLines adds --detach to the lines that would wait, because the hosts of a test server never finish anything.
+// It adds --yes to those that would ask.
 func detachLines(lines map[string]string) {
 	root := Root("dev", func(string) string { return "" })
 	for row, line := range lines {
@@ -215,6 +217,11 @@ func detachLines(lines map[string]string) {
 		cmd, rest, _ := root.Find(strings.Fields(strings.TrimPrefix(line, "muster ")))
 		if cmd.ParseFlags(append(rest, "--detach")) == nil && cmd.ValidateArgs(cmd.Flags().Args()) == nil {
 			lines[row] += " --detach"
+		}
+
+		asks := slices.Contains([]string{"delete", "destroy", "patch", "reboot"}, cmd.Name())
+		if asks && cmd.Flags().Lookup("yes") != nil && !strings.Contains(line, "--yes") {
+			lines[row] += " --yes"
 		}
 
 		cmd.Flags().VisitAll(resetFlag)

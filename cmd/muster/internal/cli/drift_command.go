@@ -24,7 +24,8 @@ With RESOURCE, show how that resource differs from its desired state.`
 
 const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a
 drifted file leads from what was applied to the machine. For a file that is not applied, it leads from the machine to
-the desired state. Secrets are masked. The agent is asked for the file, which needs the group users or admin and is
+the desired state. Secrets are masked unless you pass --show-secrets.
+The agent is asked for the file, which needs the group users or admin and is
 recorded in the audit log.
 -o json prints the drift as the agent reported it; muster drift show -o json also has what is not applied.`
 
@@ -56,6 +57,7 @@ muster drift mode --help.`,
 				route:    "host.compliance.list",
 				long:     driftListHelp,
 				run:      listDrift,
+				secrets:  true,
 				variants: answerLists(),
 				example: "  muster drift list\n" +
 					"  muster drift list -l env:prod --by host\n  muster drift list -o csv\n" +
@@ -75,6 +77,7 @@ muster drift mode --help.`,
 				extra:   1,
 				long:    syncHelp + "\n\n" + diffHelp,
 				run:     showDrift,
+				secrets: true,
 				example: "  muster drift show web1 applications/nginx/files/nginx.conf",
 			},
 		),
@@ -238,7 +241,9 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 	}
 
 	// The wide format keeps each message on one line, so that it can be searched for.
-	if s.tabular() {
+	if s.tabular() && len(resources) == 0 {
+		s.note("No drift found.")
+	} else if s.tabular() {
 		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
 			return err
 		}
@@ -286,6 +291,10 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
 	op.Params["app"] = parts[1]
 	op.Params["file"] = parts[3]
+	if s.on("show-secrets") {
+		op.Query = withParam(nil, "reveal")
+	}
+
 	var diff spec.FileDiff
 	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
 		s.note("cannot show the diff of %s: %s", oneLine(id), oneLine(err.Error()))

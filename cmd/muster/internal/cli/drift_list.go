@@ -36,7 +36,7 @@ func listFleetDrift(s *session) error {
 	switch {
 	case by == "none":
 		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
-			"name", "SINCE", "since", "DIFFERENCE", "message")
+			"name", "PATH", "path", "SINCE", "since", "DIFFERENCE", "message")
 		err = s.printList(documentsOf(list.Items), cols)
 	case s.form != formTable:
 		err = s.printList(documentsOf(list.Items),

@@ -170,8 +170,8 @@ func printAnswered(cols []column, did string) func(*session, client.Op) error {
 func (s *session) noteAnswered(op client.Op, did, resource string) {
 	s.reported = true
 	if s.tabular() {
-		org, host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
-		s.note("%s", oneLine(org+did+" "+resource+" of "+host))
+		host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
+		s.note("%s", oneLine(capitalize(did)+" "+resource+" of "+host))
 	}
 }
 

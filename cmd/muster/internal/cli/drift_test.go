@@ -168,6 +168,9 @@ func TestDriftIsReadable(t *testing.T) {
 			t.Errorf("muster %s shows a secret, or no diff:\n%s", line, got)
 		}
 	}
+
+	expectPrinted(sh, "drift list web1 --diff --show-secrets", "+hello hunter1")
+	expectPrinted(sh, "drift show web1 applications/web/files/motd --show-secrets", "+hello hunter1")
 }
 
 func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {

@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
@@ -15,9 +14,8 @@ const (
 	exitFailed      = 1
 	exitDifferences = 2  // success with differences, for --detailed-exitcode
 	exitTasksFailed = 3  // a task failed during a wait
-	exitWaitOver    = 4  // a wait timed out or is blocked; the work continues
+	exitWaitOver    = 4  // the work waits for hosts, a window or an approval, or the wait was cut short
 	exitConflict    = 6  // the name is taken, the object is in use or in the wrong state
-	exitStored      = 7  // the request waits for approval or for its time, and has changed nothing yet
 	exitUsage       = 64 // invalid command line or file
 	exitUnreachable = 69 // no response, or the cluster has no leader
 	exitNotAllowed  = 77 // wrong credentials, or no permission
@@ -50,11 +48,9 @@ func failedError(failed int, what string) error {
 	return &statusError{status: exitTasksFailed, err: fmt.Errorf("%d %ss failed", failed, what)}
 }
 
-func timeoutError(after time.Duration, progress string) error {
-	return &statusError{
-		status: exitWaitOver,
-		err:    fmt.Errorf("not done after %s; the work continues: see %s, or pass --timeout", after, progress),
-	}
+// unfinishedf returns the error of a command whose work continues without it.
+func unfinishedf(format string, args ...any) error {
+	return &statusError{status: exitWaitOver, err: fmt.Errorf(format, args...)}
 }
 
 // exitStatus returns the exit status for the error of a command.

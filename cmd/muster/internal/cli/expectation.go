@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,22 +55,9 @@ func (s *session) expectDesiredState(op client.Op) {
 // updateAndExpect sends an update. If that changes nothing, it makes the wait check the affected hosts anyway, because
 // the same update may have failed on them before.
 func (n noun) updateAndExpect(s *session, op client.Op) error {
-	shown := func() string {
-		var doc []byte
-		show := client.Op{
-			Name:   strings.TrimSuffix(op.Name, "update") + "show",
-			Level:  op.Level,
-			Params: op.Params,
-			Query:  url.Values{"obfuscate": {"true"}},
-		}
-
-		_ = s.cl.Call(s.ctx, show, &doc) // the update reports it
-		return regexp.MustCompile(`"version":\d+`).ReplaceAllString(string(doc), "")
-	}
-
-	before := shown()
+	before := s.readEditable(op)
 	err := command{columns: n.columns}.print(s, op)
-	if err == nil && !s.rollout.HasChanges() && shown() == before {
+	if err == nil && !s.rollout.HasChanges() && len(editedFields(before, s.readEditable(op))) == 0 {
 		s.expectDesiredState(op)
 	}
 
@@ -148,8 +134,8 @@ func (s *session) hostsAheadReason(rollouts []model.Rollout) (string, error) {
 }
 
 // waitForSite waits for the rollouts of earlier applies of the expected site, and returns an error unless they succeed.
-func (s *session) waitForSite() error {
-	if s.expected == nil || s.expected.site == "" || s.on("dry-run") {
+func (s *session) waitForSite(ctx context.Context, r *report) error {
+	if s.expected == nil || s.expected.site == "" {
 		return nil
 	}
 
@@ -171,8 +157,7 @@ func (s *session) waitForSite() error {
 		s.rollout.Add(s.expected.org, ro.ID)
 	}
 
-	s.namedRollout = true
-	return s.waitForRollout()
+	return s.waitForRollout(ctx, r)
 }
 
 // checkSiteApplied returns errDifferences, after printing the reason, unless the hosts have applied a site that equals
@@ -228,25 +213,23 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 }
 
 // waitForExpected waits until no expected host is updating, and returns an error if one is not in its desired state.
-func (s *session) waitForExpected() error {
-	if s.expected == nil || s.on("dry-run") {
+func (s *session) waitForExpected(ctx context.Context, r *report) error {
+	if s.expected == nil {
 		return nil
 	}
 
-	return s.wait(func(ctx context.Context) error {
-		inRoles := map[string]bool{}
-		var watch blockedWatch
-		for {
-			done, err := s.checkExpected(ctx, inRoles, &watch)
-			if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
-				return err
-			}
-
-			if !sleep(ctx, pollInterval) {
-				return context.Cause(ctx)
-			}
+	inRoles := map[string]bool{}
+	var watch blockedWatch
+	for {
+		done, err := s.checkExpected(ctx, r, inRoles, &watch)
+		if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
+			return err
 		}
-	})
+
+		if !sleep(ctx, pollInterval) {
+			return context.Cause(ctx)
+		}
+	}
 }
 
 // expectedHosts returns the hosts of a selector.
@@ -315,6 +298,8 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		switch {
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
 			survey.updating[h.UUID] = name
+		case h.Status == model.StatusFailed && h.Failure != nil:
+			survey.behind = append(survey.behind, fmt.Sprintf("%s is failed: %s", name, h.Failure))
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,
 			h.Status == model.StatusDrifted && expected.withDrift:
 			survey.behind = append(survey.behind,
@@ -330,7 +315,9 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 // checkExpected checks the expected hosts once. done is false while one of them is still updating. Once done, it
 // returns an error if a host is not in its desired state. An offline host that has applied everything only causes a
 // warning. inRoles and watch keep state between calls.
-func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool, watch *blockedWatch) (bool, error) {
+func (s *session) checkExpected(
+	ctx context.Context, r *report, inRoles map[string]bool, watch *blockedWatch,
+) (bool, error) {
 	hosts, err := s.surveyExpected(ctx, inRoles)
 	if err != nil {
 		return false, err
@@ -338,19 +325,16 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool, wa
 
 	var blocked error
 	if len(hosts.updating) > 0 {
+		r.showProgress("waiting for earlier changes on " + someHosts(slices.Sorted(maps.Values(hosts.updating))))
 		progress, err := s.blockingRollout(ctx, hosts.updating)
 		if err != nil || !watch.givesUp(progress.Blocked) {
 			return false, err
 		}
 
-		s.noteRolloutEnd(progress, true)
 		blocked = blockedError(progress)
 	}
 
-	if hosts.offline != nil {
-		s.note("warning: offline, so known only from their last report: %s", someHosts(hosts.offline))
-	}
-
+	r.offline = hosts.offline
 	if hosts.behind != nil {
 		return true, &statusError{
 			status: exitTasksFailed,
@@ -394,6 +378,7 @@ func (s *session) blockingRollout(ctx context.Context, hosts map[string]string) 
 		})
 		isPending := func(h model.RolloutHost) bool { return h.State == model.RolloutPending }
 		if progress.State == model.RolloutStopped && slices.ContainsFunc(waiting, isPending) {
+			s.statusLine().clear()
 			s.noteNextSteps(ro)
 			return none, &statusError{
 				status: exitTasksFailed,

@@ -109,6 +109,10 @@ func (c command) ownFlags() *pflag.FlagSet {
 		waveFlags(f)
 	}
 
+	if c.mayAsk() && f.Lookup("yes") == nil {
+		f.BoolP("yes", "y", false, "do not ask for confirmation")
+	}
+
 	c.addWaitFlags(f, action != "")
 	c.addWriteFlags(f, route)
 	return f

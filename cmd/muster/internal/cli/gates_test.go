@@ -26,10 +26,10 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 	asBob := " --user bob --password-file " + password
 	expect("env gates Dev --approval-above 0 --max-hosts 25% --window 00:00-24:00", exitDone, "25%")
 	expect("env gates Dev --window 2-6", exitUsage, "specify days, times")
-	expect("env gates Dev --max-hosts none", exitStored, "weakens the gates")
+	expect("env gates Dev --max-hosts none", exitWaitOver, "weakens the gates")
 	expect("setting set greeting you --env Dev --dry-run", exitDone, "gate: environment Dev: a second person must approve")
 
-	id := expect("setting set greeting you --env Dev", exitStored, "nothing has changed yet")
+	id := expect("setting set greeting you --env Dev", exitWaitOver, "Nothing has changed yet")
 	expect("setting show greeting --env Dev", exitFailed, "")
 	expect("approval list --state waiting", exitDone, id)
 	expect("approval show "+id+asBob, exitDone, "+hello you")
@@ -38,13 +38,13 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 	expect("approval approve "+id+asBob+" --detach", exitDone, "muster rollout show")
 	expect("setting show greeting --env Dev", exitDone, "you")
 
-	id = expect("host reapply -l name:web1 -o json --detach", exitStored, `"state": "waiting"`)
+	id = expect("host reapply -l name:web1 -o json --detach", exitWaitOver, `"state": "waiting"`)
 	expect("approval reject "+id+" --reason later"+asBob, exitDone, "rejected")
 	expect("approval show "+id+" --follow", exitFailed, "rejected by bob: later")
-	id = expect("setting set other 1 --env Dev --at 02:00 --detach", exitStored, "it is to run at")
+	id = expect("setting set other 1 --env Dev --at 02:00 --detach", exitWaitOver, "it is to run at")
 	expect("approval cancel "+id, exitDone, "withdrawn")
 	expect("setting set other 1 --env Dev --at yesterday --detach", exitUsage, "--at is")
-	expect("session request web1 --env Dev", exitStored, "Allow sessions")
+	expect("session request web1 --env Dev", exitWaitOver, "Allow sessions")
 	if _, errs, code := sh.run("host reapply web1 --env Dev --emergency outage --detach"); code != exitDone ||
 		!strings.Contains(errs, "as an emergency") || strings.Contains(errs, "no effect") {
 		t.Errorf("an emergency: exit %d, %s", code, errs)

@@ -49,36 +49,31 @@ func (s *session) listGaps(ctx context.Context, org string, concerns func(spec.H
 
 // waitForHostLists waits until the host lists that the command may have changed have reached the hosts that read them.
 // A host enters its lists only after its own change, so the command's rollouts end earlier.
-func (s *session) waitForHostLists() error {
-	if s.on("dry-run") || (s.expected == nil && s.release == nil) {
+func (s *session) waitForHostLists(ctx context.Context, r *report) error {
+	if s.expected == nil && s.release == nil {
 		return nil
 	}
 
-	return s.wait(func(ctx context.Context) error {
-		line := s.statusLine()
-		defer line.clear()
-
-		var watch blockedWatch
-		for {
-			gaps, err := s.ownListGaps(ctx)
-			isOnItsWay := func(g listGap) bool { return g.State == model.RolloutRunning }
-			switch {
-			case err != nil && ctx.Err() == nil && !isTransient(err):
-				return err
-			case err != nil:
-			case len(gaps) == 0:
-				return nil
-			case watch.givesUp(!slices.ContainsFunc(gaps, isOnItsWay)):
-				return listGapError(gaps)
-			default:
-				line.set(gaps[0].String())
-			}
-
-			if !sleep(ctx, pollInterval) {
-				return context.Cause(ctx)
-			}
+	var watch blockedWatch
+	for {
+		gaps, err := s.ownListGaps(ctx)
+		isOnItsWay := func(g listGap) bool { return g.State == model.RolloutRunning }
+		switch {
+		case err != nil && ctx.Err() == nil && !isTransient(err):
+			return err
+		case err != nil:
+		case len(gaps) == 0:
+			return nil
+		case watch.givesUp(!slices.ContainsFunc(gaps, isOnItsWay)):
+			return listGapError(gaps)
+		default:
+			r.showProgress(gaps[0].String())
 		}
-	})
+
+		if !sleep(ctx, pollInterval) {
+			return context.Cause(ctx)
+		}
+	}
 }
 
 // ownListGaps returns the gaps in the host lists of the expected hosts, and of the environments that the command's

@@ -184,8 +184,14 @@ func (s *session) suggestHost(name string, err error) error {
 }
 
 // printList prints objects in the selected format. With -o name, it prints a host as
-// ENVIRONMENT/HOST unless --env names its environment, because the bare name may not be unique.
+// ENVIRONMENT/HOST unless --env names its environment, because the bare name may not be unique. In place of an empty
+// table, it prints a note.
 func (s *session) printList(items []json.RawMessage, cols []column) error {
+	if len(items) == 0 && s.tabular() {
+		s.noteEmptyList()
+		return nil
+	}
+
 	listsHosts := len(cols) >= 2 && cols[1].Field == "environment" && (cols[0].Field == "host" || cols[0].Field == "name")
 	if s.form != "name" || !listsHosts {
 		return s.printer.printList(items, cols)

@@ -77,9 +77,9 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	shown := sh.ok("app show web -o yaml")
 	sh.expect("app edit -f "+
 		sh.file("same.yaml", shown+"description: new\n")+" --detach",
-		exitDone, "updated")
+		exitDone, "Updated")
 	sh.expect("app edit -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1))+" --detach", exitDone,
-		"updated")
+		"Updated")
 	if !strings.Contains(sh.ok("app show web -o yaml"), `mode: "600"`) {
 		t.Error("the update has dropped the mode")
 	}

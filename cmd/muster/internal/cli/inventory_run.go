@@ -149,7 +149,7 @@ func (s *session) runSelector(command string) (string, error) {
 	case len(s.args) == 1:
 		return s.hostSelector()
 	case len(nodes) == 0:
-		return s.confirmedSelector("inventory run "+command, false)
+		return s.confirmedSelector("inventory run " + command)
 	case slices.Contains(nodes, "all"):
 		return s.selector("*"), nil
 	}

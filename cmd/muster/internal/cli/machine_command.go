@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,6 +67,9 @@ gets no agent, and the host is ready when its first boot reports that it is done
 				use:     "destroy HOST...",
 				short:   "Destroy a host's machine, but keep the host",
 				route:   "host.instance.delete",
+				waits:   waitsItself,
+				asks:    true,
+				send:    destroyMachine,
 				example: "  muster machine destroy web1\n  muster machine list --operations",
 			},
 			adoptMachineCommand(),
@@ -323,7 +327,7 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 }
 
 // pollMachine reads a host's machine until done returns true or an error, or ctx ends. It keeps polling through
-// transient errors, such as a leader election. On a terminal, it prints each new state.
+// transient errors, such as a leader election. It prints each new state.
 func (s *session) pollMachine(ctx context.Context, host map[string]string, done func(machine) (bool, error)) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -332,7 +336,7 @@ func (s *session) pollMachine(ctx context.Context, host map[string]string, done 
 	for {
 		m, err := s.machine(ctx, host)
 		if err == nil {
-			if text := m.String(); text != lastState && isTerminal(s.cmd.ErrOrStderr()) {
+			if text := m.String(); text != lastState {
 				s.note("%s", text)
 				lastState = text
 			}
@@ -350,6 +354,42 @@ func (s *session) pollMachine(ctx context.Context, host map[string]string, done 
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// destroyMachine requests the destruction of a host's machine. Unless --detach is set, it then waits until the
+// platform's driver has finished.
+func destroyMachine(s *session, op client.Op) error {
+	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.isWaiting {
+		return err
+	}
+
+	// The host has no machine from now on, so only the list of operations shows the progress.
+	isOwn := func(work model.Machine) bool { return work.Host == op.Params["env"]+"/"+op.Params["host"] }
+	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
+		var watch blockedWatch
+		for {
+			all, err := s.cl.ListMachineWork(ctx, op.Params["org"])
+			i := slices.IndexFunc(all, isOwn)
+			switch {
+			case err != nil && ctx.Err() == nil && !isTransient(err):
+				return err
+			case err != nil:
+			case i < 0:
+				return nil
+			case all[i].Failed:
+				err := fmt.Errorf("the machine was not destroyed: %s; to try again: muster machine retry %s",
+					all[i].Error, all[i].ID)
+				return &statusError{status: exitTasksFailed, err: err}
+			case watch.givesUp(all[i].Error != ""):
+				return unfinishedf("the machine is not destroyed yet: %s; Muster keeps trying: see "+
+					"muster machine list --operations", all[i].Error)
+			}
+
+			if !sleep(ctx, pollInterval) {
+				return context.Cause(ctx)
+			}
+		}
+	})
 }
 
 func adoptMachineCommand() command {

@@ -32,10 +32,10 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 	}
 
 	for line, want := range map[string]string{
-		"start h --detach":     "requested: start machine",
-		"start h":              "done: start machine",
-		"reboot h":             "done: reboot machine",
-		"provision h":          "done: provision machine",
+		"start h --detach":     "Requested: start machine",
+		"start h":              "Done: start machine",
+		"reboot h":             "Done: reboot machine",
+		"provision h":          "Done: provision machine",
 		"stop h --timeout 1ms": "see muster machine show h",
 	} {
 		root := Root("dev", func(k string) string { return sh.env[k] })

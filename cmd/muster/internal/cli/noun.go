@@ -123,8 +123,8 @@ func (n noun) createFrom() command {
 func (n noun) printCopy(s *session, doc json.RawMessage) error {
 	s.reported = true
 	if s.tabular() {
-		s.note("%s", oneLine(fmt.Sprintf("%s: created %s %s from %s",
-			s.org, n.word, field(parse(doc), n.NameField), s.text("from"))))
+		s.note("%s", oneLine(fmt.Sprintf("Created %s %s from %s",
+			n.word, field(parse(doc), n.NameField), s.text("from"))))
 	}
 
 	return s.printOne(doc, n.columns)

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -113,7 +112,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"token list --env Dev -o name", "t1\n"},
 		{"token delete t1 --env Dev", ""},
 		{"machine show web1 --env Dev", "HOST"},
-		{"drift list web1 --env Dev", "ID  DIFFERENCE"},
+		{"drift list web1 --env Dev -o csv", "ID,DIFFERENCE"},
 		{"host delete web2 --env Dev", ""},
 		{"user delete anna", ""},
 	} {
@@ -249,7 +248,7 @@ func TestExitCodeOfErrors(t *testing.T) {
 		exitDone:        nil,
 		exitFailed:      errors.New("x"),
 		exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")),
-		exitWaitOver:    timeoutError(time.Second, "muster rollout list --host HOST --state open"),
+		exitWaitOver:    unfinishedf("x"),
 		exitConflict:    model.Errorf(model.Conflict, "x"),
 		exitUsage:       usagef("x"),
 		exitUnreachable: &client.UnreachableError{URL: "u", Err: errors.New("x")},
@@ -402,15 +401,15 @@ func TestChangesSayWhichLevelTheyChanged(t *testing.T) {
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=B -f " + sh.file("b.yaml", "key: b"))
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=C -f " + sh.file("c.yaml", "key: c"))
 	for _, c := range []struct{ line, done string }{
-		{"setting set a 1 --env Dev --detach", "setting a of environment Dev: (none) -> 1"},
-		{"setting set a 2 --env Dev --detach", "setting a of environment Dev: 1 -> 2"},
-		{"setting set b 1 --host web1 --detach", "setting b of host web1 of environment Dev: (none) -> 1"},
-		{"setting set c 1 --detach", "setting c: (none) -> 1"},
-		{"setting set word hunter2 --detach", "setting word: ********"},
-		{"group add users anna --env Dev", "updated group users of environment Dev"},
-		{"setting delete a --env Dev --detach", "deleted setting a of environment Dev"},
+		{"setting set a 1 --env Dev --detach", "Set a on environment Dev: (none) -> 1"},
+		{"setting set a 2 --env Dev --detach", "Set a on environment Dev: 1 -> 2"},
+		{"setting set b 1 --host web1 --detach", "Set b on host web1 of environment Dev: (none) -> 1"},
+		{"setting set c 1 --detach", "Set c on organization acme: (none) -> 1"},
+		{"setting set word hunter2 --detach", "Set word on organization acme: ********"},
+		{"group add users anna --env Dev", "Updated group users of environment Dev"},
+		{"setting delete a --env Dev --detach", "Deleted a from environment Dev: 2 -> (none)"},
 	} {
-		if _, errs, code := sh.run(c.line); code != exitDone || !strings.Contains("\n"+errs, "\nacme: "+c.done+"\n") {
+		if _, errs, code := sh.run(c.line); code != exitDone || !strings.Contains("\n"+errs, "\n"+c.done+"\n") {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
 		}
 	}

@@ -67,7 +67,7 @@ func TestOutputFormats(t *testing.T) {
 		{[]string{"host", "show", "web1", "--env", "Dev", "-o", `jsonpath={.name} is {.state}`}, "web1 is READY\n"},
 		{[]string{"host", "list", "--env", "Dev", "-o", "wide"}, "UUID"},
 		{[]string{"env", "show", "Dev", "-o", "wide"}, "ORGANIZATION  acme"},
-		{[]string{"rollout", "list", "--host", "web1", "--env", "Dev", "-o", "wide", "--state", "open"}, "NUMBER"},
+		{[]string{"rollout", "list", "--host", "web1", "--env", "Dev", "-o", "csv", "--state", "open"}, "NUMBER"},
 		{[]string{"context", "list", "-o", "jsonpath=[*].name"}, ""},
 	} {
 		got, errs, code := sh.runArgs(c.args...)

@@ -31,12 +31,17 @@ To patch on a schedule, such as once a month, see muster workflow create --help.
 const refreshWait = 5 * time.Minute
 
 func patchCommand() command {
+	onePackage := packageVariant("host.applications.packages.update", "patch HOST...",
+		"update only this `PACKAGE` of --app")
+	onePackage.asks = true
+
 	return command{
 		use:     "patch HOST...",
 		short:   "Install operating system updates on hosts",
 		long:    patchHelp,
 		route:   "hosts.patch",
 		waits:   waitsForHost,
+		asks:    true,
 		timeout: 4 * time.Hour,
 		example: `  muster patch web1 --dry-run
   muster patch -l env:Prod --security --reboot if-needed --canary web1 --batch 10%`,
@@ -54,7 +59,7 @@ func patchCommand() command {
 				model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
 		},
 		variants: []command{
-			packageVariant("host.applications.packages.update", "patch HOST...", "update only this `PACKAGE` of --app"),
+			onePackage,
 		},
 	}
 }

@@ -198,7 +198,7 @@ func stepsOf(g model.PlanGroup) string {
 	for _, ch := range g.Changes {
 		fmt.Fprintf(&b, "\n%q", ch.Description)
 		for _, t := range ch.Tasks {
-			fmt.Fprintf(&b, " %q", t.Description)
+			fmt.Fprintf(&b, " %q %q", t.Description, t.Application)
 		}
 	}
 
@@ -280,7 +280,16 @@ func changeWarnings(g model.PlanGroup) (lines string) {
 }
 
 func taskTitle(t *model.PlanTask) string {
-	return fmt.Sprintf("  %d. %s\n", t.OrderNum, oneLine(t.Description))
+	return fmt.Sprintf("  %d. %s\n", t.OrderNum, oneLine(withApplication(t.Description, t.Application)))
+}
+
+// withApplication returns the description of a task followed by its application, if it has one.
+func withApplication(description, application string) string {
+	if application == "" {
+		return description
+	}
+
+	return description + " (" + application + ")"
 }
 
 func taskDetails(t *model.PlanTask) string {

@@ -3,10 +3,12 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -65,8 +67,15 @@ func planDirectory(s *session) error {
 	}
 
 	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
-	if refusal := s.siteRefusal(c); refusal != nil {
+	plan, refusal := s.trySite(c)
+	if refusal != nil {
 		s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))
+	}
+
+	if plan != nil && s.tabular() {
+		if _, err := io.WriteString(s.w, sitePlanText(c, plan)); err != nil {
+			return err
+		}
 	}
 
 	switch {
@@ -80,23 +89,40 @@ func planDirectory(s *session) error {
 	return nil
 }
 
-// siteRefusal returns the reason why applying a site would be refused, or nil. Only the server knows whether the site
-// restores a canceled revision, so this takes a dry run. Its other errors, such as a lack of permission, are ignored.
-func (s *session) siteRefusal(c comparison) error {
+// trySite returns what applying a site would do on hosts, or the reason why it would be refused. Both are nil if
+// nothing differs, or if the dry run fails for another reason, such as a lack of permission.
+func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
 	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.form == formMarkdown {
-		return c.site.Refusal
+		return nil, c.site.Refusal
 	}
 
 	doc, err := s.siteRequest(c)
 	if err == nil {
-		_, err = s.planSite(siteOp(c.local.Organization, doc))
+		plan, err = s.planSite(siteOp(c.local.Organization, doc))
 	}
 
 	if model.CodeOf(err) == model.Conflict {
-		return err
+		return nil, err
 	}
 
-	return nil
+	return plan, nil
+}
+
+// sitePlanText formats the part of "muster plan" that concerns hosts.
+func sitePlanText(c comparison, plan *model.Plan) string {
+	var b strings.Builder
+	b.WriteString("\n")
+	writePlanHosts(&b, plan)
+	if plan.ID == "" {
+		return b.String()
+	}
+
+	flags := "--plan " + oneLine(plan.ID)
+	if slices.ContainsFunc(c.all, func(d sitedir.Difference) bool { return d.Action == sitedir.Delete }) {
+		flags = "--prune " + flags
+	}
+
+	return b.String() + "\nTo apply exactly this, run muster apply with " + flags + "\n"
 }
 
 // formMarkdown is the output of muster plan for a pull request.

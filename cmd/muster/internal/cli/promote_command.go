@@ -37,6 +37,7 @@ changes that are waiting.`,
 		run:    promote,
 		waits:  waitsForAll,
 		writes: true,
+		asks:   true,
 		flags: func(f *pflag.FlagSet) {
 			f.Int("to", 0, "promote only the revisions up to this `NUMBER`")
 			f.IntSlice("override", nil, "promote even though this `REVISION` blocks the promotion; may be repeated")
@@ -67,7 +68,8 @@ func promote(s *session) error {
 		op.Query.Add("override", strconv.Itoa(number))
 	}
 
-	return s.sendReviewed(op, "This promotes to "+oneLine(s.args[0])+".", s.callTrackChange)
+	s.review.question = "This promotes to " + s.args[0] + "."
+	return s.callTrackChange(op)
 }
 
 // callTrackChange sends a promotion or a return to an earlier time, and says what it has started.
@@ -77,19 +79,14 @@ func (s *session) callTrackChange(op client.Op) error {
 		return err
 	}
 
-	s.namedRollout = true
 	s.release = &release{org: op.Params["org"], rollout: change.Rollout}
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}
 
 	s.revisions.known.Title = change.Title
-	s.noteRevisions()
-	switch {
-	case change.Rollout == "":
-		s.note("no host needs a change")
-	case !s.isWaiting:
-		s.note("  to follow it: muster rollout show %s --follow", change.Rollout)
+	if change.Rollout == "" && !s.isWaiting {
+		s.note("No host needs a change.")
 	}
 
 	return nil

@@ -75,7 +75,9 @@ func TestPromotionHotfixAndRevertFromGit(t *testing.T) {
 
 	e.expect("promote Alpha --canary h00 --yes --detach", exitConflict,
 		"If Dev includes that whole fix, add --override "+fix)
+	e.asks = true
 	e.expect("promote Alpha --override "+fix+" --detach", exitUsage, "--yes")
+	e.asks = false
 	hosts.SetOnline("h01", false)
 	e.expectWhile(hosts.Settle, "promote Alpha --canary h00 --yes --override "+fix, exitWaitOver,
 		"Alpha  released to 1 host; h01 will catch up\n")

@@ -73,17 +73,41 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, label string, 
 	}
 }
 
-// confirm asks the user to type a word, unless --yes is given.
+// confirm prints a question and asks the user to type a word, unless --yes is set.
 func (s *session) confirm(word, text string) error {
 	if s.on("yes") {
 		return nil
 	}
 
-	_, _ = fmt.Fprintf(s.cmd.ErrOrStderr(), "%s\nType %s to go on: ", text, word)
-	var typed string
-	if _, err := fmt.Fscanln(s.cmd.InOrStdin(), &typed); err != nil || typed != word {
-		return usagef("not confirmed, nothing was changed: type %s, or pass --yes", word)
+	// Reading from a pipe could block a job forever, or consume the rest of a script.
+	in := s.cmd.InOrStdin()
+	if _, isFile := in.(*os.File); isFile && !isTerminal(in) {
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text)
+		return fmt.Errorf("%w: pass --yes", errNoTerminal)
 	}
 
-	return nil
+	_, _ = fmt.Fprintf(s.cmd.ErrOrStderr(), "%s\nType %s to continue: ", text, word)
+
+	// The read cannot be interrupted, so after Ctrl-C its goroutine lives until the process exits.
+	answer := make(chan string, 1)
+	go func() {
+		var typed string
+		_, _ = fmt.Fscanln(in, &typed) // an error leaves it empty
+		answer <- typed
+	}()
+
+	select {
+	case <-s.ctx.Done():
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr())
+		return errCanceled
+	case typed := <-answer:
+		if typed != word {
+			return usagef("not confirmed, nothing was changed: type %s, or pass --yes", word)
+		}
+
+		return nil
+	}
 }
+
+// errNoTerminal means that a command needs confirmation and cannot ask for it.
+var errNoTerminal = usagef("not confirmed, nothing was changed, because there is no terminal to ask on")

@@ -14,6 +14,7 @@ func rebootCommand() command {
 		long:    rebootHelp,
 		route:   "hosts.reboot",
 		waits:   waitsForHost,
+		asks:    true,
 		timeout: 4 * time.Hour,
 		example: "  muster reboot web1\n  muster reboot -l reboot:required --batch 1",
 		flags:   rebootTimeoutFlag,

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"errors"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -10,7 +8,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 )
 
 // revertCommand declares "muster revert".
@@ -39,6 +36,7 @@ pass --env.`,
 		run:    revert,
 		waits:  waitsForAll,
 		writes: true,
+		asks:   true,
 		flags: func(f *pflag.FlagSet) {
 			f.String("to", "", "return to the state at this `TIME`, such as 'tue 09:00', 2026-01-31T12:00:00Z or 24h")
 			f.String("env", "", "with --to, roll back only this `ENVIRONMENT`")
@@ -69,43 +67,8 @@ func revert(s *session) error {
 		return err
 	}
 
-	return s.sendReviewed(op, question+oneLine(s.args[0])+".", s.callRollout)
-}
-
-// sendReviewed calls send with a request. Unless the command is a dry run or names a reviewed plan, it first shows the
-// plan and asks a question. The request is then bound to that plan, so that the server does what was shown or nothing.
-func (s *session) sendReviewed(op client.Op, question string, send func(client.Op) error) error {
-	if s.on("dry-run") || s.peek("plan") != "" {
-		return send(op)
-	}
-
-	// The client returns the plan as an error.
-	dryRun := &client.PlanError{}
-	if err := s.cl.DryRun().Call(s.ctx, op, nil); err != nil && !errors.As(err, &dryRun) {
-		return err
-	}
-
-	// With another output format, standard output is reserved for the rollout's document.
-	out := s.cmd.ErrOrStderr()
-	if s.tabular() {
-		out = s.w
-	}
-
-	var b strings.Builder
-	writePlan(&b, &dryRun.Plan)
-	if _, err := io.WriteString(out, strings.TrimPrefix(b.String(), nothingDone)); err != nil {
-		return err
-	}
-
-	if err := s.confirm("yes", question); err != nil {
-		return err
-	}
-
-	if dryRun.Plan.ID != "" {
-		op.Query.Set(spec.ParamPlan, dryRun.Plan.ID)
-	}
-
-	return send(op)
+	s.review.question = question + s.args[0] + "."
+	return s.callRollout(op)
 }
 
 // revertToTime implements "muster revert --to".
@@ -129,8 +92,8 @@ func revertToTime(s *session) error {
 	}
 
 	op.Query.Set("to", moment.UTC().Format(time.RFC3339Nano))
-	question := oneLine("This returns " + subject + " to the state of " + moment.Local().Format(readableLayout) + ".")
-	return s.sendReviewed(op, question, s.callTrackChange)
+	s.review.question = "This returns " + subject + " to the state of " + moment.Local().Format(readableLayout) + "."
+	return s.callTrackChange(op)
 }
 
 // parsePastTime parses what parseTime accepts, and also "HH:MM" and "DAY HH:MM", such as "tue 09:00". These mean the

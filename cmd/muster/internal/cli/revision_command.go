@@ -369,8 +369,9 @@ func (c *createdRevisions) take() (numbers []int, awaiting []string) {
 	return numbers, awaiting
 }
 
-// noteRevisions prints the numbers of the revisions that the command has created so far.
-func (s *session) noteRevisions() {
+// noteRevisions prints the numbers of the revisions that the command has created so far. rollout is the name
+// of the rollout that is printed next, or "". A line that would only repeat this name is omitted.
+func (s *session) noteRevisions(rollout string) {
 	const maxListed = 5
 	numbers, awaiting := s.revisions.take()
 	if !s.tabular() {
@@ -379,6 +380,7 @@ func (s *session) noteRevisions() {
 
 	switch {
 	case len(numbers) == 0:
+	case len(numbers) == 1 && revisionHeading(numbers[0], s.revisions.known) == "Revision "+rollout:
 	case len(numbers) == 1:
 		s.note("%s", oneLine(revisionHeading(numbers[0], s.revisions.known)))
 	case len(numbers) <= maxListed:

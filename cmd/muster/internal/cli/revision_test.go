@@ -67,8 +67,9 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 	expectPrinted(sh, "host show h00 --env Dev", "ahead with revision "+bad, "canceled", "muster revert "+bad)
 	expectPrinted(sh, "revert "+bad+" --dry-run", "Nothing was done", "hello world", "--plan ")
 
+	sh.asks = true
 	stdout, stderr, code := sh.run("revert " + bad + " --detach")
-	if code != exitUsage || !strings.Contains(stdout, "hello world") || !strings.Contains(stderr, "not confirmed") {
+	if code != exitUsage || !strings.Contains(stderr, "hello world") || !strings.Contains(stderr, "not confirmed") {
 		t.Errorf("without a confirmation: exit %d, %s%s", code, stdout, stderr)
 	}
 

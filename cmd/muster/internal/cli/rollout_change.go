@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -261,7 +262,8 @@ func showChange(s *session, op client.Op) error {
 	}
 
 	return s.printList(doc.Tasks,
-		columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
+		columns("TASK", "orderNum", "STATUS", "status", "APPLICATION", "application", "DESCRIPTION", "description",
+			"REASON", "error"))
 }
 
 // waitForChanges implements "muster rollout show --host --follow". It waits for the change in the argument and all
@@ -298,5 +300,92 @@ func waitForChanges(s *session) error {
 		return err
 	}
 
-	return s.waitForHost(s.cl.WaitChanges, op.Params, after)
+	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])
+	return s.waitShownBy(progress, func(ctx context.Context) error { return s.followChanges(ctx, op.Params, after) })
+}
+
+// followChanges waits until a host's changes with numbers above after have finished, and returns an error if a task
+// failed. It prints each task that succeeds, and each new reason for waiting. host has the host's path parameters.
+func (s *session) followChanges(ctx context.Context, host map[string]string, after int) error {
+	printed := map[string]bool{}
+	noteOnce := func(text string) {
+		if !printed[text] {
+			printed[text] = true
+			s.note("%s", oneLine(text))
+		}
+	}
+
+	changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
+		for _, change := range changes {
+			for _, task := range change.Tasks {
+				if task.Status == model.TaskOK {
+					noteOnce(taskText(change, task) + ": done")
+				}
+			}
+
+			if change.Pending() && change.Waiting != "" {
+				noteOnce(fmt.Sprintf("change %d waits: %s", change.OrderNum, change.Waiting))
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	failed := 0
+	for _, change := range changes {
+		failed += s.noteFailures(change)
+	}
+
+	if failed > 0 {
+		return failedError(failed, "task")
+	}
+
+	return nil
+}
+
+func taskText(change model.ChangeView, task model.TaskView) string {
+	return fmt.Sprintf("change %d, task %d, %s", change.OrderNum, task.OrderNum,
+		withApplication(task.Description, task.Application))
+}
+
+// noteFailures prints the errors of up to five failed tasks of a change, and returns how many tasks failed. Tasks that
+// were skipped because of an earlier failure are only counted in a summary line. If the change was undone as a whole,
+// it prints that report, and all tasks count as failed.
+func (s *session) noteFailures(change model.ChangeView) (failed int) {
+	const maxShown = 5
+	skipped := 0
+	for _, task := range change.Tasks {
+		if task.Status != model.TaskError {
+			continue
+		}
+
+		if task.OrderNum == 0 && strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
+			for line := range strings.SplitSeq(task.Error, "\n") {
+				s.note("change %d: %s", change.OrderNum, oneLine(line))
+			}
+
+			return len(change.Tasks)
+		}
+
+		if failed > 0 && task.Error == model.SkippedText {
+			skipped++
+			continue
+		}
+
+		failed++
+		if failed <= maxShown {
+			s.note("%s", oneLine(taskText(change, task)+": "+task.Error))
+		}
+	}
+
+	if failed > maxShown {
+		s.note("change %d: and %d more; muster rollout show --host HOST lists all tasks", change.OrderNum, failed-maxShown)
+	}
+
+	if skipped > 0 {
+		s.note("change %d: later tasks that were skipped: %d", change.OrderNum, skipped)
+	}
+
+	return failed
 }

@@ -148,13 +148,18 @@ func listRollouts(s *session) error {
 		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
 }
 
-// rolloutOp returns an operation on the rollout whose ID is the argument. Without an argument, it picks the newest
+// rolloutOp returns an operation on the rollout that the argument names. Without an argument, it picks the newest
 // rollout that allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other
 // than "retry", the user must choose.
 func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if len(s.args) > 0 {
-		err := s.fill(&op, s.args)
+		id, err := s.rolloutID(s.args[0])
+		if err != nil {
+			return op, err
+		}
+
+		err = s.fill(&op, []string{id})
 		return op, err
 	}
 
@@ -184,6 +189,40 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 
 	err = s.fill(&op, []string{recent[0].ID})
 	return op, err
+}
+
+// rolloutName returns what messages call a rollout: the number of its revision, which is easy to type, or its ID if it
+// doesn't deliver exactly one.
+func rolloutName(ro model.Rollout) string {
+	if len(ro.Revisions) == 1 && ro.Query == "" {
+		return strconv.Itoa(ro.Revisions[0])
+	}
+
+	return oneLine(ro.ID)
+}
+
+// rolloutID is the inverse of rolloutName. For the number of a revision, it returns the rollout that delivers it now.
+func (s *session) rolloutID(name string) (string, error) {
+	if !isNumber(name) {
+		return name, nil
+	}
+
+	org, err := s.organization()
+	if err != nil {
+		return "", err
+	}
+
+	var rev model.Revision
+	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org, "revision": name}}
+	if err := s.cl.Direct().Call(s.ctx, op, &rev); err != nil {
+		return "", err
+	}
+
+	if rev.Rollout == "" {
+		return "", model.Errorf(model.NotFound, "revision %s has no rollout, because it changed no host", name)
+	}
+
+	return rev.Rollout, nil
 }
 
 func (s *session) controlRollout(verb string) error {
@@ -217,17 +256,19 @@ func (s *session) callRollout(op client.Op) error {
 			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
 
-	heading := fmt.Sprintf("%s: rollout %s (%s): ", op.Params["org"], ro.ID, ro.Description)
-	if op.Name == "rollouts.cancel" {
+	heading := fmt.Sprintf("Rollout %s (%s): ", rolloutName(ro), ro.Description)
+	switch {
+	case op.Name == "rollouts.cancel":
 		// The rollout stays open until the leader has canceled each of its hosts.
 		s.note("%s", oneLine(heading+"canceled"))
 		s.noteAfterCancel(op.Params["org"], ro)
-		return nil
-	}
-
-	s.note("%s", oneLine(heading+progressText(ro)))
-	if ro.State == model.RolloutRunning && !s.isWaiting {
-		s.note("  to follow it: muster rollout show %s --follow", ro.ID)
+	case s.isWaiting:
+		s.isDescribedByRollout = true
+	default:
+		s.note("%s", oneLine(heading+progressText(ro)))
+		if ro.State == model.RolloutRunning {
+			s.note("To follow the hosts: muster rollout show %s --follow", rolloutName(ro))
+		}
 	}
 
 	return nil
@@ -292,19 +333,20 @@ func progressText(ro model.Rollout) string {
 func (s *session) noteNextSteps(ro model.Rollout) {
 	// A correction joins a rollout only until its revisions are released.
 	isCorrectable := len(ro.Revisions) > 0 && !ro.Released && slices.Contains(ro.Actions, "revert")
+	name := rolloutName(ro)
 	switch {
 	case ro.State == model.RolloutStopped && ro.Counts.Failed > 0 && isCorrectable:
 		s.note("  next: correct the mistake in the same setting or application; the failed hosts get the correction first")
-		s.note("  to undo it instead: muster revert %s", ro.ID)
-		s.note("  if the cause was on the hosts: muster rollout retry %s, and then muster rollout resume %[1]s", ro.ID)
+		s.note("  to undo it instead: muster revert %s", name)
+		s.note("  if the cause was on the hosts: muster rollout retry %s, and then muster rollout resume %[1]s", name)
 	case len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0):
 		verbs := slices.DeleteFunc(slices.Clone(ro.Actions), func(verb string) bool { return verb == "revert" })
 		if len(verbs) > 0 {
-			s.note("  next: muster rollout %s %s", strings.Join(verbs, "|"), ro.ID)
+			s.note("  next: muster rollout %s %s", strings.Join(verbs, "|"), name)
 		}
 
 		if len(verbs) < len(ro.Actions) {
-			s.note("  to undo it: muster revert %s", ro.ID)
+			s.note("  to undo it: muster revert %s", name)
 		}
 	}
 }
@@ -340,7 +382,7 @@ func showRollout(s *session) error {
 	var outcome error
 	if s.isWaiting {
 		s.rollout.Add(op.Params["org"], op.Params["rollout"])
-		outcome = s.waitForRollout()
+		outcome = s.waitForHosts()
 	}
 
 	var progress model.RolloutProgress
@@ -362,7 +404,15 @@ func showRollout(s *session) error {
 		return outcome
 	}
 
-	for _, line := range rolloutDetails(progress) {
+	var failed []model.RolloutHost
+	if progress.Failed > 0 {
+		failed, err = s.cl.ListRolloutHosts(s.ctx, op.Params["org"], progress.ID, client.WithState("failed"))
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, line := range rolloutDetails(progress, failed) {
 		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
 			return err
 		}
@@ -373,8 +423,8 @@ func showRollout(s *session) error {
 }
 
 // rolloutDetails returns the lines to print below a rollout's table: its progress, its waves (how many hosts are
-// changed together), each distinct error with its hosts, and what it is waiting for.
-func rolloutDetails(p model.RolloutProgress) []string {
+// changed together), each cause of failures with its hosts, and what it is waiting for.
+func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []string {
 	lines := []string{"", progressText(p.Rollout)}
 	if len(p.Revisions) > 0 {
 		lines = append(lines, "revisions: "+rolloutRevisionsText(p.Rollout))
@@ -384,20 +434,14 @@ func rolloutDetails(p model.RolloutProgress) []string {
 		lines = append(lines, "waves: "+p.Waves.String())
 	}
 
-	for _, e := range p.Errors {
-		var hosts []string
-		for _, f := range p.Failures {
-			if f.Error == e.Error {
-				hosts = append(hosts, f.Environment+"/"+f.Host)
-			}
-		}
-
-		lines = append(lines, fmt.Sprintf("%d failed (%s): %s", e.Hosts, someHosts(hosts), e.Error))
+	causes := failureCauses(failed)
+	for _, hosts := range causes[:min(len(causes), maxHostLines)] {
+		lines = append(lines, hosts.failureText())
 	}
 
 	if p.State == model.RolloutRunning {
 		for _, w := range p.Waiting {
-			lines = append(lines, planWait(w))
+			lines = append(lines, w.Environment+"/"+w.Host+" waits: "+w.Waiting)
 		}
 	}
 
@@ -411,7 +455,7 @@ func listRolloutHosts(s *session) error {
 	}
 
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
-		"wave", "REASON", "reason", "ERROR", "error")
+		"wave", "REASON", "reason", "FAILED", "failure.summary", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	if err == nil {
 		items, cols, err = s.withPatching(items, cols)

@@ -19,8 +19,10 @@ func TestWaitForRollout(t *testing.T) {
 		well    = `{"processed": 3, "failed": 0, "pending": 0, "failures": []}`
 		waiting = `{"processed": 0, "failed": 0, "pending": 1, "failures": [], "waiting": [{"environment": "Dev", "host": "web1", "orderNum": 4, "waiting": "agent offline"}]}`
 		badly   = `{"processed": 3, "failed": 1, "pending": 0, "failures": [{"environment": "Dev", "host": "web1", "orderNum": 4, "description": "Apply", "error": "task 0, x: no"}]}`
-		none    = "" // no leader
-		signal  = "the user interrupts"
+		hosts   = `{"items": [{"uuid": "1", "environment": "Dev", "host": "web1", "state": "failed", "error": "no"},
+			{"uuid": "2", "environment": "Dev", "host": "web2", "state": "pending", "reason": "agent offline"}]}`
+		none   = "" // no leader
+		signal = "the user interrupts"
 	)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
@@ -39,17 +41,17 @@ func TestWaitForRollout(t *testing.T) {
 	}{
 		{"setting set port 81 --env e --detach", "c1", []string{well}, exitDone, ""},
 		{"setting set port 81 --env e", "c1.i2", []string{pending, none, well}, exitDone, ""},
-		{"setting delete port", "i2", []string{badly}, exitTasksFailed, "Dev/web1, change 4, Apply: task 0, x: no"},
-		{"app edit web -f " + doc, "c1.c2", []string{none, badly}, exitTasksFailed, "a change failed"},
+		{"setting delete port --yes", "i2", []string{badly}, exitTasksFailed, "Dev/web1 failed: no"},
+		{"app edit web -f " + doc, "c1.c2", []string{none, badly}, exitTasksFailed, "Dev/web1 failed: no"},
 		{"app edit web -f " + doc + " --timeout 1ms", "c1.c2",
 			[]string{pending}, exitWaitOver, "not done after 1ms"},
 		{"app edit web -f " + doc + " --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver,
-			"Dev/web1, change 4 waits: agent offline"},
-		{"app edit web -f " + doc, "c1.c2", []string{pending, signal}, exitFailed,
-			"interrupted while waiting; the work continues"},
+			"web2  waiting: agent offline"},
+		{"app edit web -f " + doc, "c1.c2", []string{pending, signal}, exitWaitOver,
+			"interrupted while waiting; rollout c1.c2 continues"},
 		{"env edit e -f " + doc, "i1", []string{badly}, exitTasksFailed, ""},
-		{"reboot web1 --env e --check false", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
-		{"reboot web1 --env e --soak 1m", "c1", []string{pending, well}, exitDone, ""},
+		{"reboot web1 --env e --yes --check false", "c1", []string{pending, badly}, exitTasksFailed, "Dev/web1 failed: no"},
+		{"reboot web1 --env e --yes --soak 1m", "c1", []string{pending, well}, exitDone, ""},
 		{"app edit web -f " + doc, "", nil, exitDone, ""}, // one that causes nothing
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -61,6 +63,11 @@ func TestWaitForRollout(t *testing.T) {
 				}
 
 				_, _ = io.WriteString(w, `{"name": "x", "count": 0, "items": []}`)
+				return
+			}
+
+			if strings.Contains(r.URL.Path, "/hosts") {
+				_, _ = io.WriteString(w, hosts)
 				return
 			}
 
@@ -133,7 +140,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"host reapply":                     `"reapply"`,
 		"app run-handler a h":              `"handler","application":"a","handler":"h"`,
 		"host reapply a f --detach":        `"reapply","resource":"applications/a/files/f"`,
-		"patch --app a --package p":        `"package","application":"a","name":"p","verb":"update"`,
+		"patch --app a --package p -y":     `"package","application":"a","name":"p","verb":"update"`,
 		"agent upgrade":                    `"upgrade","for":"2m0s"`,
 		"machine stop":                     `"power","verb":"stop"`,
 		"machine pause":                    `"power","verb":"pause"`,
@@ -163,7 +170,8 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 	}
 
 	for _, line := range []string{"host delete -l h* --detach", "machine destroy -l h* --detach"} {
-		if out := sh.ask(line); len(sent) != 0 || !strings.Contains(out, "not confirmed") {
+		if out := sh.ask(line); len(sent) != 1 || !strings.Contains(<-sent, `"dry_run":true`) ||
+			!strings.Contains(out, "not confirmed") {
 			t.Fatalf("%s did not ask: %s", line, out)
 		}
 	}

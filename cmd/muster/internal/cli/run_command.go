@@ -168,7 +168,7 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(names) > 0) {
 		return usagef("specify the hosts either by name before --, or with -l SELECTOR; -l '*' selects all hosts")
 	} else if selects {
-		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
+		req.Q, err = s.confirmedSelector("run " + req.Program())
 		return err
 	}
 

@@ -80,6 +80,7 @@ it, or reads it from standard input.`,
 				oneHost: true,
 				flags:   settingWriteFlags,
 				request: checkIsSecret,
+				send:    deleteSetting,
 				waits:   waitsForAll,
 			},
 			{

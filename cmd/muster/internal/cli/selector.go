@@ -49,7 +49,7 @@ func (*queryValue) Type() string { return "string" }
 // selectionFlags adds the flags of a command that acts on the hosts of a selector.
 func selectionFlags(f *pflag.FlagSet) {
 	selectorFlag(f)
-	f.BoolP("yes", "y", false, "do not ask, even if the selector has bare words")
+	f.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
 // selector narrows the selector text to the environment in --env.
@@ -156,39 +156,53 @@ func (s *session) noteWarnings(warnings []string) {
 	}
 }
 
-// confirmedSelector returns the selector in --selector for an action, or an error if no host matches. If the selector
-// has bare words, which match loosely, or the action is irreversible, it lists the hosts and asks for confirmation,
-// unless --yes or --dry-run is set. It then returns a selector of their IDs, so that the action affects exactly the
-// hosts that the user saw.
-func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
-	query := s.selector(s.text("selector"))
+// matchingHosts returns the hosts that a selector matches, or an error if there are none.
+func (s *session) matchingHosts(query string) (spec.HostList, error) {
 	list, err := s.selectedHosts(query)
-	switch {
-	case err != nil:
-		return "", err
-	case list.Total == 0:
-		return "", model.Errorf(model.NotFound, "no host matches %s", query)
-	case (!list.BareWords && !irreversible) || s.on("yes") || s.on("dry-run"):
-		return query, nil
+	if err == nil && list.Total == 0 {
+		err = model.Errorf(model.NotFound, "no host matches %s", query)
+	}
+
+	return list, err
+}
+
+// confirmedSelector returns the selector in --selector for a command that runs on hosts, or an error if no host
+// matches. If the selector has bare words, which match loosely, it lists the hosts and asks for confirmation, unless
+// --yes or --dry-run is set. It then returns a selector of their IDs, so that the command runs on exactly the hosts
+// that the user saw.
+func (s *session) confirmedSelector(action string) (string, error) {
+	query := s.selector(s.text("selector"))
+	list, err := s.matchingHosts(query)
+	if err != nil || !list.BareWords || s.on("yes") || s.on("dry-run") {
+		return query, err
 	}
 
 	ids := make([]string, len(list.Items))
 	for i, h := range list.Items {
 		ids[i] = h.UUID
-		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
 
-	why := "a bare word or an exclusion may select more than you mean"
+	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, looseSelectorReason(list), list.Total, list.All)
+	return model.Term("id", ids...), s.confirm("yes", selectionLines(list)+oneLine(question))
+}
+
+// selectionLines lists the selected hosts with their addresses.
+func selectionLines(list spec.HostList) string {
+	var b strings.Builder
+	for _, h := range list.Items {
+		fmt.Fprintf(&b, "  %s\n", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
+	}
+
+	return b.String()
+}
+
+// looseSelectorReason says why a selector with bare words needs confirmation.
+func looseSelectorReason(list spec.HostList) string {
 	if len(list.Warnings) > 0 {
-		why = "the selector may match other hosts than you mean: see the warnings"
+		return "the selector may match other hosts than you mean: see the warnings"
 	}
 
-	if !list.BareWords {
-		why = "this cannot be undone"
-	}
-
-	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, why, list.Total, list.All)
-	return model.Term("id", ids...), s.confirm("yes", question)
+	return "a bare word or an exclusion may select more than you mean"
 }
 
 // completeSelector completes the last term of a selector.

@@ -27,21 +27,25 @@ type session struct {
 	http    *http.Client        // nil means the client's default
 	rollout *client.Rollout     // changes that this command caused
 
-	verb  string                       // what the command does, such as "create"
-	org   string                       // caches the result of organization
-	hosts map[string]model.HostSummary // caches the results of lookUpHost
+	verb    string                       // what the command does, such as "create"
+	variant string                       // the flag that has selected a variant of the command, or ""
+	org     string                       // caches the result of organization
+	hosts   map[string]model.HostSummary // caches the results of lookUpHost
 
 	isWaiting bool         // the command waits for the work that it starts or shows
 	expected  *expectation // what the wait checks besides these changes; may be nil
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
+	review review // decides whether the user must confirm a request
+
 	revisions createdRevisions
 	release   *release // nil unless the command has applied a site, promoted or reverted
 
-	isCompletion bool // the shell asks for completions, so the user must not be prompted
-	namedRollout bool // the command has printed the id of its rollout
-	reported     bool // the command has printed what it wrote
+	isCompletion         bool // the shell asks for completions, so the user must not be prompted
+	namedRollout         bool // the command has printed the id of its rollout
+	reported             bool // the command has printed what it wrote
+	isDescribedByRollout bool // the report starts with the rollout's description, in place of a confirmation
 }
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {

@@ -73,6 +73,7 @@ and keys, use muster secret.`,
 				route:   "settings.delete",
 				level:   settingLevel,
 				flags:   settingWriteFlags,
+				send:    deleteSetting,
 				waits:   waitsForAll,
 			},
 			{
@@ -322,14 +323,35 @@ func sendSetting(s *session, op client.Op) error {
 		change = after
 	}
 
-	org, place := objectOf(routeNamed(op.Name, op.Level), op.Params, "")
-	s.note("%s", oneLine(org+"setting "+s.args[0]+strings.TrimPrefix(place, "settings")+": "+change))
+	s.note("%s", oneLine("Set "+s.args[0]+" on "+settingOwner(op)+": "+change))
 
 	// The setting is new. If nothing uses it, its key may be misspelled.
 	if before == noSetting {
 		s.warnUnused(op)
 	}
 
+	return nil
+}
+
+// settingOwner describes the level of an operation on settings, such as "role web".
+func settingOwner(op client.Op) string {
+	object := objectOf(routeNamed("settings.list", op.Level), op.Params, "")
+	if owner, ok := strings.CutPrefix(object, "settings of "); ok {
+		return owner
+	}
+
+	return "organization " + op.Params["org"]
+}
+
+// deleteSetting deletes a setting, and for tables prints the value that it had.
+func deleteSetting(s *session, op client.Op) error {
+	before := s.shownSetting(op)
+	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.tabular() {
+		return err
+	}
+
+	s.reported = true
+	s.note("%s", oneLine("Deleted "+s.args[0]+" from "+settingOwner(op)+": "+before+" -> "+noSetting))
 	return nil
 }
 
@@ -366,7 +388,7 @@ func (s *session) showOp(bulk client.Op) client.Op {
 		Name:   "settings.show",
 		Level:  bulk.Level,
 		Params: maps.Clone(bulk.Params),
-		Query:  url.Values{"obfuscate": bulk.Query["obfuscate"]},
+		Query:  url.Values{"obfuscate": {strconv.FormatBool(s.peek("show-secrets") != "true")}},
 	}
 
 	op.Params["key"] = s.args[0]

@@ -27,10 +27,11 @@ import (
 
 // shell runs client commands with an API server and a real store.
 type shell struct {
-	t   *testing.T
-	db  *statetest.DB
-	dir string
-	env map[string]string
+	t    *testing.T
+	db   *statetest.DB
+	dir  string
+	env  map[string]string
+	asks bool // run does not pass --yes
 }
 
 func newShell(t *testing.T) *shell {
@@ -115,6 +116,13 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	// Commands wait by default, so a missing --detach would otherwise block the test for minutes.
 	ctx, cancel := context.WithTimeout(sh.t.Context(), 30*time.Second)
 	defer cancel()
+
+	// Few tests are about confirmation. For drift adopt, --yes also means more than that.
+	if cmd, _, err := root.Find(args); err == nil && !sh.asks && cmd.Name() != "adopt" {
+		if yes := cmd.Flags().Lookup("yes"); yes != nil {
+			_ = yes.Value.Set("true")
+		}
+	}
 
 	err := run(ctx, root, args)
 	if err != nil && !errors.Is(err, errDifferences) {

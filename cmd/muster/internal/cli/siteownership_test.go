@@ -50,7 +50,7 @@ func TestFirstApplyOfExportedSitePrunesWhatWasRemovedFromIt(t *testing.T) {
 	e.ok("export " + e.folder)
 	e.ok("role create later -l label.a:b --detach")
 	e.edit("muster.yaml", "roles:\n  old:\n    hosts: label.a:b\n", "")
-	if got := e.ok("plan " + e.folder); got != "- role old\n" {
+	if got := e.ok("plan " + e.folder); !strings.HasPrefix(got, "- role old\n\n") {
 		t.Errorf("the differences are %q", got)
 	}
 

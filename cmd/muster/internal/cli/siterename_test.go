@@ -57,7 +57,7 @@ func TestRenamedRoleKeepsItsIdentity(t *testing.T) {
 	e, site := shopWithRole(t)
 	e.ok("setting set manual 1 --role web --detach")
 	e.edit("roles.yaml", "web: {", "front: {renamedFrom: web, ")
-	if got := e.ok("plan " + e.folder); got != "~ role front\n    name: \"web\" -> \"front\"\n" {
+	if got := e.ok("plan " + e.folder); !strings.HasPrefix(got, "~ role front\n    name: \"web\" -> \"front\"\n\n") {
 		t.Errorf("the differences are %q", got)
 	}
 

@@ -126,6 +126,7 @@ func TestPruneAsksBeforeDeletingASecretOfAnInstallationByRole(t *testing.T) {
 	e.ok("setting set pw hunter2 --host Dev/h00 --app vault --detach")
 	e.remove("applications/vault.yaml")
 	e.edit("roles.yaml", "[vault]", "[]")
+	e.asks = true
 	e.expect("apply "+e.folder+" --prune --detach", exitUsage, "This deletes secrets: settings/pw")
 }
 

@@ -100,9 +100,9 @@ func helpTopics() []*cobra.Command {
    1   failed: the server refused it, or there is no such object
    2   done, and there are differences (only with --detailed-exitcode)
    3   some hosts failed: tasks failed during the wait, or a part of a cluster is not healthy
-   4   not done yet: hosts are offline, paused or outside their window, or --timeout is over; the work continues
+   4   not done yet: the change waits for offline or paused hosts, a window, an approval or its time, or the wait
+       was cut short by --timeout or Ctrl-C; the work continues
    6   conflict: the name is taken, the object is in use or in the wrong state, or someone else changed it
-   7   stored: the request waits for approval or for its time, and has changed nothing yet
   64   usage: the command line or a file is invalid
   69   unreachable: no response, or the cluster has no leader
   77   not allowed: wrong credentials, or no permission

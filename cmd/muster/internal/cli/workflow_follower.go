@@ -100,6 +100,8 @@ func (f *runFollower) follow() error {
 	return f.s.waitShownBy(f.historyCommand(), func(ctx context.Context) error {
 		line := f.s.statusLine()
 		defer line.clear()
+
+		var watch blockedWatch
 		for tick := time.Tick(pollInterval); ; {
 			// The error code Unknown means that the server could not determine the request's outcome (HTTP 504), so it is
 			// retried too.
@@ -109,6 +111,11 @@ func (f *runFollower) follow() error {
 				statusText := f.printProgress(ctx, run)
 				if run.State != model.RolloutRunning && run.State != model.RolloutPaused {
 					return f.finish(run)
+				}
+
+				// A window may be days away, so only --follow waits for it.
+				if watch.givesUp(f.s.peek("follow") != "true" && strings.Contains(f.waits, "window opens")) {
+					return unfinishedf("%s; the run continues later: see %s", f.waits, f.historyCommand())
 				}
 
 				line.set(statusText)

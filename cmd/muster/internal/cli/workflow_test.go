@@ -108,7 +108,7 @@ func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
 	e.edit("muster.yaml", "maxHosts: 5", "maxHosts: some")
 	e.expect("validate "+e.folder, exitUsage, `muster.yaml:4: environment Dev: gates: maxHosts is "some"`)
 	e.writeSite("muster.yaml", "site: shop\nenvironments: {Dev: {description: x}}\n")
-	e.expect("apply "+e.folder+" --detach", exitStored, "nothing has changed yet")
+	e.expect("apply "+e.folder+" --detach", exitWaitOver, "Nothing has changed yet")
 	e.expect("plan --detailed-exitcode "+copied.folder, exitDone, "")
 }
 

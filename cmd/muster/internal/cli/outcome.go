@@ -1,0 +1,135 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func fullHostName(h model.RolloutHost) string { return h.Environment + "/" + h.Host }
+
+// hostOutcome says what a rollout has done on a host, or why it hasn't.
+func hostOutcome(h model.RolloutHost) string {
+	switch {
+	case h.State == model.RolloutFailed && h.Failure != nil:
+		return h.Failure.Summary + " failed: " + hostError(h)
+	case h.State == model.RolloutFailed:
+		return "failed: " + h.Error
+	case h.State.Open():
+		return strings.TrimSuffix("waiting: "+h.Reason, ": ")
+	case h.State != model.RolloutSucceeded:
+		return strings.TrimSuffix(string(h.State)+": "+h.Reason, ": ")
+	case h.Effects == nil:
+		return "done"
+	case len(h.Effects.Tasks) == 0:
+		return "unchanged"
+	}
+
+	var effects []string
+	for _, task := range h.Effects.Tasks {
+		effects = append(effects, effectText(task))
+	}
+
+	if h.Effects.More > 0 {
+		effects = append(effects, fmt.Sprintf("and %d more", h.Effects.More))
+	}
+
+	if h.Reboot == model.RebootPending {
+		effects = append(effects, "needs a reboot")
+	}
+
+	return strings.Join(effects, ", ")
+}
+
+// hostError returns why a host has failed. If the error is hidden from the user, it says so.
+func hostError(h model.RolloutHost) string {
+	if h.Failure == nil {
+		return h.Error
+	}
+
+	return cmp.Or(h.Failure.Error, h.Error)
+}
+
+// effectText turns the description of a task into what the task has done, such as "reloaded nginx".
+func effectText(task string) string {
+	// The task has changed something, so its condition was true.
+	task, _, _ = strings.Cut(task, ", if ")
+	task = strings.TrimSuffix(strings.TrimSuffix(task, " if it runs"), " if needed")
+
+	for _, phrase := range [][2]string{
+		{"Update file ", "updated "},
+		{"Execute file ", "ran "},
+		{"Execute command ", "ran command "},
+		{"Install package ", "installed "},
+		{"Restart service ", "restarted "},
+		{"Reload service ", "reloaded "},
+		{"Start service ", "started "},
+		{"Stop service ", "stopped "},
+		{"Enable and start service ", "enabled and started "},
+		{"Stop and disable service ", "stopped and disabled "},
+		{"Disable but start service ", "disabled but started "},
+		{"Enable but stop service ", "enabled but stopped "},
+		{"Remove or restore ", "removed or restored "},
+		{"Apply ", "applied "},
+		{"Add ", "added "},
+		{"Keep service ", "kept "},
+	} {
+		if object, ok := strings.CutPrefix(task, phrase[0]); ok {
+			return phrase[1] + object
+		}
+	}
+
+	verb, object, _ := strings.Cut(task, " ")
+	return strings.TrimSpace(pastTense(strings.ToLower(verb)) + " " + object)
+}
+
+// hostGroup is a set of hosts with the same outcome.
+type hostGroup []model.RolloutHost
+
+// groupHosts groups the hosts that isIncluded accepts by their outcome, with the largest group first. Failures of the
+// same resource count as one outcome, because their errors often differ in a time or an address.
+func groupHosts(hosts []model.RolloutHost, isIncluded func(model.RolloutHost) bool) (groups []hostGroup) {
+	positions := map[string]int{}
+	for _, host := range hosts {
+		if !isIncluded(host) {
+			continue
+		}
+
+		key := hostOutcome(host)
+		if host.Failure != nil {
+			key = host.Failure.Summary
+		}
+
+		if _, ok := positions[key]; !ok {
+			positions[key] = len(groups)
+			groups = append(groups, nil)
+		}
+
+		groups[positions[key]] = append(groups[positions[key]], host)
+	}
+
+	slices.SortStableFunc(groups, func(a, b hostGroup) int { return len(b) - len(a) })
+	return groups
+}
+
+// failureCauses groups the failed hosts by cause, with the most frequent first.
+func failureCauses(hosts []model.RolloutHost) []hostGroup {
+	return groupHosts(hosts, func(h model.RolloutHost) bool { return h.State == model.RolloutFailed })
+}
+
+// failureText says what has failed on a group of failed hosts, with the error of the first.
+func (g hostGroup) failureText() string {
+	names := make([]string, len(g))
+	for i, host := range g {
+		names[i] = fullHostName(host)
+	}
+
+	if g[0].Failure == nil {
+		return someHosts(names) + " failed: " + g[0].Error
+	}
+
+	return fmt.Sprintf("%s failed on %s: %s", g[0].Failure.Summary, someHosts(names), hostError(g[0]))
+}
