@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -27,6 +28,7 @@ func actionEndpoints() map[string]endpoint {
 			dryRunField: true,
 			write:       withBody(runAction),
 		},
+		"hosts.retire":       changing(model.PermDeploy, noSecrets, withBody(retireHost)),
 		"host.timeline.show": {need: model.PermView, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"host.enforcement.show": reading(model.PermView, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
@@ -215,6 +217,20 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	c.selection.Warnings = selected.Warnings
 	c.selection.Confirm = needsConfirmation
 	return doc, err
+}
+
+// retireHost starts the rollout that retires the host in the path.
+func retireHost(c *call, tx *state.Tx, at scope, action model.HostAction) (any, error) {
+	action.Action = rollout.ActionRetire
+
+	// A rollout reports a host's refusal only in its turn. With a single host, the request can fail instead.
+	plan.WearBlindfold(tx)
+	trial := state.DryRun(tx.Before(), tx.Actor())
+	if _, err := c.rolloutServices().Do(trial, at.host, action); err != nil {
+		return nil, err
+	}
+
+	return startAction(c, tx, at, model.ActionRequest{HostAction: action}, []*model.HostRow{at.host})
 }
 
 // startAction starts an action on hosts as a rollout, which tracks its progress, and returns the rollout's document.

@@ -28,6 +28,7 @@ var tried = map[string]string{
 	"discovery.accept": codes("", 0), "discovery.reject": codes("", 0),
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"hosts.patch": `{"restart": true}`, "hosts.reboot": `{}`, "hosts.run": `{"argv": ["true"]}`,
+	"hosts.retire":      `{"skipCleanup": true}`,
 	"host.drift.waive":  `{"resource": "site.conf", "for": "1h", "reason": "a test"}`,
 	"host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask":    `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,

@@ -219,7 +219,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 		"settings.bulk", "files.content.set", "host.applications.delete", "rollouts.start", "rollouts.revert",
 		"revisions.revert", "rollouts.retry", "hosts.run", "hosts.patch",
 		"hosts.reboot", "jobs.run", "host.instance.stop", "host.instance.delete", "host.instance.forget",
-		"host.compliance.rebuild", "orchestrations.run", "workflows.run", "host.workflows.run",
+		"host.compliance.rebuild", "orchestrations.run", "workflows.run", "host.workflows.run", "hosts.retire",
 		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry",
 	} {
 		if !slices.ContainsFunc(changing, func(r spec.Route) bool { return r.Name == name }) {

@@ -9,13 +9,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runReboots periodically fails the reboot orders of machines that have not come back in time. It skips the check while
-// no broker works, because no agent could report back.
+// runReboots periodically fails the reboot orders of machines that have not come back in time, and reports the hosts
+// that have been offline for too long. It skips both while no broker works, because no agent could report back.
 func (d *Dispatcher) runReboots(ctx context.Context) error {
-	sleep(ctx, maxMissedHeartbeats*d.cfg.Heartbeat) // agents need time to find a new leader
+	grace := maxMissedHeartbeats * d.cfg.Heartbeat // agents need time to find a new leader, or a broker that is back
+	sleep(ctx, grace)
+
+	var lastOutage time.Time
 	for ; ctx.Err() == nil; sleep(ctx, max(d.cfg.Heartbeat/2, time.Second)) {
 		view := d.cfg.Store.Local().WithTime(time.Now())
 		if agents.Bus(view).Down {
+			lastOutage = time.Now()
 			continue
 		}
 
@@ -27,6 +31,14 @@ func (d *Dispatcher) runReboots(ctx context.Context) error {
 			if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ExpireReboot(tx, o.ID) }); err != nil {
 				d.log.Debug("overdue reboot not closed yet", "order", o.ID, "error", err)
 			}
+		}
+
+		if time.Since(lastOutage) < grace {
+			continue
+		}
+
+		if err := agents.ReportOffline(ctx, d.cfg.Store, view); err != nil {
+			d.log.Debug("offline hosts not reported yet", "error", err)
 		}
 	}
 

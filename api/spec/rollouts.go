@@ -173,6 +173,17 @@ func rollouts() []Section {
 			Doc:      "runs a command or a script once on a host, and returns its rollout.",
 		},
 		{
+			Name:     "hosts.retire",
+			Method:   PUT,
+			Path:     "{H}/_retire",
+			Status:   200,
+			Body:     jsonOf[model.HostAction](),
+			Response: jsonOf[model.Rollout](),
+			Func:     "RetireHost",
+			Doc: "starts a rollout that removes a host from host lists, uninstalls its applications and deletes it. It " +
+				"uses the fields skipCleanup and destroy.",
+		},
+		{
 			Name:     "hosts.patch",
 			Method:   PUT,
 			Path:     "{H}/_patch",

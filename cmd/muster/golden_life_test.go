@@ -336,7 +336,7 @@ func goldenEnds() []golden {
 	w := goldenHost + "|web"
 	out := []golden{
 		{line: `environments|delete|acme|Dev|--force`, want: "Dev/web1"},
-		{line: `hosts|delete|` + h + `|--force`, want: "has an instance"},
+		{line: `hosts|delete|` + h + `|--force`, want: "muster host retire"},
 		{line: `hosts|applications|uninstall|` + w + `|--force`, want: ""},
 		until(`hosts|changes|list|`+h, "No entities to list"),
 		{line: `hosts|changes|list-all|` + h, want: "Uninstall application web"},

@@ -172,6 +172,7 @@ type noticeBody struct {
 type notice struct {
 	ID         string `json:"id"`
 	Timestamp  string `json:"timestamp"`
+	Event      string `json:"event"`
 	ActionType string `json:"actionType"`
 	Object     string `json:"object"`
 	Message    string `json:"message"`
@@ -182,7 +183,15 @@ func (s *Sender) post(ctx context.Context, to model.ChannelTarget, n *notify.Mes
 	body := noticeBody{Text: chatText(noticeText(n)), ID: n.ID, Organization: n.Organization, Notices: []notice{}}
 	for i := range n.Deliveries {
 		l := &n.Deliveries[i]
-		body.Notices = append(body.Notices, notice{l.ID, l.Time.UTC().Format(time.RFC3339Nano), l.Kind, l.Object, l.Text})
+		event, _ := model.FindNoticeEvent(l.Kind) // a test is not among the events
+		body.Notices = append(body.Notices, notice{
+			ID:         l.ID,
+			Timestamp:  l.Time.UTC().Format(time.RFC3339Nano),
+			Event:      event.Name,
+			ActionType: l.Kind,
+			Object:     l.Object,
+			Message:    l.Text,
+		})
 	}
 
 	b, err := json.Marshal(body)

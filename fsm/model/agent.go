@@ -90,6 +90,8 @@ type Presence struct {
 	Problem string     `json:"problem,omitempty"` // why the agent cannot work, in its own words
 	Pause   AgentPause `json:"pause,omitzero"`
 
+	ReportedOffline bool `json:"reportedOffline,omitempty"` // people have been notified that it is not connected
+
 	Started   time.Time `json:"started,omitzero"`   // when the agent's process started, by the machine's clock
 	Restarted time.Time `json:"restarted,omitzero"` // when Started last changed
 }
@@ -100,8 +102,17 @@ func (*Presence) Table() string { return "presence" }
 // Key returns the agent's id.
 func (p *Presence) Key() string { return p.AgentID }
 
-// Ranges returns none.
-func (*Presence) Ranges() []string { return nil }
+// SilentAgents is the range of the disconnected agents that have not been reported as offline yet.
+const SilentAgents = "silent"
+
+// Ranges returns SilentAgents if the agent belongs there.
+func (p *Presence) Ranges() []string {
+	if p.Up || p.ReportedOffline {
+		return nil
+	}
+
+	return []string{SilentAgents}
+}
 
 // Parent returns the agent.
 func (p *Presence) Parent() (table, key string) { return "agent", p.AgentID }

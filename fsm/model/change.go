@@ -155,6 +155,9 @@ type Change struct {
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`
+
+	// Teardown is set if the change uninstalls all applications for a retirement. The desired state still has them.
+	Teardown bool `json:"teardown,omitempty"`
 }
 
 // Cause identifies the request that caused a change, with the values from its audit record. It is empty for changes

@@ -128,7 +128,7 @@ func (*WebhookRow) Table() string { return "webhook" }
 
 // NotifiableView says whether a channel receives one kind of notification.
 type NotifiableView struct {
-	ActionType  string `json:"actionType"` // kind of notice
+	ActionType  string `json:"actionType"` // an event such as offline, drift or failed, or ComodIT's name for it
 	Active      bool   `json:"active"`     // the channel gets these notices
 	Description string `json:"description"`
 }
@@ -169,9 +169,12 @@ func (n *NotificationChannel) Validate() error {
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == "" {
 			c.fail("notifiableViews has an element without an actionType: specify one")
+			continue
 		}
 
-		c.unique("action type", v.ActionType)
+		c.check(CheckNoticeEvent(v.ActionType))
+		event, _ := FindNoticeEvent(v.ActionType)
+		c.unique("event", event.Name)
 	}
 
 	return c.err()

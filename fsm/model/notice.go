@@ -1,15 +1,18 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/mail"
 	"net/url"
+	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/typo"
 )
 
-// The action types of notices (contract section 3.7). The contract also has KILL_FREE_INSTANCE, which never
-// occurs here.
+// The action types of notices (contract section 3.7).
 const (
 	NoticeCustom      = "triggerCustomAction" // a user ran a handler
 	NoticeCompliant   = "compOk"              // a resource is compliant again
@@ -17,11 +20,79 @@ const (
 	NoticeProvisioned = "provisioned"         // the agent of a new machine has enrolled
 	NoticeExecute     = "execute"             // an action on an instance
 	NoticeError       = "NOTIFY_ERROR"        // a job, a change or the work on a machine failed
-	NoticeAgent       = "AGENT_MESSAGE"       // an agent connected, disconnected or reported something
+	NoticeAgent       = "AGENT_MESSAGE"       // an agent has enrolled or reported a problem
+	NoticeOffline     = "offline"             // a host has been silent for too long, or is back; not in the contract
 	NoticeQuestion    = "compQuestion"        // a question about drift, a reminder or the answer; not in the contract
 	NoticeGate        = "gate"                // an emergency, or a request that waits or was not run; not in the contract
 	NoticeTest        = "test"                // a test of the channel; not in the contract
 )
+
+// noticeNever is an action type that ComodIT's client sends, but that never occurs here.
+const noticeNever = "KILL_FREE_INSTANCE"
+
+// NoticeEvent is a kind of notice to which a channel can subscribe, by either of its two names.
+type NoticeEvent struct {
+	Name       string
+	ActionType string
+	Help       string // when a notice is sent
+	PartOf     string // name of the event that includes it unless a channel lists both, or ""
+}
+
+// NoticeEvents returns all events, the most useful first.
+func NoticeEvents() []NoticeEvent {
+	return []NoticeEvent{
+		{"offline", NoticeOffline, "a host has been silent for 5 minutes, or is back", "agent"},
+		{"drift", NoticeDrift, "a resource has drifted", ""},
+		{"failed", NoticeError, "a change, rollout, workflow or machine operation has failed", ""},
+		{"repaired", NoticeCompliant, "a resource that had drifted is in sync again", ""},
+		{"approval", NoticeGate, "a request needs approval, or an emergency has bypassed a gate", "failed"},
+		{"question", NoticeQuestion, "someone has asked or answered a question about drift", "drift"},
+		{"provisioned", NoticeProvisioned, "a new machine is ready", ""},
+		{"machine", NoticeExecute, "a machine is created, started, stopped or destroyed", ""},
+		{"handler", NoticeCustom, "someone has run a handler", ""},
+		{"agent", NoticeAgent, "an agent has enrolled or reported a problem", ""},
+	}
+}
+
+// FindNoticeEvent returns the event with a name or an action type. For any other word, it returns false and an event
+// with that word as its name.
+func FindNoticeEvent(word string) (NoticeEvent, bool) {
+	for _, event := range NoticeEvents() {
+		if word == event.Name || word == event.ActionType {
+			return event, true
+		}
+	}
+
+	return NoticeEvent{Name: word}, false
+}
+
+// CheckNoticeEvent returns an Invalid error with a suggestion unless a channel can subscribe to word.
+func CheckNoticeEvent(word string) error {
+	if _, ok := FindNoticeEvent(word); ok || word == noticeNever {
+		return nil
+	}
+
+	var names, actionTypes []string
+	for _, event := range NoticeEvents() {
+		names = append(names, event.Name)
+		actionTypes = append(actionTypes, event.ActionType)
+	}
+
+	synonyms := map[string]string{
+		"down": "offline", "disconnected": "offline", "unreachable": "offline", "online": "offline",
+		"error": "failed", "errors": "failed", "fail": "failed", "failure": "failed", "failures": "failed",
+		"drifted": "drift", "fixed": "repaired", "resolved": "repaired", "enrolled": "agent",
+	}
+
+	word = fmt.Sprintf("%.40s", word)
+	advice := "use one of"
+	if near := cmp.Or(synonyms[strings.ToLower(word)], typo.Nearest(word, slices.Concat(names, actionTypes))); near != "" {
+		event, _ := FindNoticeEvent(near)
+		advice = fmt.Sprintf("did you mean %q? The events are", event.Name)
+	}
+
+	return Errorf(Invalid, "unknown event %q: %s %s", word, advice, strings.Join(names, ", "))
+}
 
 // maxNoticeMails is the maximum number of mail addresses of a channel.
 const maxNoticeMails = 20
@@ -132,14 +203,14 @@ func (t ChannelTarget) Shown() string {
 // GetsEvents reports that a channel may be sent events of the whole organization.
 func (n NotificationChannel) GetsEvents() bool { return true }
 
-// Wants reports whether the channel receives notifications of an action type. Unless the channel lists them explicitly,
-// it receives questions if it receives drift, and gate notifications if it receives errors.
-func (n *NotificationChannel) Wants(action string) bool {
+// Wants reports whether the channel receives the notices of an event, which is specified by its name or action type.
+func (n *NotificationChannel) Wants(word string) bool {
+	event, _ := FindNoticeEvent(word)
 	for _, v := range n.NotifiableViews {
-		if v.ActionType == action {
+		if listed, _ := FindNoticeEvent(v.ActionType); listed == event {
 			return v.Active && !n.Paused
 		}
 	}
 
-	return (action == NoticeQuestion && n.Wants(NoticeDrift)) || (action == NoticeGate && n.Wants(NoticeError))
+	return event.PartOf != "" && n.Wants(event.PartOf)
 }

@@ -166,6 +166,16 @@ type Edit struct {
 	Owners       []Owner `json:"owners,omitempty"`       // of the other rows; an installation counts as its host
 }
 
+// RetirementStage says how far a host is on its way out of service.
+type RetirementStage string
+
+// The stages of a retirement.
+const (
+	RetirementLeaving      RetirementStage = "leaving"      // it is leaving its host lists
+	RetirementUninstalling RetirementStage = "uninstalling" // its teardown has been queued
+	RetirementDeleting     RetirementStage = "deleting"     // it had no machine, so it skips the other stages
+)
+
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.
 type RolloutHostRow struct {
 	Rollout string       `json:"rollout"` // key of the rollout
@@ -197,8 +207,11 @@ type RolloutHostRow struct {
 
 	// Order is set if the rollout is ordered and the host has roles or leaves host lists.
 	Order *HostOrder `json:"order,omitempty"`
-	// Leaving is set while the host is kept out of the lists in Order.Leaves, until its turn starts.
+	// Leaving is set while the host is kept out of the lists in Order.Leaves, until its turn starts. A host that is being
+	// retired is kept out of all lists, until its turn ends.
 	Leaving bool `json:"leaving,omitempty"`
+	// Retirement is the stage that a host's retirement has reached. It is empty once the host is deleted.
+	Retirement RetirementStage `json:"retirement,omitempty"`
 	// Once has the commands with once that another host was running when this host's turn was tried.
 	Once []OnceCommand `json:"once,omitempty"`
 

@@ -66,6 +66,8 @@ type AppliedRow struct {
 	Expansions map[string]string `json:"expansions,omitempty"`
 	// Exhausted has the failures of applications whose expansion has exhausted its budget, by the id of the application.
 	Exhausted map[string]Exhaustion `json:"exhausted,omitempty"`
+	// Teardowns has the numbers of the latest teardowns that have run since the machine last had its desired state.
+	Teardowns []int `json:"teardowns,omitempty"`
 }
 
 // Exhaustion records that expanding an application for a host takes more than the template budget.
@@ -80,8 +82,18 @@ func (*AppliedRow) Table() string { return "applied" }
 // Key returns the host's id.
 func (a *AppliedRow) Key() string { return a.HostID }
 
-// Ranges returns none.
-func (*AppliedRow) Ranges() []string { return nil }
+// Ranges returns TornDownHostsOf if a teardown has run.
+func (a *AppliedRow) Ranges() []string {
+	if len(a.Teardowns) == 0 {
+		return nil
+	}
+
+	return []string{TornDownHostsOf(a.OrgID)}
+}
+
+// TornDownHostsOf returns the range of an organization's machines on which a retirement has started to uninstall
+// applications.
+func TornDownHostsOf(orgID string) string { return "torndown/" + orgID }
 
 // Parent returns the host.
 func (a *AppliedRow) Parent() (table, key string) { return "host", a.HostID }

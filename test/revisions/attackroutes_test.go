@@ -625,6 +625,9 @@ func (d *dice) arguments(definition model.ActionDefinition) object {
 		values["application"] = d.oneOf("billing", "db", "spare")
 	case "package":
 		values["name"] = "pkg-web"
+	case rollout.ActionRetire:
+		values["skipCleanup"] = d.chance(30)
+		values["destroy"] = d.chance(20)
 	}
 
 	arguments := object{}

@@ -84,8 +84,35 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 
 		// The comparison runs now if it was requested and the host has no other open change. Otherwise the request stays in
 		// the row.
-		return compareIfIdle(tx, applied)
+		applied.Compare = applied.Compare || c.Teardown
+		if err := compareIfIdle(tx, applied); err != nil {
+			return err
+		}
+
+		recordTeardown(tx, applied, c)
+		return nil
 	})
+}
+
+// maxTeardowns is how many teardowns an AppliedRow remembers.
+const maxTeardowns = 20
+
+// recordTeardown adds a finished change to applied.Teardowns if it is one. It clears the list once another change has
+// succeeded and the machine has its desired state again, which lets the host return to its host lists.
+func recordTeardown(r state.Reader, applied *model.AppliedRow, c *model.Change) {
+	if c.Teardown {
+		recent := applied.Teardowns[max(0, len(applied.Teardowns)-maxTeardowns+1):]
+		applied.Teardowns = append(slices.Clone(recent), c.OrderNum)
+		return
+	}
+
+	if len(applied.Teardowns) == 0 || c.Failed() || applied.Compare {
+		return
+	}
+
+	if _, isBehind := state.Get[model.NotAppliedRow](r, c.HostID); !isBehind {
+		applied.Teardowns = nil
+	}
 }
 
 // addCatalog records in applied which tasks of a catalog (a stored list of one application's tasks) reached the

@@ -91,10 +91,12 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 // from the observation t. Changes that matter to users, such as a lost connection, are logged for the host.
 func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 	if p.Up != t.Up {
-		p.Since = tx.Now()
-		if err := reportPresence(tx, t); err != nil {
+		if err := reportPresence(tx, p, t.Up); err != nil {
 			return err
 		}
+
+		p.Since = tx.Now()
+		p.ReportedOffline = false
 	}
 
 	// Each of these updates one part of p, and logs it if it has changed.
@@ -202,13 +204,20 @@ func ReportExcess(tx *state.Tx, agentIDs []string) error {
 	return nil
 }
 
-func reportPresence(tx *state.Tx, t Transition) error {
-	text := "the agent is disconnected"
-	if t.Up {
-		text = "the agent is connected"
+// reportPresence logs that an agent has connected or disconnected. old is its presence until now. Most disconnections
+// are brief, so people are notified only by ReportOffline, and when a host that it has reported returns.
+func reportPresence(tx *state.Tx, old *model.Presence, isUp bool) error {
+	agent, ok := state.Get[model.Agent](tx.Untracked(), old.AgentID)
+	switch {
+	case !ok:
+		return nil
+	case !isUp:
+		return notify.Host(tx, model.AgentLogOf, "", agent.HostID, "the agent is disconnected")
+	case old.ReportedOffline:
+		return notify.Host(tx, model.AgentLogOf, model.NoticeOffline, agent.HostID, "the host is online again")
 	}
 
-	return reportAgent(tx, t.AgentID, text)
+	return notify.Host(tx, model.AgentLogOf, "", agent.HostID, "the agent is connected")
 }
 
 func reportAgent(tx *state.Tx, agentID, text string) error {

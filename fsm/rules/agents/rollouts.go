@@ -223,9 +223,14 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	// Only runs of an orchestration have a Turn, which tracks the host's progress through the operations.
 	if row.Turn != nil {
 		result, reason = endOperation(tx, row, result, reason)
-		if result == model.RolloutRunning {
-			return state.Put(tx, row)
-		}
+	}
+
+	if row.Retirement != "" {
+		result, reason = endRetirementStep(row, result, reason)
+	}
+
+	if result == model.RolloutRunning {
+		return state.Put(tx, row)
 	}
 
 	if result == model.RolloutSucceeded && row.State == model.RolloutRunning &&
@@ -266,6 +271,21 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 	}
 
 	return state.Put(tx, row)
+}
+
+// endRetirementStep returns the state of a retiring host whose work has ended with a result. The host never succeeds
+// here, because it has yet to be deleted.
+func endRetirementStep(
+	row *model.RolloutHostRow, result model.RolloutState, reason string,
+) (model.RolloutState, string) {
+	switch {
+	case result != model.RolloutSucceeded && result != model.RolloutSkipped:
+		return result, reason
+	case row.State == model.RolloutRunning:
+		return model.RolloutRunning, ""
+	}
+
+	return model.RolloutFailed, "its cleanup has finished late, so the host was not deleted: retire it again"
 }
 
 // maxReason is the size of the reason for a host's result, in bytes.

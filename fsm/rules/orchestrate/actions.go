@@ -183,6 +183,17 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 	return QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), ctx, h))
 }
 
+// QueueTeardown queues a change that uninstalls all applications from a host's machine, without editing the desired
+// state. The change is nil if there is nothing to uninstall.
+func QueueTeardown(tx *state.Tx, hostID string) (*model.Change, error) {
+	view, err := currentView(tx, hostID)
+	if err != nil {
+		return nil, err
+	}
+
+	return queueChange(tx, hostID, plan.Teardown(view), &model.Change{Teardown: true})
+}
+
 // Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
 // host has no applications. It can fail with a NotFound error, or a Conflict error if the host has no agent.
 func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {

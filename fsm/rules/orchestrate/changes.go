@@ -428,6 +428,11 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 		return nil, model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", num)
 	}
 
+	if old.Teardown {
+		return nil, model.Errorf(model.Conflict, "change %d is part of retiring host %q: run muster host retire again",
+			num, host.Name)
+	}
+
 	view, err := currentView(tx, hostID)
 	if err != nil {
 		return nil, err

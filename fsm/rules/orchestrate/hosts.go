@@ -202,8 +202,9 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	}
 
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		return model.Errorf(model.Conflict, "host %q has an instance: delete or forget it first, "+
-			"with muster machine destroy or muster machine forget", h.Name)
+		return model.Errorf(model.Conflict, "host %q still has a machine. To uninstall its applications and then "+
+			"delete it, run muster host retire %s. Add --skip-cleanup if the machine is gone",
+			h.Name, lookup.HostPath(tx, h))
 	}
 
 	return deleteWithHistory(tx, h)

@@ -158,10 +158,20 @@ func (o *Roster) members(list *hostList, matching []model.ListedHost) []model.Li
 	})
 }
 
-// leaving returns the hosts that rollouts keep out of the lists with a selector.
+// leaving returns the hosts that rollouts keep out of the lists with a selector, and the hosts that an unfinished
+// retirement has left without their applications.
 func (o *Roster) leaving(selector string) map[hostName]bool {
 	names := map[hostName]bool{}
+	for _, id := range state.Keys[model.AppliedRow](o.r, model.TornDownHostsOf(o.orgID)) {
+		names[o.nameOf(id)] = true
+	}
+
 	for _, row := range state.List[model.RolloutHostRow](o.r, model.LeavingHostsOf(o.orgID)) {
+		if row.Retirement != "" {
+			names[o.nameOf(row.HostID)] = true
+			continue
+		}
+
 		// After a cancel the host stays as it is, and after a release its view decides.
 		u, ok := state.Get[model.UnreleasedRow](o.r, row.Rollout)
 		if ok && u.Open && slices.Contains(row.Order.Leaves, selector) {
@@ -280,6 +290,21 @@ func (o *Roster) UnlistingOf(leaving []*model.RolloutHostRow) map[string]Unlisti
 	}
 
 	return progress
+}
+
+// UnlistingOfRetiring is like UnlistingOf for one host that leaves all its lists.
+func (o *Roster) UnlistingOfRetiring(row model.RolloutHostRow) Unlisting {
+	view := revision.ViewOf(o.r, row.HostID)
+	name := o.nameOf(row.HostID)
+	row.Order = &model.HostOrder{}
+	for _, list := range o.hostLists() {
+		compiled := o.compile(view, "", list.selector)
+		if list.members[name] || (compiled != nil && compiled.Lists(view, row.HostID, applicationsOn(view, true))) {
+			row.Order.Leaves = append(row.Order.Leaves, list.selector)
+		}
+	}
+
+	return o.UnlistingOf([]*model.RolloutHostRow{&row})[row.HostID]
 }
 
 // readersByEnvironment returns the result of readersOf for each environment with a leaving host, by name.

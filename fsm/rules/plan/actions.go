@@ -127,6 +127,11 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		Installs:    old.Installs,
 	}
 
+	// Only another retirement may continue a teardown. An edit that finishes failed work must not uninstall anything.
+	if old.Teardown {
+		return draft
+	}
+
 	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
 	renumbered := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}

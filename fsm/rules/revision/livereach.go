@@ -32,6 +32,20 @@ func ReachesOf(tx *state.Tx, orgID string) []Reach {
 	return reaches
 }
 
+// NoteDeletion adds to the reach of a transaction the reach of deleting a host, for work that does so later.
+func NoteDeletion(tx *state.Tx, host *model.HostRow) {
+	NoteReach(tx, func() Reach {
+		b := newLiveReachBuilder(tx.Before(), host.OrgID)
+		b.Hosts[host.ID] = true
+		if env, ok := state.Get[model.EnvironmentRow](tx.Before(), host.EnvID()); ok {
+			b.addListReaders(env)
+			b.addLinkReaders(hostName{env, host.Name})
+		}
+
+		return b.Reach
+	})
+}
+
 // ReadersOfEnvironment returns the hosts that can read a new machine of an environment in their host lists.
 func ReadersOfEnvironment(r state.Reader, orgID, envID string) Reach {
 	b := newLiveReachBuilder(r, orgID)

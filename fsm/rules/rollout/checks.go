@@ -61,6 +61,9 @@ func isAgentLost(r state.Reader, row *model.RolloutHostRow) bool {
 func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	host, exists := state.Get[model.HostRow](tx, row.HostID)
 	switch {
+	case !exists && retires(ro):
+		row.Check = model.CheckSkipped
+		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "it was retired, so nothing was checked")
 	case ro.Outcome != "" || !exists:
 		// A rollout has an Outcome once it is canceled, reverted or replaced.
 		row.Check = ""

@@ -48,7 +48,7 @@ type Route struct {
 // Actions returns all actions.
 func Actions() []Action {
 	all := slices.Concat(editActions(), agentActions(), commandActions(), patchActions(),
-		driftActions(), hostActions(), machineActions())
+		driftActions(), hostActions(), machineActions(), []Action{retireAction()})
 	for i := range all {
 		all[i].addVerb()
 	}

@@ -583,6 +583,8 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
 		doc.Reason = cmp.Or(s.waitReason(v.State, row), turnReason(row))
+	case row.State == model.RolloutRunning && row.Retirement == model.RetirementLeaving:
+		doc.Reason = leavingWaitReason(v.State, row)
 	case row.State == model.RolloutRunning && checkWaitReason(row) != "":
 		doc.Reason = checkWaitReason(row)
 	case row.State == model.RolloutRunning:

@@ -130,7 +130,7 @@ func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.
 // editsDesiredState reports whether a rollout's action edits the desired state, and can therefore change other hosts
 // through links, or take a host out of its gates.
 func editsDesiredState(ro *model.RolloutRow) bool {
-	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
+	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete" || retires(ro)
 }
 
 // changesNoMachine reports whether a rollout cannot affect any machine, so that no gate applies. A health check runs a

@@ -71,9 +71,15 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 // If the work cannot start, the host ends as failed, skipped or canceled. That is not an error of the transaction.
 func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
+
+	// A retry of a retirement starts from the beginning, unless only the destruction of the machine is left.
+	isRetiring := retires(ro) && !row.Follows && row.Destroys == ""
+	row.Retirement = ""
+
 	var err error
+	var hasActed bool
 	switch {
-	case row.State == model.RolloutFailed && len(row.Changes) > 0:
+	case row.State == model.RolloutFailed && len(row.Changes) > 0 && !isRetiring:
 		// This is a retry of failed changes. The retries that it queues are the ones to release.
 		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
 		held = orchestrate.OwnChanges(tx)
@@ -89,6 +95,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	case row.State != model.RolloutPending || !hasMoved(tx, row):
 		// Run the action, unless the host has left the environment for which permissions were checked.
 		err = w.act(tx, ro, row)
+		hasActed = err == nil
 	case len(held) == 0:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
@@ -102,6 +109,12 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	row.Started = tx.Now()
 	if err != nil && !isSkip(err) {
 		return failHost(tx, ro, row, err)
+	}
+
+	if isRetiring && hasActed {
+		if err := beginRetirement(tx, ro, row); err != nil {
+			return err
+		}
 	}
 
 	return releaseHeldChanges(tx, ro, row, held)
@@ -298,7 +311,7 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	isAtOtherOperation := row.Turn != nil && !row.Turn.AwaitsDriver()
 	hasOtherWork := len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || isAtOtherOperation
-	if row.State != model.RolloutRunning || hasOtherWork {
+	if row.State != model.RolloutRunning || hasOtherWork || row.Retirement != "" {
 		return false
 	}
 

@@ -385,6 +385,10 @@ func describe(action *model.HostAction) (string, error) {
 		title = patchTitle(action)
 	}
 
+	if action.Action == ActionRetire {
+		title = retireTitle(action)
+	}
+
 	if action.Resource != "" {
 		title += ": " + action.Resource
 	}

@@ -72,6 +72,10 @@ func (w World) nextWork(r state.Reader, s status) step {
 		return step{rollout: &ro}
 	}
 
+	if rows := s.dueRetirements(r); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: w.continueRetirement}
+	}
+
 	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
 	if ro.Orchestration != nil {
 		if next, decided := w.nextOperation(r, s); decided {

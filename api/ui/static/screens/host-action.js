@@ -224,11 +224,25 @@ const actions = {
     text: "Deletes the machine and its disks on the platform. The host and its configuration stay.",
     words: () => ["machine", "destroy"],
   },
+  retire: {
+    verb: "Retire",
+    effect: "will be retired",
+    on: "",
+    danger: true,
+    follow: true,
+    text: "Removes the host from host lists, uninstalls its applications, revokes its agent's access and deletes it. Its history stays.",
+    fields: () => [
+      { name: "destroy", label: "Also destroy the machine and its disks", type: "checkbox", optional: true },
+      { name: "skipCleanup", label: "Skip the cleanup, and leave the applications on the machine", type: "checkbox", optional: true },
+    ],
+    body: ({ destroy, skipCleanup }) => ({ destroy: Boolean(destroy), skipCleanup: Boolean(skipCleanup) }),
+    words: ({ destroy, skipCleanup }) => ["host", "retire", { destroy, "skip-cleanup": skipCleanup }],
+  },
   delete: {
     verb: "Delete",
     on: "",
     danger: true,
-    text: "Deletes the host with its settings and history.",
+    text: "Deletes a host that has no machine, with its settings. Its history stays.",
     words: () => ["host", "delete"],
   },
 };
@@ -293,7 +307,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
     ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
   const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade", "patch", "reboot"].includes(action);
-  const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);
+  const needsName = action === "destroy" || action === "retire" || (action === "delete" && (targets.total ?? Infinity) > 10);
   const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options];
   const field = ({ optional, options, ...props }) => html`
     <${Field} key=${props.name} ...${props} options=${options && (optional ? options : withEmpty(options))} required=${!optional}

@@ -85,12 +85,9 @@ function Actions({ org, doc, summary, act, refusal }) {
     { label: "Drift mode", run: driftMode },
     { label: "Move", run: () => act("move", {}, leave) },
     ...(hasMachine ? machine : []),
-    {
-      label: "Delete host",
-      danger: true,
-      run: () => act("delete", {}, leave),
-      refused: hasMachine && "Delete or forget its machine first.",
-    },
+    hasMachine
+      ? item("Retire host", "retire", { danger: true, refused: locked })
+      : { label: "Delete host", danger: true, run: () => act("delete", {}, leave) },
   ];
   return html`
     ${executes && !noTerminal && html`<a class="btn" href=${terminal}>Terminal</a>`}

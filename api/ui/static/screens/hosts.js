@@ -92,6 +92,7 @@ function Actions({ org, selection, answer }) {
     { label: "Provision", run: open("provision") },
     { label: "Power", run: open("power") },
     { label: "Delete machines", run: open("destroy"), danger: true },
+    { label: "Retire hosts", run: open("retire"), danger: true },
     { label: "Delete hosts", run: open("delete"), danger: true },
   ];
   const buttons = html`

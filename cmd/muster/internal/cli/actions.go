@@ -84,6 +84,8 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 		a.Resource = strings.Join(s.args, "")
 	case "patch", "reboot":
 		readPatchArguments(s, a)
+	case rollout.ActionRetire:
+		readRetireArguments(s, a)
 	case "upgrade":
 		a.For = s.text("trial")
 	case "pause":

@@ -136,6 +136,7 @@ func commandLines(file string) map[string]string {
 	lines["fleet.prometheus"] = "host list app:x -o prometheus"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
+	lines["notifications.create"] += " --url https://example.org --on drift"
 	lines["store.list@application"] = "library list"
 	lines["purchased.list@application"] = "library list"
 	lines["store.show@application"] = "library show x"
@@ -256,6 +257,7 @@ func hostLines(lines map[string]string, file string) {
 		"hosts.resume":                       "host resume h",
 		"host.compliance.rebuild":            "host reapply h",
 		"hosts.patch":                        "patch h",
+		"hosts.retire":                       "host retire h --yes",
 		"hosts.reboot":                       "reboot h",
 		"host.instance.set":                  "machine provision h",
 		"host.instance.delete":               "machine destroy h",

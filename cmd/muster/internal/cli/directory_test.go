@@ -38,7 +38,7 @@ func (sh *shell) fill() *shell {
 		"workflow create roll --on domain -f " +
 			sh.file("o.yaml", "steps: [{handler: {app: web, name: again}}]\nhostGroups: [G]\n"),
 		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
-		"notification create chat --channel chat",
+		"notification create chat --url https://chat.example.org/in --on failed",
 	} {
 		sh.ok(line)
 	}

@@ -30,7 +30,7 @@ func emptyLists() map[string]emptyList {
 		"library list":            {"applications", "The library is part of the server."},
 		"machine list":            add("machines", "machine provision HOST"),
 		"notification deliveries": {"deliveries", "To send a test message: muster notification test NAME"},
-		"notification list":       add("notifications", "notification create NAME --url URL"),
+		"notification list":       add("notifications", "notification create NAME --url URL --on EVENT"),
 		"org list":                add("organizations", "org create NAME"),
 		"platform list":           add("platforms", "platform create NAME"),
 		"revision list":           {"revisions", "Every change to the desired state adds one, such as muster apply."},

@@ -129,7 +129,7 @@ compatibility: [{type: debian, version: "12"}]`) + " --detach")
 		"api PUT organizations/{org}/webhooks/hook -f " +
 			sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
 		"workflow create p -f " + sh.file("p.yaml", "stages: [{name: s/t, webhook: hook}]"),
-		"api PUT organizations/{org}/notifications/chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
+		"api PUT organizations/{org}/notifications/chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: drift}]"),
 	} {
 		sh.ok(line)
 	}

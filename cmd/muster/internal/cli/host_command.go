@@ -51,6 +51,7 @@ the host is created when the server enrolls.`
 
 	remove := hosts.delete()
 	remove.use = "delete HOST..."
+	remove.short = "Delete hosts that have no machine; for others, see muster host retire"
 
 	return command{
 		use:    "host",
@@ -70,6 +71,7 @@ and see muster role --help.`,
 			create.or(cloneHostVariant()),
 			hosts.edit().or(assignVariant("platform"), assignVariant("distribution")),
 			remove,
+			hostRetireCommand(),
 			hostLabel(),
 			{
 				use:   "move HOST ENVIRONMENT",

@@ -22,6 +22,8 @@ func hostOutcome(h model.RolloutHost) string {
 		return strings.TrimSuffix("waiting: "+h.Reason, ": ")
 	case h.State != model.RolloutSucceeded:
 		return strings.TrimSuffix(string(h.State)+": "+h.Reason, ": ")
+	case h.Reason != "" && (h.Effects == nil || len(h.Effects.Tasks) == 0):
+		return h.Reason // such as the result of a retirement, whose changes are deleted with the host
 	case h.Effects == nil:
 		return "done"
 	case len(h.Effects.Tasks) == 0:

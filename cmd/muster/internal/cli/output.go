@@ -363,6 +363,10 @@ func cell(v any) string {
 	case string:
 		return v
 	case []any:
+		if events, ok := subscribedEvents(v); ok {
+			return strings.Join(events, ",")
+		}
+
 		var texts []string
 		objects := 0
 		for _, e := range v {

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"io"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -9,15 +11,22 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
+const statusHelp = `Show hosts by status, open rollouts, requests that wait for approval, revisions that wait for
+promotion, and cluster problems, each with the command to run next. Only cluster administrators see cluster problems.
+
+A selector limits the hosts that are counted, and --env also limits the other sections. With --by, or with -o csv or
+-o name, the command only counts hosts.`
+
 func statusCommand() command {
 	return command{
 		use:     "status " + selectorArgument,
-		short:   "Count hosts by status, or by any other key",
+		short:   "Show what needs attention: hosts, rollouts, approvals and the cluster",
+		long:    statusHelp,
 		example: "  muster status\n  muster status app:web --by package.openssl\n  muster status --since 24h -o csv",
-		run:     countHosts,
+		run:     showStatus,
 		flags: func(f *pflag.FlagSet) {
 			selectorFlag(f)
-			f.String("by", "state", "a `KEY` of selectors, like env, app, os, reason or label.tier")
+			f.String("by", "", "only count hosts, by a selector `KEY` such as env, role, os, reason or label.tier")
 		},
 		variants: []command{{
 			when:    "since",
@@ -32,21 +41,52 @@ func statusCommand() command {
 	}
 }
 
-func countHosts(s *session) error {
+func showStatus(s *session) error {
+	if s.text("by") != "" || (!s.tabular() && !s.whole()) {
+		return countHosts(s, cmp.Or(s.text("by"), "state"))
+	}
+
+	// The cluster goes first, because its problems explain why the other requests fail.
+	problems := s.clusterProblems()
+	summary, err := s.readOverview()
+	if err != nil {
+		for _, problem := range problems {
+			s.note("Cluster: %s", oneLine(problem))
+		}
+
+		return err
+	}
+
+	summary.ClusterProblems = problems
+	if s.whole() {
+		return s.printValue(summary)
+	}
+
+	_, err = io.WriteString(s.w, summary.text())
+	return err
+}
+
+// groupHosts counts the selected hosts by a selector key.
+func (s *session) groupHosts(key string) (list spec.HostList, err error) {
 	op, err := s.fleetOperation("fleet.hosts.list", s.givenSelector())
+	if err != nil {
+		return list, err
+	}
+
+	op.Query.Set("group", key)
+	op.Query.Set("limit", "1")
+	err = s.cl.Call(s.ctx, op, &list)
+	s.noteWarnings(list.Warnings)
+	return list, err
+}
+
+func countHosts(s *session, key string) error {
+	list, err := s.groupHosts(key)
 	if err != nil {
 		return err
 	}
 
-	op.Query.Set("group", s.text("by"))
-	op.Query.Set("limit", "1")
-	var list spec.HostList
-	if err := s.cl.Call(s.ctx, op, &list); err != nil {
-		return err
-	}
-
-	s.noteWarnings(list.Warnings)
-	cols := columns(strings.ToUpper(s.text("by")), "value", "HOSTS", "count")
+	cols := columns(strings.ToUpper(key), "value", "HOSTS", "count")
 	if s.form != formTable {
 		cols = append(cols, statusColumns()...)
 	}

@@ -1,0 +1,261 @@
+package cli
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// statusOverview is what "muster status" shows. Its JSON form has an empty list for each section that has no entries.
+type statusOverview struct {
+	Hosts           []*model.HostCount    `json:"hosts"` // by status, the most urgent first
+	Rollouts        []model.Rollout       `json:"rollouts"`
+	Approvals       []model.StoredRequest `json:"approvals"`
+	Promotions      []model.Track         `json:"promotions"`
+	ClusterProblems []string              `json:"clusterProblems"`
+
+	selector string
+	scope    string // the flags that the suggested commands need to reach the same organization
+}
+
+// clusterProblems returns what is wrong with the cluster. The list is empty if the caller may not know.
+func (s *session) clusterProblems() []string {
+	problems := []string{}
+	status, err := s.cl.GetClusterStatus(s.ctx)
+	switch code := model.CodeOf(err); {
+	case err == nil:
+	case code == model.Forbidden, code == model.NotFound, code == model.Unimplemented, code == model.Unauthenticated:
+		return problems
+	default:
+		return append(problems, "its status is unknown: "+err.Error())
+	}
+
+	if err := healthError(status); err != nil {
+		problems = append(problems, err.Error())
+	}
+
+	return append(problems, status.Warnings...)
+}
+
+// readOverview reads everything but the cluster's problems.
+func (s *session) readOverview() (*statusOverview, error) {
+	hosts, err := s.groupHosts("state")
+	if err != nil {
+		return nil, err
+	}
+
+	org, err := s.organization()
+	if err != nil {
+		return nil, err
+	}
+
+	o := &statusOverview{Hosts: append([]*model.HostCount{}, hosts.Groups...), selector: s.givenSelector()}
+	urgency := func(group *model.HostCount) int {
+		return slices.Index(model.HostStatuses(), model.HostStatus(group.Value))
+	}
+	slices.SortFunc(o.Hosts, func(a, b *model.HostCount) int { return urgency(a) - urgency(b) })
+
+	for _, flag := range []string{"context", "org"} {
+		if s.cmd.Flags().Changed(flag) {
+			o.scope += " --" + flag + " " + model.ShellWord(s.text(flag))
+		}
+	}
+
+	env := s.text("env")
+	query := url.Values{"state": {"open"}}
+	if env != "" {
+		query.Set("environment", env)
+	}
+
+	if o.Rollouts, err = readSection[model.Rollout](s, "rollouts.list", org, query); err != nil {
+		return nil, err
+	}
+
+	waiting := url.Values{"state": {string(model.RequestWaiting)}}
+	if o.Approvals, err = readSection[model.StoredRequest](s, "requests.list", org, waiting); err != nil {
+		return nil, err
+	}
+
+	if o.Promotions, err = readSection[model.Track](s, "tracks.list", org, url.Values{}); err != nil {
+		return nil, err
+	}
+
+	o.Approvals = slices.DeleteFunc(o.Approvals, func(request model.StoredRequest) bool {
+		return env != "" && !slices.Contains(request.Environments, env)
+	})
+	o.Promotions = slices.DeleteFunc(o.Promotions, func(track model.Track) bool {
+		return len(track.Waiting) == 0 || (env != "" && track.Environment != env)
+	})
+	return o, nil
+}
+
+// readSection returns the items of a list. It is empty if the caller may not read the list.
+func readSection[T any](s *session, route, org string, query url.Values) ([]T, error) {
+	items, err := client.List[T](s.ctx, s.cl, client.Op{Name: route, Params: map[string]string{"org": org}, Query: query})
+	if model.CodeOf(err) == model.Forbidden {
+		err = nil
+	}
+
+	return append([]T{}, items...), err
+}
+
+// statusEntry is one line of the overview.
+type statusEntry struct {
+	subject, state, details string
+	next                    string // the command to run next, without "muster", or ""
+}
+
+// text returns the human-readable overview.
+func (o *statusOverview) text() string {
+	var b strings.Builder
+	o.writeSection(&b, "Hosts", o.hostEntries(), "")
+	o.writeSection(&b, "Open rollouts", entriesOf(o.Rollouts, rolloutEntry), "rollout list --state open")
+	o.writeSection(&b, "Waiting for approval", entriesOf(o.Approvals, approvalEntry), "approval list --state waiting")
+	o.writeSection(&b, "Waiting for promotion", entriesOf(o.Promotions, promotionEntry), "promote")
+	if len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
+		b.WriteString("No rollout is open, and nothing is waiting for approval or promotion.\n\n")
+	}
+
+	if len(o.ClusterProblems) > 0 {
+		b.WriteString("Cluster problems\n")
+		for _, problem := range o.ClusterProblems {
+			b.WriteString("  " + oneLine(problem) + "\n")
+		}
+
+		b.WriteString("    Next: muster cluster status\n\n")
+	}
+
+	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// writeSection writes a heading and its first entries, or nothing if there are none. listAll is the command that lists
+// them all.
+func (o *statusOverview) writeSection(b *strings.Builder, heading string, entries []statusEntry, listAll string) {
+	const maxEntries = 10
+	if len(entries) == 0 {
+		return
+	}
+
+	shown := entries[:min(len(entries), maxEntries)]
+	var table strings.Builder
+	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	for _, entry := range shown {
+		_, _ = fmt.Fprintf(w, "  %s\t%s\t%s\n", oneLine(entry.subject), entry.state, oneLine(entry.details))
+	}
+
+	_ = w.Flush() // writing to a strings.Builder never fails
+
+	b.WriteString(heading + "\n")
+	lines := strings.Split(table.String(), "\n")
+	for i, entry := range shown {
+		b.WriteString(strings.TrimRight(lines[i], " ") + "\n")
+		if entry.next != "" {
+			b.WriteString("    Next: muster " + oneLine(entry.next+o.scope) + "\n")
+		}
+	}
+
+	if more := len(entries) - len(shown); more > 0 {
+		fmt.Fprintf(b, "  and %d more: muster %s\n", more, oneLine(listAll+o.scope))
+	}
+
+	b.WriteString("\n")
+}
+
+func entriesOf[T any](items []T, describe func(T) statusEntry) (entries []statusEntry) {
+	for _, item := range items {
+		entries = append(entries, describe(item))
+	}
+
+	return entries
+}
+
+func (o *statusOverview) hostEntries() (entries []statusEntry) {
+	for _, group := range o.Hosts {
+		if group.Count == 0 {
+			continue
+		}
+
+		entry := statusEntry{subject: group.Value, state: fmt.Sprint(group.Count), details: strings.Join(group.Hosts, ", ")}
+		if more := group.Count - len(group.Hosts); more > 0 {
+			entry.details += fmt.Sprintf(" and %d more", more)
+		}
+
+		selector := model.ShellWord(bothSelectors(o.selector, group.Query))
+		switch model.HostStatus(group.Value) {
+		case model.StatusDrifted:
+			entry.next = "drift list -l " + selector
+		case model.StatusNotApplied:
+			entry.next = "host reapply -l " + selector + " --dry-run"
+		case model.StatusFailed, model.StatusOffline, model.StatusUpdating, model.StatusNotProvisioned:
+			entry.next = "host list " + selector
+		default: // these hosts need no attention
+		}
+
+		entries = append(entries, entry)
+	}
+
+	switch {
+	case len(entries) > 0:
+		return entries
+	case o.selector != "":
+		return []statusEntry{{subject: "No host matches."}}
+	}
+
+	return []statusEntry{{subject: "There are no hosts yet.", next: "token create"}}
+}
+
+func rolloutEntry(ro model.Rollout) statusEntry {
+	entry := statusEntry{subject: ro.ID, state: string(ro.State), next: "rollout show " + ro.ID}
+	done := ro.Hosts - ro.Counts.Pending - ro.Counts.Running
+	entry.details = fmt.Sprintf("%s (%d of %d hosts finished)", ro.Description, done, ro.Hosts)
+	if ro.Reason != "" {
+		entry.details += ": " + ro.Reason
+	}
+
+	if ro.State == model.RolloutRunning {
+		entry.next += " --follow"
+	} else if ro.State == model.RolloutPaused && slices.Contains(ro.Actions, "resume") {
+		entry.next = "rollout resume " + ro.ID
+	}
+
+	return entry
+}
+
+func approvalEntry(request model.StoredRequest) statusEntry {
+	return statusEntry{
+		subject: request.ID,
+		state:   oneLine("by " + request.Actor),
+		details: request.Description,
+		next:    "approval show " + request.ID,
+	}
+}
+
+func promotionEntry(track model.Track) statusEntry {
+	newest := track.Waiting[len(track.Waiting)-1]
+	title := newest.Title
+	if newest.Commit != "" && newest.Message != "" {
+		title, _, _ = strings.Cut(newest.Message, "\n")
+	}
+
+	entry := statusEntry{
+		subject: track.Environment,
+		state:   oneLine("from " + track.PromoteFrom),
+		details: fmt.Sprintf("revision %d: %s", newest.Number, title),
+		next:    "promote " + model.ShellWord(track.Environment),
+	}
+
+	if earlier := len(track.Waiting) + track.MoreWaiting - 1; earlier > 0 {
+		entry.details += fmt.Sprintf(" (and %d more)", earlier)
+	}
+
+	if !track.MayPromote {
+		entry.next += " --diff"
+	}
+
+	return entry
+}
