@@ -26,23 +26,30 @@ func applyCommand() command {
 		waits:  waitsForAll,
 		writes: true,
 		asks:   true,
-		long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host
-gets one change, and all are one rollout, in the waves of their environments. A step that is known to fail on a host
-refuses it, unless --force is given. --dry-run prints the plan and its id, and --plan ID applies exactly that plan
-or nothing (exit status 6). --prune deletes only what this site owns, never a host with a machine, and a
-secret only after a question.
+		long: `Apply a site, and roll the changes out to hosts. A site is a directory with a muster.yaml file: see
+muster init. DIR defaults to the current directory.
 
-A site owns every object and setting that it declares. If another site owns one of them, pass --take-over.
+The command shows the plan, asks for confirmation and waits for the hosts. The server saves either
+the whole site or nothing. All hosts are changed in one rollout, which uses the waves of their
+environments. If a step is known to fail on a host, the site is refused unless you pass --force.
 
-The server records the Git commit, its author and its subject, or --message. A checkout that does not contain the
-site's last applied commit is refused, because it would undo that commit. Outside Git, the file .muster/base records
-which applies the directory includes.
+To review now and apply later, run muster plan, and pass the ID that it prints to --plan. If the
+plan has changed in the meantime, nothing is applied and the exit status is 6.
 
-An environment with promoteFrom receives a site's shared changes only with muster promote. To fix such an environment
-alone, commit the fix on a branch that starts from the commit that it runs, and pass --hotfix ENVIRONMENT.
+A site owns the objects and settings that it declares. When you remove one from the site, it stays
+on the server until you pass --prune. Pruning never deletes a host that has a machine, and asks
+before it deletes a secret. If another site owns an object, pass --take-over.
 
-The exit status is 0 only if the hosts have applied the directory and passed their checks, even if there
-was nothing to write. It is 4 if the remaining hosts are offline, paused or outside their maintenance window.`,
+The server records the Git commit with its author and subject. It refuses a checkout that doesn't
+contain the site's last applied commit, because applying it would undo that commit. Outside Git, the
+file .muster/base records which applies the directory includes.
+
+An environment with promoteFrom receives shared changes only through muster promote. To fix only
+that environment, create a branch from the commit that it runs, commit the fix, and pass --hotfix.
+
+The exit status is 0 only if the hosts have applied the site and passed their checks, even when the
+site itself hasn't changed. It is 4 if the remaining hosts are offline, paused or outside their
+maintenance window.`,
 		example: `  muster apply
   muster apply ./site --prune
   muster apply --canary web1 --batch 10%
@@ -50,8 +57,8 @@ was nothing to write. It is 4 if the remaining hosts are offline, paused or outs
   muster apply --hotfix Prod`,
 		flags: func(f *pflag.FlagSet) {
 			onlyFlag(f)
-			f.Bool("force", false, "apply a site although steps are known to fail on hosts")
-			f.Bool("prune", false, "delete what only the server has")
+			f.Bool("force", false, "apply the site even if steps are known to fail on hosts")
+			f.Bool("prune", false, "delete the objects and settings that the site owns but no longer declares")
 			f.StringP("message", "m", "", "`TEXT` that explains the change (default: the subject of the Git commit)")
 			f.Bool("take-over", false, "take ownership of objects and settings that another site owns")
 			f.IntSlice("override", nil, "allow the site to bring back this canceled or reverted `REVISION`; may be repeated")
@@ -404,7 +411,7 @@ func (s *session) checkPlan(op client.Op, secrets []string) (*model.Plan, error)
 
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
 		return nil, model.Errorf(model.Invalid,
-			"%s; nothing was done: correct the site, or pass --force to apply it all the same", failure)
+			"%s; nothing was done: correct the site, or pass --force to apply it anyway", failure)
 	}
 
 	if p.Unchecked > 0 {

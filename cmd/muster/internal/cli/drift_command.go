@@ -22,12 +22,12 @@ json, the output includes each resource that is not in sync, and the command tha
 
 With RESOURCE, show how that resource differs from its desired state.`
 
-const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a
-drifted file leads from what was applied to the machine. For a file that is not applied, it leads from the machine to
-the desired state. Secrets are masked unless you pass --show-secrets.
-The agent is asked for the file, which needs the group users or admin and is
-recorded in the audit log.
--o json prints the drift as the agent reported it; muster drift show -o json also has what is not applied.`
+const diffHelp = `In the summary of a file, (+1 −2) means that the machine has one extra line and is missing two. The
+diff of a drifted file goes from the applied content to the content on the machine. If the file has
+not been applied, the diff goes from the machine to the desired state.
+
+To show a diff, Muster reads the file from the agent. This requires the shell permission, and is
+recorded in the audit log. Secrets are masked unless you pass --show-secrets.`
 
 const driftListHelp = `List the drift on all hosts, or on the hosts that match --selector. Identical differences are
 shown once with their hosts, followed by open questions and waivers. For one row per host and

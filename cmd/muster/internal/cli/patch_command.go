@@ -32,7 +32,7 @@ const refreshWait = 5 * time.Minute
 
 func patchCommand() command {
 	onePackage := packageVariant("host.applications.packages.update", "patch HOST...",
-		"update only this `PACKAGE` of --app")
+		"update only this `PACKAGE` of the application in --app")
 	onePackage.asks = true
 
 	return command{

@@ -97,15 +97,15 @@ func helpTopics() []*cobra.Command {
 			Long: `Every command exits with one of these statuses:
 
    0   done
-   1   failed: the server refused it, or there is no such object
+   1   failed: the server refused the request, or the object does not exist
    2   done, and there are differences (only with --detailed-exitcode)
-   3   some hosts failed: tasks failed during the wait, or a part of a cluster is not healthy
-   4   not done yet: the change waits for offline or paused hosts, a window, an approval or its time, or the wait
-       was cut short by --timeout or Ctrl-C; the work continues
+   3   some hosts failed: a task failed while the command was waiting, or part of the cluster is unhealthy
+   4   not done yet: the change is waiting for offline or paused hosts, a maintenance window, an approval or its
+       scheduled time, or --timeout or Ctrl-C ended the wait; the work continues on the server
    6   conflict: the name is taken, the object is in use or in the wrong state, or someone else changed it
   64   usage: the command line or a file is invalid
-  69   unreachable: no response, or the cluster has no leader
-  77   not allowed: wrong credentials, or no permission
+  69   unreachable: the server does not respond, or the cluster has no leader
+  77   not allowed: the credentials are wrong, or you don't have permission
 
 An error is one line on standard error. Standard output contains only the result.`,
 		},
