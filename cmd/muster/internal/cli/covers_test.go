@@ -26,6 +26,7 @@ func uncovered() map[string]string {
 		"host.platform.files.show": "muster machine render asks for it if the distribution lacks the file",
 		"quotas.show":              "muster org quota asks for it as quota.show",
 		"actions.list":             "describes rollouts.start for programs",
+		"applications.convert":     "the command line converts YAML itself",
 
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,

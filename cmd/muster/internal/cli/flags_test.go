@@ -34,6 +34,7 @@ func flagsThatNeedData() map[string]string {
 		"setting set --json":     "1 is JSON without it, too",
 		"session play --speed":   "it needs a recording and a terminal",
 		"login --org":            "it is stored in the context",
+		"app show --contents":    "it applies to JSON, and the default is YAML",
 		"host inspect --output":  "it applies to the state of a resource",
 		"login --code":           "it is sent in a header",
 		"comodit export --force": "it needs an earlier export: TestFolderRoundTrip",
@@ -219,7 +220,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
 	exempt := flagsThatNeedData()
-	refusal := regexp.MustCompile(`more than once|not both|cannot be combined|requires --`)
+	refusal := regexp.MustCompile(`more than once|not both|cannot be combined|requires --| needs [A-Z]|takes no argument`)
 	seen := map[string]bool{}
 	tried := 0
 	for _, line := range probeLines(p.root, sh.file("file", "{}\n")) {

@@ -94,7 +94,7 @@ func (s *session) callTrackChange(op client.Op) error {
 
 // deliveryFlags returns the flags that mean something only if the command promotes.
 func deliveryFlags() []string {
-	return []string{"override", "detach", "batch", "max-failures", "canary", "check", "soak"}
+	return []string{"override", "detach", "timeout", "batch", "max-failures", "canary", "check", "soak"}
 }
 
 // firstPassed returns the first of some flags that the user has passed, or "".
