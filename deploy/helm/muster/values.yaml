@@ -20,7 +20,7 @@ imagePullSecrets: []
 
 # The volume of each node. Kubernetes cannot change these after the installation.
 storage:
-  size: 20Gi
+  size: 30Gi  # holds the default quota of one organization
   className: ""  # default: the cluster's default class
 
 # Each node holds all hosts in memory; docs/reference/sizing.md has figures.

@@ -111,7 +111,7 @@ create_volumes() {
 		cat <<-END
 			---
 			{apiVersion: v1, kind: PersistentVolume, metadata: {name: v$i}, spec: {
-			capacity: {storage: 20Gi}, accessModes: [ReadWriteOnce], local: {path: $PWD/volumes/$i},
+			capacity: {storage: 30Gi}, accessModes: [ReadWriteOnce], local: {path: $PWD/volumes/$i},
 			nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}
 		END
 	done | kubectl create -f -
