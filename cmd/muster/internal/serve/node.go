@@ -138,10 +138,16 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		cfg.waiting("Looking for the other nodes")
 	}
 
-	if m.core, err = m.openCore(ctx, boot); err != nil {
+	opened, err := m.openCore(ctx, boot)
+	if err != nil {
 		return nil, errors.Join(err, m.http.Close())
 	}
 
+	// Requests and signals are already being handled, and may read the core.
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.core = opened
 	return m, nil
 }
 
