@@ -24,13 +24,20 @@ func (n *Node) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 func (n *Node) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
-	if !n.clock().isKnown() { // fn must see the leader's time
-		if _, err := n.catchUp(ctx, 0); err != nil {
-			return 0, err
-		}
-	}
 
-	return state.RunIndex(ctx, n.store, (*proposer)(n), state.TxOptions{}, fn)
+	var index uint64
+	err := n.unlessStalled(ctx, func(ctx context.Context, p state.Proposer) (err error) {
+		if !n.clock().isKnown() { // fn must see the leader's time
+			if _, err := n.catchUp(ctx, 0); err != nil {
+				return err
+			}
+		}
+
+		index, err = state.RunIndex(ctx, n.store, p, state.TxOptions{}, fn)
+		return err
+	})
+
+	return index, err
 }
 
 // proposer implements state.Proposer for a node.

@@ -5,10 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/muster-hq/muster/cluster/gossip"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
@@ -143,3 +148,52 @@ func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 // can't step down, while other goroutines keep sending heartbeats. The transport suppresses the heartbeats of a stalled
 // node, so that the others elect a new leader.
 func (n *Node) isStalled() bool { return n.disk.Disk.Stuck() > 0 }
+
+// unlessStalled runs a client's request, and ends it early if it has waited for Timing.SlowWrite on a follower whose
+// disk is stuck. Such a follower applies nothing, and a load balancer doesn't take back the requests that it has
+// already sent, so they would wait until their deadline although other nodes could serve them.
+//
+// A request isn't ended while its commit is on its way, because the leader's response doesn't depend on this disk.
+func (n *Node) unlessStalled(ctx context.Context, request func(context.Context, state.Proposer) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	p := &watchedProposer{Proposer: (*proposer)(n)}
+	watcher := time.AfterFunc(n.cfg.Timing.SlowWrite, func() {
+		for !n.isStalled() || n.raft.State() == raft.Leader || p.isProposing.Load() {
+			if !pause(ctx, healthInterval) {
+				return
+			}
+		}
+
+		cancel(errDiskStuck)
+	})
+	defer watcher.Stop()
+
+	err := request(ctx, p)
+	if model.CodeOf(err) != model.Unavailable || !errors.Is(context.Cause(ctx), errDiskStuck) {
+		return err
+	}
+
+	return &model.Error{
+		Code:       model.Unavailable,
+		Err:        err,
+		RetryAfter: retryAfter,
+		Messages:   []string{errDiskStuck.Error() + "; nothing was done; try again on another node"},
+	}
+}
+
+var errDiskStuck = errors.New("this node's disk is stuck")
+
+// watchedProposer records whether a commit is on its way.
+type watchedProposer struct {
+	state.Proposer
+	isProposing atomic.Bool
+}
+
+// Propose implements state.Proposer.
+func (p *watchedProposer) Propose(ctx context.Context, c *state.Commit) (state.Result, error) {
+	p.isProposing.Store(true)
+	defer p.isProposing.Store(false)
+	return p.Proposer.Propose(ctx, c)
+}

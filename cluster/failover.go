@@ -74,7 +74,7 @@ func (n *Node) refusesConnections(ctx context.Context, id raft.ServerID) bool {
 }
 
 // electEarly starts an election without waiting for raft's timeout. gone is the name of the leader whose process has
-// exited.
+// exited, or that has resigned.
 //
 // Every voter that notices the exit calls electEarly, which publishes gone in the node's report and polls the other
 // voters. Once a majority agrees, only the voter with the most up-to-date log starts the election, because all of them
@@ -94,7 +94,7 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 		}
 
 		if agreed {
-			n.log.Info("the leader's process has ended: beginning an election", "leader", gone)
+			n.log.Info("the leader has exited or resigned: beginning an election", "leader", gone)
 			if err := n.transport.StartElection(n.serverID(), raft.ServerAddress(n.self.Cluster)); err != nil {
 				n.log.Warn("the election could not begin early", "error", err)
 			}

@@ -158,7 +158,7 @@ func (n *Node) commitChecker() func(context.Context) {
 		// A leader whose term isn't open has yet to commit the entry that opens it. A restore may take minutes.
 		hasWork := n.commits.proposed.Load() > 0 || !n.IsLeader()
 		isWaiting := hasWork && n.raft.State() == raft.Leader && !n.restoring.Load()
-		if index := n.store.AppliedIndex(); index != applied || !isWaiting {
+		if index := n.store.AppliedIndex(); index != applied || !isWaiting || n.isDelivering() {
 			applied = index
 			lastProgress = time.Now()
 			return
@@ -170,6 +170,19 @@ func (n *Node) commitChecker() func(context.Context) {
 			lastProgress = time.Now()
 		}
 	}
+}
+
+// isDelivering reports whether commits are waiting for entries that are slowly arriving at a majority. An election
+// would only discard them. watchBandwidth decides whether another node would be faster.
+func (n *Node) isDelivering() bool {
+	receivers := 1
+	for _, s := range n.otherVoters() {
+		if n.transport.IsReceiving(s.ID) {
+			receivers++
+		}
+	}
+
+	return receivers >= n.quorum() && n.raft.CommitIndex() < n.raft.LastIndex()
 }
 
 // stepDown asks the best other voter to start an election, and reports whether it did. Unlike handOver, it needs

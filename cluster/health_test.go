@@ -93,6 +93,23 @@ func TestFollowerWithFrozenDiskDoesNotCountInIdleCluster(t *testing.T) {
 	waitTolerance(t, c, 1)
 }
 
+func TestRequestsDoNotWaitForFrozenDiskOfFollower(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth())
+	f := c.FollowerIndex()
+	c.HoldDisk(f)
+	must(t, c.Leader().Update(t.Context(), increment("x")))
+
+	// The write conflicts, and then waits for the entry that the follower can't store.
+	writeErr := c.Node(f).Update(t.Context(), increment("x"))
+	_, readErr := c.Node(f).View(t.Context())
+	for _, err := range []error{writeErr, readErr} {
+		if model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), "disk is stuck") {
+			t.Errorf("a request ended with %v", err)
+		}
+	}
+}
+
 func TestNodeThatIsAboutToStopDoesNotCount(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
@@ -139,6 +156,32 @@ func TestLeaderWithFrozenDiskStopsClaimingLeadership(t *testing.T) {
 	}
 
 	poll.Until(t, "its duties to stop", func() bool { return duties[l].Load() == 0 })
+}
+
+func TestNodeWithHungDutyDoesNotCount(t *testing.T) {
+	t.Parallel()
+	hang, release := context.WithCancel(t.Context())
+	defer release()
+
+	var started atomic.Bool
+	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth(),
+		clustertest.WithConfig(func(i int, cfg *cluster.Config) {
+			cfg.Duties = []cluster.NamedDuty{{Name: "hang", Run: func(context.Context, *cluster.Lead) error {
+				if i == 0 {
+					started.Store(true)
+					<-hang.Done()
+				}
+
+				return nil
+			}}}
+		}))
+
+	poll.Until(t, "the duty to start", started.Load)
+	must(t, c.Node(0).TransferLeadership(t.Context(), c.Node(1).Name()))
+	waitUnhealthy(t, c, 0, "cannot lead again")
+
+	release()
+	waitTolerance(t, c, 1)
 }
 
 func TestIsolatedLeaderIsNotConfirmed(t *testing.T) {

@@ -164,9 +164,26 @@ func (n *Node) startLeading(ctx context.Context) (stop func()) {
 		}
 
 		cancel()
+		n.dutiesEnding.Store(new(time.Now()))
 		wg.Wait()
+		n.dutiesEnding.Store(nil)
 		n.leading.Store(nil) // in case it was opened meanwhile
 	}
+}
+
+// hungDutyFactor is how long a duty may take to end, as a multiple of Timing.Progress.
+const hungDutyFactor = 5
+
+// checkDutiesEnded returns Unavailable if a duty of an earlier leadership hangs. The node could then win an election,
+// but would never open its term.
+func (n *Node) checkDutiesEnded() error {
+	since := n.dutiesEnding.Load()
+	if since == nil || time.Since(*since) < hungDutyFactor*n.cfg.Timing.Progress {
+		return nil
+	}
+
+	return model.Errorf(model.Unavailable, "this node cannot lead again, because a task of its last leadership has not "+
+		"ended after %s: restart the node", time.Since(*since).Round(time.Second))
 }
 
 // Retries of opening a term.
@@ -284,7 +301,8 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	}
 
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
-		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks})
+		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks},
+		NamedDuty{"bandwidth", n.watchBandwidth})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
 		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},

@@ -140,6 +140,13 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return json.Marshal(n.info())
 	case opLinks:
 		return []byte(strings.Join(n.unreachableVoters(ctx, strings.Fields(string(body))), " ")), nil
+	case opSample:
+		return nil, nil
+	case opMeasure:
+		return n.handleMeasurement(ctx, peer.ServerID())
+	case opResign:
+		n.handleResignation(ctx, peer.ServerID())
+		return nil, nil
 	case opCompare:
 		return n.handleComparison(peer, body)
 	case opMemberQuery:

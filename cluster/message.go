@@ -20,6 +20,9 @@ const (
 	opTerm        = 't' // the node's id in raft -> its term
 	opInfo        = 'i' // nothing -> JSON of info
 	opLinks       = 'l' // names of voters, separated by spaces -> those that the node cannot reach
+	opSample      = 's' // any bytes -> nothing
+	opMeasure     = 'b' // nothing -> how long the node takes to send a sample to the voters other than the sender
+	opResign      = 'r' // nothing -> nothing: the sender no longer wants to lead
 	opCompare     = 'v' // JSON of comparisonRequest -> JSON of comparison
 	opPeers       = 'h' // JSON list of peers -> the same; while there is no leader
 	opRemove      = 'x' // a name -> nothing; leader only

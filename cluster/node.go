@@ -64,15 +64,17 @@ type Node struct {
 
 	leader        knownLeader
 	elections     electionLog
+	resigned      resignation
 	leaderClosed  chan struct{}          // the leader's last connection was closed
-	goneLeader    atomic.Pointer[string] // the leader's name while this node believes that its process has exited
+	goneLeader    atomic.Pointer[string] // the leader's name while this node believes that it has exited or resigned
 	reloadMu      sync.Mutex             // held while raft's configuration is changed
 	leading       atomic.Pointer[Lead]
-	leaderCh      chan bool            // from raft: leadership won or lost
-	restores      chan *restoreRequest // handled by watchLeadership, between two leaderships
-	epochRequests chan epochRequest    // likewise
-	votersMu      sync.Mutex           // held while the set of voters is changed
-	reconcileNow  chan struct{}        // makes the leader reconcile the members at once
+	dutiesEnding  atomic.Pointer[time.Time] // since when the duties of an ended leadership are being waited for
+	leaderCh      chan bool                 // from raft: leadership won or lost
+	restores      chan *restoreRequest      // handled by watchLeadership, between two leaderships
+	epochRequests chan epochRequest         // likewise
+	votersMu      sync.Mutex                // held while the set of voters is changed
+	reconcileNow  chan struct{}             // makes the leader reconcile the members at once
 
 	serving   atomic.Pointer[servingPeriod]
 	restoring atomic.Bool // a restore runs on this node
@@ -443,8 +445,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Done:             n.done,
 		Log:              hlog,
 		Locate:           n.locate,
-		Stalled:          func() bool { return n.isStalled() || n.lineage.isDoubted() },
-		Abstains:         n.lineage.abstains,
+		Stalled:          func() bool { return n.isStalled() || n.lineage.isDoubted() || n.isResigning() },
+		Abstains:         func() bool { return n.lineage.abstains() || n.isResigning() },
 		Admit:            n.admitRaftPeer,
 		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
@@ -631,8 +633,8 @@ func (n *Node) HasLeader() bool {
 
 // Ready is the definition of a working member. It returns nil if this node works, and otherwise an Unavailable error
 // that says why not. A node works if its disk accepts writes, it knows a leader or did until a moment ago, it has all
-// cluster keys, the cluster has finished forming, it may vote, and it has recently served a linearizable read. Ready
-// never blocks.
+// cluster keys, the cluster has finished forming, it may vote and lead, and it has recently served a linearizable read.
+// Ready never blocks.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
@@ -665,6 +667,10 @@ func (n *Node) Ready() error {
 	}
 
 	if err := n.lineage.checkCompared(); err != nil {
+		return err
+	}
+
+	if err := n.checkDutiesEnded(); err != nil {
 		return err
 	}
 

@@ -36,14 +36,15 @@ type applier interface {
 // entry, and raft does the batching. Small and large commits have separate limits, so a small commit waits for at most
 // maxInFlight bytes of large ones.
 type commitQueue struct {
-	raft         applier
-	now          func() time.Time
-	observer     Observer // may be nil
-	maxWaiting   int64
-	small, large limits
-	proposed     atomic.Int64 // commits that raft has not finished
-	closed       context.Context
-	close        context.CancelFunc // must be called once raft has stopped, since raft leaves some entries unanswered
+	raft           applier
+	now            func() time.Time
+	observer       Observer // may be nil
+	maxWaiting     int64
+	small, large   limits
+	proposed       atomic.Int64 // commits that raft has not finished
+	committedBytes atomic.Int64 // total size of the commits that raft has committed
+	closed         context.Context
+	close          context.CancelFunc // must be called once raft has stopped, since raft leaves some entries unanswered
 }
 
 type limits struct {
@@ -102,6 +103,7 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 			return
 		}
 
+		q.committedBytes.Add(size)
 		if q.observer != nil {
 			q.observer.Committed(time.Since(start))
 		}

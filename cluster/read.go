@@ -20,7 +20,11 @@ func (n *Node) View(ctx context.Context) (*state.View, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
 
-	now, err := n.catchUp(ctx, 0)
+	var now time.Time
+	err := n.unlessStalled(ctx, func(ctx context.Context, p state.Proposer) (err error) {
+		now, err = p.Current(ctx, 0)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -41,11 +41,13 @@ type rpc struct {
 
 // linkKey identifies a connection to a node. Commits and large commits have their own connections, so that a
 // request never waits for commits, nor a small commit for large ones. So do comparisons, which raft depends on: other
-// requests have short timeouts, and close a connection on a link with a high latency.
+// requests have short timeouts, and close a connection on a link with a high latency. The requests that replace
+// a leader on such a link share that connection. Samples have their own, because they are meant to time out.
 type linkKey struct {
 	addr          string
 	commit, large bool
-	comparison    bool
+	patient       bool
+	sample        bool
 }
 
 func newRPC(mux *transport.Mux, h handler, maxBytes int, log *slog.Logger) *rpc {
@@ -137,10 +139,11 @@ func (r *rpc) serveConn(c net.Conn) {
 // along. An error wraps errNotDone or errUnknown.
 func (r *rpc) call(ctx context.Context, addr string, op byte, body []byte) ([]byte, error) {
 	l, err := r.link(ctx, linkKey{
-		addr:       addr,
-		commit:     op == opCommit,
-		large:      op == opCommit && len(body) > largeCommit,
-		comparison: op == opCompare,
+		addr:    addr,
+		commit:  op == opCommit,
+		large:   op == opCommit && len(body) > largeCommit,
+		patient: op == opCompare || op == opMeasure || op == opResign,
+		sample:  op == opSample,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotDone, err)

@@ -98,7 +98,7 @@ type silentLayer struct {
 func (s *silentLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 	own, peer := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, peer) }()
-	return newSenderConn(own, own.Close, s.allowedSilence), nil
+	return newSenderConn(own, own.Close, s.allowedSilence, func() {}), nil
 }
 
 // unreachable returns a transport on which every dial fails.

@@ -42,13 +42,26 @@ type senderConn struct {
 	lastFrame atomic.Int64 // since opened
 }
 
-func newSenderConn(conn net.Conn, hangUp func() error, allowedSilence func() time.Duration) *senderConn {
+// newSenderConn wraps conn. It calls receiving whenever the peer reports more progress with the same request.
+func newSenderConn(
+	conn net.Conn, hangUp func() error, allowedSilence func() time.Duration, receiving func(),
+) *senderConn {
 	c := &senderConn{Conn: conn, hangUp: hangUp, allowedSilence: allowedSilence, opened: time.Now()}
 	c.responses, c.incoming = io.Pipe()
 
 	// Reports of progress arrive while raft is still writing, so they need their own reader.
 	go func() {
-		err := readFrames(conn, c.incoming, func() { c.lastFrame.Store(int64(time.Since(c.opened))) })
+		wasReport := false
+		err := readFrames(conn, c.incoming, func(isReport bool) {
+			c.lastFrame.Store(int64(time.Since(c.opened)))
+
+			// A single report also precedes the response to a short request on a connection that was idle.
+			if isReport && wasReport {
+				receiving()
+			}
+
+			wasReport = isReport
+		})
 		_ = c.incoming.CloseWithError(err)
 	}()
 
@@ -56,7 +69,7 @@ func newSenderConn(conn net.Conn, hangUp func() error, allowedSilence func() tim
 }
 
 // readFrames copies the content of the frames in r to w until either fails. It calls arrived for each frame.
-func readFrames(r io.Reader, w io.Writer, arrived func()) error {
+func readFrames(r io.Reader, w io.Writer, arrived func(isReport bool)) error {
 	in := bufio.NewReader(r)
 	var frame []byte
 	for {
@@ -65,8 +78,8 @@ func readFrames(r io.Reader, w io.Writer, arrived func()) error {
 			return err
 		}
 
-		arrived()
 		size := int(binary.BigEndian.Uint16(header[:]))
+		arrived(size == 0)
 		if size == 0 {
 			continue
 		}

@@ -70,7 +70,7 @@ func (l *slowLink) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 
 	go func() { _, _ = io.Copy(near, far) }()
 	l.accepted <- receiver
-	return newSenderConn(sender, sender.Close, func() time.Duration { return 0 }), nil
+	return newSenderConn(sender, sender.Close, func() time.Duration { return 0 }, func() {}), nil
 }
 
 // connect returns a transport whose peer is behind the link, and the requests for entries that the peer has received.
@@ -217,7 +217,7 @@ func FuzzReadFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		var content bytes.Buffer
 		frames := 0
-		err := readFrames(bytes.NewReader(stream), &content, func() { frames++ })
+		err := readFrames(bytes.NewReader(stream), &content, func(bool) { frames++ })
 		if err == nil || content.Len()+2*frames > len(stream) {
 			t.Errorf("%d bytes contain %d frames with %d bytes: %v", len(stream), frames, content.Len(), err)
 		}

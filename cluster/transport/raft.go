@@ -66,6 +66,7 @@ type RaftTransport struct {
 	heartbeats    map[raft.ServerID]uint64        // answered heartbeats
 	lastHeartbeat map[raft.ServerID]time.Time     // the last of them
 	loading       map[raft.ServerID]time.Duration // how long a peer may take to load the snapshot that it is sent
+	lastReceiving map[raft.ServerID]time.Time     // when a peer last reported progress with a long request
 }
 
 const (
@@ -108,6 +109,7 @@ func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 
 	t := newRaft(inner, o)
 	stream.allowedSilence = t.allowedSilence
+	stream.receiving = t.recordReceiving
 	go t.filterRequests(m.ctx)
 	return t
 }
@@ -133,6 +135,7 @@ func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
 		heartbeats:       map[raft.ServerID]uint64{},
 		lastHeartbeat:    map[raft.ServerID]time.Time{},
 		loading:          map[raft.ServerID]time.Duration{},
+		lastReceiving:    map[raft.ServerID]time.Time{},
 		requests:         make(chan raft.RPC),
 	}
 }
@@ -294,6 +297,19 @@ func (t *RaftTransport) allowedSilence(id raft.ServerID) time.Duration {
 	return t.loading[id]
 }
 
+// IsReceiving reports whether a peer is making progress with a request that takes seconds to arrive.
+func (t *RaftTransport) IsReceiving(id raft.ServerID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.lastReceiving[id]) < 2*progressInterval
+}
+
+func (t *RaftTransport) recordReceiving(id raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lastReceiving[id] = time.Now()
+}
+
 // StartElection asks a peer to start an election immediately, even though it has a leader.
 func (t *RaftTransport) StartElection(id raft.ServerID, target raft.ServerAddress) error {
 	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte(t.opt.Advertise)}
@@ -439,6 +455,7 @@ type streamLayer struct {
 	locate         func(id raft.ServerID) []string
 	admit          func(ctx context.Context, id raft.ServerID, addr string) error // may be nil
 	allowedSilence func(id raft.ServerID) time.Duration
+	receiving      func(id raft.ServerID)
 }
 
 // Accept waits for the next raft connection from another node.
@@ -477,7 +494,8 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 		return closePlain(c)
 	}
 
-	return newSenderConn(c, hangUp, func() time.Duration { return s.allowedSilence(id) }), nil
+	allowedSilence := func() time.Duration { return s.allowedSilence(id) }
+	return newSenderConn(c, hangUp, allowedSilence, func() { s.receiving(id) }), nil
 }
 
 func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {

@@ -142,10 +142,9 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 	}
 }
 
-// limitRate limits the bandwidth of what a node sends, which also delays it. The link still carries the clients'
-// average load, because a leader doesn't hand over when its link is saturated.
+// limitRate limits the bandwidth of what a node sends, which also delays it.
 func (l *lab) limitRate(i int) (end func() int) {
-	return l.shape(l.hosts[i].Command, "eth0", 10_000_000)
+	return l.shape(l.hosts[i].Command, "eth0", 2_000_000)
 }
 
 // shape limits the bandwidth of what a device sends. command runs a program in the device's namespace. The returned
