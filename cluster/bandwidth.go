@@ -17,7 +17,7 @@ import (
 // measurement, in which the nodes time a sample that touches neither the disk nor the log.
 const (
 	sampleBytes = 256 << 10
-	// fasterFactor is how many times faster the links of the other voters must be.
+	// fasterFactor is how many times faster the links or disks of the other voters must be.
 	fasterFactor = 4
 	// slowMeasurements is how many measurements in a row must agree, so that a pause of a process is not enough.
 	slowMeasurements = 2

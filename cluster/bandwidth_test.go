@@ -121,7 +121,7 @@ func TestLeaderOnSlowLinkIsReplaced(t *testing.T) {
 func TestLeaderStaysWhenEveryLinkIsSlow(t *testing.T) {
 	t.Parallel()
 
-	// At the higher rate, the idle links of the followers deliver their samples in time.
+	// The higher rate is above the minimum for a successor, but the uploads saturate it too.
 	for megabits, uploads := range map[int64]int64{2: 10, 12: 50} {
 		t.Run(fmt.Sprint(megabits, " megabits"), func(t *testing.T) {
 			t.Parallel()

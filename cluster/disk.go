@@ -144,6 +144,63 @@ func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 	return n.handOver(ctx, able[0].Name)
 }
 
+const (
+	// sluggishWrite is the duration of log writes from which the leader compares its disk with the followers' disks.
+	sluggishWrite = 100 * time.Millisecond
+	// sluggishPeriod is how long the leader's disk must stay much slower, so that a burst of other I/O is not enough.
+	sluggishPeriod = 3 * time.Second
+)
+
+// watchDiskSpeed is the duty that transfers the leadership if this node's disk stays much slower than the disks of a
+// majority. Every commit waits for the leader's disk, so writes far below Timing.SlowWrite can overload the cluster.
+func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
+	lastIndex := n.raft.LastIndex()
+	var slowSince time.Time
+	for pause(ctx, healthInterval) {
+		// Without a new write, the durations would only repeat an earlier finding.
+		index := n.raft.LastIndex()
+		if index == lastIndex {
+			continue
+		}
+
+		lastIndex = index
+		successor := n.voterWithFasterDisk(ctx)
+		switch {
+		case successor == "":
+			slowSince = time.Time{}
+		case slowSince.IsZero():
+			slowSince = time.Now()
+		case time.Since(slowSince) >= sluggishPeriod:
+			slowSince = time.Time{}
+			n.log.Warn("transferring leadership: this node's disk is much slower than the other voters' disks", "to", successor)
+			if err := n.handOver(ctx, successor); err != nil && ctx.Err() == nil {
+				n.log.Warn("leadership could not be transferred, although this node's disk is slow", "error", err)
+			}
+		}
+	}
+
+	return ctx.Err()
+}
+
+// voterWithFasterDisk returns the name of the best successor if this node's writes are sluggish, and a majority without
+// it writes much faster. Otherwise it returns "". All nodes store the same entries, so their durations are comparable.
+func (n *Node) voterWithFasterDisk(ctx context.Context) string {
+	own, _ := n.disk.Disk.RecentWrites()
+	if own < sluggishWrite {
+		return ""
+	}
+
+	able, _ := n.askVoters(ctx, func(string) bool { return true })
+	faster := slices.DeleteFunc(able, func(voter info) bool {
+		return voter.Disk != "" || voter.WriteTime == 0 || fasterFactor*voter.WriteTime > own
+	})
+	if len(faster) < n.quorum() {
+		return ""
+	}
+
+	return faster[0].Name
+}
+
 // isStalled reports whether a write to the log has been stuck for too long. Raft's main goroutine is then blocked and
 // can't step down, while other goroutines keep sending heartbeats. The transport suppresses the heartbeats of a stalled
 // node, so that the others elect a new leader.

@@ -180,3 +180,32 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 	c.SlowDisk(l, 0)
 	stop()
 }
+
+// Each write to the leader's log stays far below Timing.SlowWrite.
+func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 3, clustertest.StableLeader())
+	l := c.LeaderIndex()
+	term := c.Node(l).Store().Term()
+	for i := range 3 {
+		c.SlowDisk(i, 400*time.Millisecond)
+	}
+
+	for range 7 {
+		must(t, c.Node(l).Update(t.Context(), increment("x")))
+	}
+
+	if c.Leader().Store().Term() != term {
+		t.Fatal("equally slow disks caused an election")
+	}
+
+	c.SlowDisk((l+1)%3, 0)
+	c.SlowDisk((l+2)%3, 0)
+	start := time.Now()
+	poll.Until(t, "another leader", func() bool {
+		must(t, c.Node((l+1)%3).Update(t.Context(), increment("x")))
+		return c.LeaderIndex() != l
+	})
+
+	t.Logf("the leader changed after %s", time.Since(start))
+}

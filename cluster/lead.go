@@ -302,7 +302,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
 		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks},
-		NamedDuty{"bandwidth", n.watchBandwidth})
+		NamedDuty{"bandwidth", n.watchBandwidth}, NamedDuty{"disk speed", n.watchDiskSpeed})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
 		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},

@@ -46,6 +46,8 @@ type info struct {
 	NotReadyReason string   `json:"fault,omitempty"`       // why it is not ready
 	ServesReads    bool     `json:"servesReads,omitempty"` // see checkProgress
 	Disk           string   `json:"disk,omitempty"`        // why it should not lead
+
+	WriteTime time.Duration `json:"writeTime,omitempty"` // mean of its last writes to the log; 0: unknown
 }
 
 // heldKeys names the keys that a node has. Rotations wait until all members have the new one.
@@ -97,6 +99,7 @@ func (n *Node) info() info {
 		AuthorityStep: step,
 	}
 
+	_, report.WriteTime = n.disk.Disk.RecentWrites()
 	report.LastTerm = lastEntryTerm(n.raft.Stats())
 
 	// ContactMs stays -1 if this node has never heard from a leader.

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -24,6 +25,8 @@ type DiskMonitor struct {
 
 	lastLow   atomic.Pointer[time.Time] // when the disk was last found to be low
 	noReserve atomic.Bool               // see NoReserve
+
+	recent atomic.Pointer[[3]time.Duration] // durations of the last writes, the newest first
 }
 
 type slowWrite struct {
@@ -43,11 +46,28 @@ func (w *DiskMonitor) time(f func() error) error {
 		w.synced(elapsed)
 	}
 
+	recent := [3]time.Duration{elapsed}
+	if old := w.recent.Load(); old != nil {
+		copy(recent[1:], old[:])
+	}
+
+	w.recent.Store(&recent)
 	if elapsed > w.slow {
 		w.lastSlow.Store(&slowWrite{time.Now(), elapsed})
 	}
 
 	return err
+}
+
+// RecentWrites returns the shortest and the mean duration of the last three writes to the log. Both are 0 until there
+// have been three.
+func (w *DiskMonitor) RecentWrites() (shortest, mean time.Duration) {
+	recent := w.recent.Load()
+	if recent == nil || recent[2] == 0 {
+		return 0, 0
+	}
+
+	return slices.Min(recent[:]), (recent[0] + recent[1] + recent[2]) / 3
 }
 
 // Stuck returns how long the current write has taken if that is too long, or else 0.
