@@ -5,10 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/muster-hq/muster/cluster/gossip"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
@@ -139,7 +144,113 @@ func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 	return n.handOver(ctx, able[0].Name)
 }
 
+const (
+	// sluggishWrite is the duration of log writes from which the leader compares its disk with the followers' disks.
+	sluggishWrite = 100 * time.Millisecond
+	// sluggishPeriod is how long the leader's disk must stay much slower, so that a burst of other I/O is not enough.
+	sluggishPeriod = 3 * time.Second
+)
+
+// watchDiskSpeed is the duty that transfers the leadership if this node's disk stays much slower than the disks of a
+// majority. Every commit waits for the leader's disk, so writes far below Timing.SlowWrite can overload the cluster.
+func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
+	lastIndex := n.raft.LastIndex()
+	var slowSince time.Time
+	for pause(ctx, healthInterval) {
+		// Without a new write, the durations would only repeat an earlier finding.
+		index := n.raft.LastIndex()
+		if index == lastIndex {
+			continue
+		}
+
+		lastIndex = index
+		successor := n.voterWithFasterDisk(ctx)
+		switch {
+		case successor == "":
+			slowSince = time.Time{}
+		case slowSince.IsZero():
+			slowSince = time.Now()
+		case time.Since(slowSince) >= sluggishPeriod:
+			slowSince = time.Time{}
+			n.log.Warn("transferring leadership: this node's disk is much slower than the other voters' disks", "to", successor)
+			if err := n.handOver(ctx, successor); err != nil && ctx.Err() == nil {
+				n.log.Warn("leadership could not be transferred, although this node's disk is slow", "error", err)
+			}
+		}
+	}
+
+	return ctx.Err()
+}
+
+// voterWithFasterDisk returns the name of the best successor if this node's writes are sluggish, and a majority without
+// it writes much faster. Otherwise it returns "". All nodes store the same entries, so their durations are comparable.
+func (n *Node) voterWithFasterDisk(ctx context.Context) string {
+	own, _ := n.disk.Disk.RecentWrites()
+	if own < sluggishWrite {
+		return ""
+	}
+
+	able, _ := n.askVoters(ctx, func(string) bool { return true })
+	faster := slices.DeleteFunc(able, func(voter info) bool {
+		return voter.Disk != "" || voter.WriteTime == 0 || fasterFactor*voter.WriteTime > own
+	})
+	if len(faster) < n.quorum() {
+		return ""
+	}
+
+	return faster[0].Name
+}
+
 // isStalled reports whether a write to the log has been stuck for too long. Raft's main goroutine is then blocked and
 // can't step down, while other goroutines keep sending heartbeats. The transport suppresses the heartbeats of a stalled
 // node, so that the others elect a new leader.
 func (n *Node) isStalled() bool { return n.disk.Disk.Stuck() > 0 }
+
+// unlessStalled runs a client's request, and ends it early if it has waited for Timing.SlowWrite on a follower whose
+// disk is stuck. Such a follower applies nothing, and a load balancer doesn't take back the requests that it has
+// already sent, so they would wait until their deadline although other nodes could serve them.
+//
+// A request isn't ended while its commit is on its way, because the leader's response doesn't depend on this disk.
+func (n *Node) unlessStalled(ctx context.Context, request func(context.Context, state.Proposer) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	p := &watchedProposer{Proposer: (*proposer)(n)}
+	watcher := time.AfterFunc(n.cfg.Timing.SlowWrite, func() {
+		for !n.isStalled() || n.raft.State() == raft.Leader || p.isProposing.Load() {
+			if !pause(ctx, healthInterval) {
+				return
+			}
+		}
+
+		cancel(errDiskStuck)
+	})
+	defer watcher.Stop()
+
+	err := request(ctx, p)
+	if model.CodeOf(err) != model.Unavailable || !errors.Is(context.Cause(ctx), errDiskStuck) {
+		return err
+	}
+
+	return &model.Error{
+		Code:       model.Unavailable,
+		Err:        err,
+		RetryAfter: retryAfter,
+		Messages:   []string{errDiskStuck.Error() + "; nothing was done; try again on another node"},
+	}
+}
+
+var errDiskStuck = errors.New("this node's disk is stuck")
+
+// watchedProposer records whether a commit is on its way.
+type watchedProposer struct {
+	state.Proposer
+	isProposing atomic.Bool
+}
+
+// Propose implements state.Proposer.
+func (p *watchedProposer) Propose(ctx context.Context, c *state.Commit) (state.Result, error) {
+	p.isProposing.Store(true)
+	defer p.isProposing.Store(false)
+	return p.Proposer.Propose(ctx, c)
+}
