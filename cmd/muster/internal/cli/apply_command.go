@@ -30,7 +30,7 @@ func applyCommand() command {
 muster init. DIR defaults to the current directory.
 
 The command shows the plan, asks for confirmation and waits for the hosts. The server saves either
-the whole site or nothing. All hosts are changed in one rollout, which uses the waves of their
+all the changes or none. All hosts are changed in one rollout, which uses the waves of their
 environments. If a step is known to fail on a host, the site is refused unless you pass --force.
 
 To review now and apply later, run muster plan, and pass the ID that it prints to --plan. If the
