@@ -3990,6 +3990,13 @@ func (c *Client) RunCommand(ctx context.Context, org string, env string, host st
 	return result[model.Rollout](ctx, c.request("hosts.run", "", opts, org, env, host).json(body))
 }
 
+// RetireHost starts a rollout that removes a host from host lists, uninstalls its applications and deletes it. It uses the fields skipCleanup and destroy.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_retire
+func (c *Client) RetireHost(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.Rollout, error) {
+	return result[model.Rollout](ctx, c.request("hosts.retire", "", opts, org, env, host).json(body))
+}
+
 // PatchHost queues a change that installs the updates that a host has last reported. It uses security, reboot, restart and for.
 // If there is nothing to do, the change is done and has no tasks.
 //

@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/workflow"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -133,8 +132,14 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 	// A site owns a workflow's schedule through the orchestration or pipeline with the same name.
 	for _, change := range state.Changed[model.JobRow](tx) {
 		job := cmp.Or(change.Old, change.New)
-		if w, err := workflow.Find(tx.Untracked(), orgID, job.Name); err == nil && job.Document.RunsProcedure() {
-			warn(w.Object().ID, job, "this change")
+		if !job.Document.RunsProcedure() {
+			continue
+		}
+
+		if row, err := lookup.ByName[model.OrchestrationRow](tx.Untracked(), orgID, job.Name); err == nil {
+			warn(row.ID, job, "this change")
+		} else if row, err := lookup.ByName[model.PipelineRow](tx.Untracked(), orgID, job.Name); err == nil {
+			warn(row.ID, job, "this change")
 		}
 	}
 
