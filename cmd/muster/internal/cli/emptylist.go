@@ -1,6 +1,9 @@
 package cli
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // emptyList describes the items of a list, for the message that replaces an empty table.
 type emptyList struct {
@@ -48,14 +51,30 @@ func emptyLists() map[string]emptyList {
 
 // noteEmptyList says that the command's list is empty, and how to add the first item.
 func (s *session) noteEmptyList() {
-	list, ok := emptyLists()[strings.TrimPrefix(s.cmd.CommandPath(), "muster ")]
+	command := strings.TrimPrefix(s.cmd.CommandPath(), "muster ")
+	list, ok := emptyLists()[command]
 	filters := []string{"selector", "state", "since", "until", "actor"}
 	switch {
 	case !ok || s.variant != "":
 		s.note("Nothing found.")
 	case s.firstPassed(filters) != "" || (len(s.args) > 0 && s.cmd.Name() == "list"):
 		s.note("No %s match.", list.items)
+	case command == "setting list" || command == "secret list":
+		s.note("No %s found. %s%s", list.items, list.hint, s.levelArguments())
 	default:
 		s.note("No %s found. %s", list.items, list.hint)
 	}
+}
+
+// levelArguments returns the flags with which the user chose a level, each after a space. Without them, a suggested
+// command would change the whole organization.
+func (s *session) levelArguments() string {
+	var b strings.Builder
+	for _, flag := range []string{"env", "role", "host", "app", "platform", "distribution"} {
+		if s.cmd.Flags().Changed(flag) {
+			fmt.Fprintf(&b, " --%s %s", flag, quoteWord(s.peek(flag)))
+		}
+	}
+
+	return b.String()
 }

@@ -232,6 +232,20 @@ func TestEmptyListSaysHowToAddAnItem(t *testing.T) {
 	}
 }
 
+func TestHintOfAnEmptyListKeepsTheLevel(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("role create front -l tier=front")
+	for line, want := range map[string]string{
+		"setting list --role front": "muster setting set KEY=VALUE --role front\n",
+		"secret list --role front":  "muster secret set KEY --role front\n",
+	} {
+		if _, stderr, _ := sh.run(line); !strings.Contains(stderr, want) {
+			t.Errorf("muster %s prints %q, want %q", line, stderr, want)
+		}
+	}
+}
+
 func TestEveryListHasAHintForWhenItIsEmpty(t *testing.T) {
 	t.Parallel()
 	var check func(path string, c command) error

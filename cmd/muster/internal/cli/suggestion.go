@@ -218,6 +218,8 @@ func allFlagAdvice() []flagAdvice {
 		{"--force --only --with-secrets", "muster export", "did you mean muster comodit export DIR?"},
 		{"--schema", "--json-schema", "did you mean --json-schema?"},
 		{"--host", "muster run", "did you mean muster run HOST -- PROGRAM?"},
+		{"-m -a --module-name --args", "muster run", "did you mean muster run HOST -- PROGRAM?"},
+		{"--list --graph", "muster inventory", "did you mean muster host list?"},
 		{"--forks --serial --parallelism --max-unavailable", "--batch", "did you mean --batch?"},
 		{"--check --diff", "--dry-run", "did you mean --dry-run?"},
 		{"--dry-run --check --diff", "muster plan", "omit it, because muster plan changes nothing"},

@@ -206,7 +206,7 @@ func printInstallLine(s *session, op client.Op) error {
 
 	if t.Line != "" {
 		text = t.Line
-		s.note("# Paste this line on %s until %s. Keep it secret.", machines, t.Expires)
+		s.note("# Paste this line on %s until %s. Keep it secret.", machines, readableTime(t.Expires))
 	}
 
 	_, err := fmt.Fprintln(s.w, text)
