@@ -14,9 +14,9 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 	}
 
 	for organization, want := range map[string]string{
-		"my lab": "{true false [10.1.0.0/16] [] false}",
-		"acme":   "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true}",
-		"other":  "{false false [10.1.0.0/16] [] false}",
+		"my lab": "{true false [10.1.0.0/16] [] false false}",
+		"acme":   "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true false}",
+		"other":  "{false false [10.1.0.0/16] [] false false}",
 	} {
 		if got := fmt.Sprint(c.reachOf(organization)); got != want {
 			t.Errorf("%s reaches %s, want %s", organization, got, want)
