@@ -46,7 +46,7 @@ func TestTemplateRender(t *testing.T) {
 			"--template", good, "--data", data, "--start", "<#x", "--end", ">",
 		}, "", "may not begin with", 1},
 		{"empty mark", "", []string{"--template", good, "--data", data, "--start", "", "--end", "}"}, "", "is empty", 64},
-		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "only one", 64},
+		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "read only once", 64},
 		{"absent file", "", []string{"--template", good + ".absent", "--data", data}, "", "no such file", 64},
 	}
 

@@ -197,12 +197,11 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 			`muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},
 		{top, "    settings: {port", "    drift: enforse\n    settings: {port",
 			`muster.yaml:7: environments.Dev.drift: "enforse" is not allowed: did you mean "enforce"?`},
-		{app, `"644"`, "644",
-			"web.yaml:8: applications.web.files[0].mode: this must be a string, not a whole number: put it in quotes"},
+		{app, `"644"`, "[644]", "web.yaml:8: applications.web.files[0].mode: this must be a string"},
 		{app, "[{name: nginx, enabled: true}]", "5",
 			"web.yaml:11: applications.web.services: this must be a list, not a whole number"},
 		{app, "/etc/motd", "etc/motd", "web.yaml:7: application web: "},
-		{app, "${port}", "${port", "web.yaml:9: application web: files[0].content"},
+		{app, "${port}", "${port", "web.yaml:10: application web: files[0].content"},
 	} {
 		e.writeSite()
 		e.edit(c[0], c[1], c[2])

@@ -291,7 +291,7 @@ func (c config) leftFile() string { return filepath.Join(c.clusterDir(), "left")
 func (c config) prepareDataDir() error {
 	if b, err := os.ReadFile(c.leftFile()); err == nil {
 		return fmt.Errorf("this node left its cluster or was removed at %s: to join again or start from scratch, delete "+
-			"its directory %s, or choose another with --data",
+			"its directory %s or choose another with --data",
 			strings.TrimSpace(string(b)), c.clusterDir())
 	}
 
