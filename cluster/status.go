@@ -356,13 +356,17 @@ func liveMemberStatus(m *Member, in info) *MemberStatus {
 
 // unreachableMemberStatus returns the status of a member whose report couldn't be fetched because of err.
 func unreachableMemberStatus(m *Member, err error) *MemberStatus {
+	// Fetching a report changes nothing, so it doesn't matter whether the request arrived.
+	reason := strings.TrimPrefix(err.Error(), errNotDone.Error()+": ")
+	reason = strings.TrimPrefix(reason, errUnknown.Error()+": ")
+
 	return &MemberStatus{
 		ClusterAddr:   m.ClusterAddr,
 		APIAddr:       m.APIAddr,
 		Version:       m.Version,
 		Schema:        m.Schema,
 		LastContactMs: -1,
-		Error:         "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
+		Error:         "does not answer: " + reason,
 	}
 }
 

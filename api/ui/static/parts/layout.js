@@ -114,7 +114,7 @@ function StaleNotice() {
 
 function CopyNotice() {
   if (!account.value.clusterIsCopy) return null;
-  return html`<p class="notice drift">This cluster is a restored copy. Changes reach no machines, and host states are from the snapshot.</p>`;
+  return html`<p class="notice drift">This cluster is a restored copy. Changes reach no machines, and hosts appear offline because no agent reports here.</p>`;
 }
 
 /** Layout puts the navigation around a screen. */

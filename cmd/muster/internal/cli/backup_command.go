@@ -188,7 +188,9 @@ func restoreSnapshot(s *session) error {
 	}
 
 	s.note("the snapshot was restored; users and passwords now come from the snapshot")
-	if keyring != nil && !keyring.Has(status.Key.ID) {
+	if s.on("as-copy") {
+		s.note("this cluster is now a copy: it contacts no agents or other systems, and runs no scheduled workflows")
+	} else if keyring != nil && !keyring.Has(status.Key.ID) {
 		s.note("%s cannot decrypt the backups that this cluster saves from now on: run muster cluster key export on one "+
 			"of its nodes",
 			s.text("key-file"))

@@ -25,7 +25,9 @@ func clusterRecover() command {
 The command changes the node's data directory so that the node becomes the only member of its
 cluster. The node keeps its data. Any data that only the other nodes had is lost, including
 acknowledged changes if this node was behind. For that reason, choose the node with the highest
-index, which muster cluster debug state DATA shows.
+index, which muster cluster debug state DATA shows. If nodes were started on older copies of their
+data directories, the highest index can belong to the wrong data: follow the runbook for
+MusterNoLeader instead.
 
 Afterward, start the node and check it with muster cluster status. Then let the other nodes join
 with a token and EMPTY data directories. Never start a lost node with its old directory, because two
