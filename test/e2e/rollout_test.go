@@ -66,7 +66,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 
 	r.mark(false, "fail-web03", "fail-"+second)
 	before := len(r.runs())
-	r.run(0, "rollout retry", "resume it")
+	r.run(3, "rollout retry", "run muster rollout resume")
 	if again := r.runs()[before:]; len(again) != 4 {
 		t.Errorf("the retry ran %q, want only the two failed hosts", again)
 	}

@@ -147,9 +147,9 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 
 		h.waitSh("! pgrep -f '/" + app + "/[s]cript'")
 		if strings.Contains(h.sh("cat /srv/runs || true"), app) {
-			h.muster("rollout", "dismiss", strconv.Itoa(c.OrderNum), "--host", host)
+			h.muster("rollout", "dismiss", "--change", strconv.Itoa(c.OrderNum), "--host", host)
 		} else {
-			h.change(app, 0, "rollout", "retry", strconv.Itoa(c.OrderNum), "--host", host, "--detach")
+			h.change(app, 0, "rollout", "retry", "--change", strconv.Itoa(c.OrderNum), "--host", host, "--detach")
 		}
 	}
 }

@@ -178,7 +178,7 @@ func unappliedResources(
 
 	for _, f := range plan.Failures(r, instance) {
 		if f.Action != nil {
-			add(*f.Action, fmt.Sprintf("muster rollout retry %d %s", f.Num, host.Flags()))
+			add(*f.Action, fmt.Sprintf("muster rollout retry --change %d %s", f.Num, host.Flags()))
 		}
 	}
 

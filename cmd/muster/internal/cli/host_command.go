@@ -286,7 +286,7 @@ func (s *session) noteHostProblems(host *model.Host, hostParams map[string]strin
 		}
 
 		s.noteFailures(change)
-		s.note("  to repeat what failed: muster rollout retry %d %s", num, host.Flags())
+		s.note("  to repeat what failed: muster rollout retry --change %d %s", num, host.Flags())
 	}
 
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {

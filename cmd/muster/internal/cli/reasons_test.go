@@ -59,7 +59,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"web 1": {
 			"change 7 failed (Install nginx)",
 			"change 7, task 1, Install package nginx: no such package",
-			"muster rollout retry 7 --host 'web 1' --env e --org o",
+			"muster rollout retry --change 7 --host 'web 1' --env e --org o",
 		},
 		"drift": {"a resource has drifted", "muster drift list drift --env e --org o"},
 	} {

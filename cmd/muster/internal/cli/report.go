@@ -34,6 +34,8 @@ type report struct {
 	progress model.RolloutProgress // result of the last poll
 	hosts    []model.RolloutHost   // result of the last readHosts
 	offline  []string              // offline hosts that the command concerns, although they have nothing to do
+	// unchecked is the ID of a rollout that the wait could not follow, or "".
+	unchecked string
 
 	announced     string                     // ID of the rollout in the last heading
 	printed       map[string]bool            // IDs of the hosts that have a line
@@ -145,7 +147,8 @@ func (r *report) continuation() string {
 	return fmt.Sprintf("rollout %s continues: follow it with muster rollout show %[1]s --follow", name)
 }
 
-// readHosts reads the hosts of the command's rollouts. The outcome doesn't depend on them, so it only warns of errors.
+// readHosts reads the hosts of the command's rollouts, and finds out whether one of those rollouts is hidden from the
+// user. The outcome doesn't depend on the hosts, so it only warns of errors.
 func (r *report) readHosts() {
 	ctx := r.s.ctx
 	if ctx.Err() != nil {
@@ -155,13 +158,21 @@ func (r *report) readHosts() {
 	}
 
 	r.hosts = nil
+	r.unchecked = ""
 	positions := map[string]int{}
 	org, ids := r.s.rollout.Current()
 	for _, id := range ids {
 		// The rollout is not found if the user may read none of its hosts.
 		hosts, err := r.s.cl.ListRolloutHosts(ctx, org, id, client.WithEffects(true))
-		if err != nil && model.CodeOf(err) != model.NotFound {
+		isHidden := model.CodeOf(err) == model.NotFound
+		if err != nil && !isHidden {
 			r.note("warning: cannot list the hosts of rollout %s: %s", id, err)
+		}
+
+		// The polls skip hidden rollouts, so their result proves nothing about those.
+		hasNoEvidence := err != nil && r.progress.ID == ""
+		if hasNoEvidence || (isHidden && id != r.progress.ID) {
+			r.unchecked = id
 		}
 
 		// A host in several rollouts is listed once, and a problem takes precedence.
@@ -175,6 +186,16 @@ func (r *report) readHosts() {
 			}
 		}
 	}
+}
+
+// uncheckedError returns an error if the outcome of one of the command's rollouts is unknown.
+func (r *report) uncheckedError() error {
+	if r.unchecked == "" {
+		return nil
+	}
+
+	return unfinishedf("the result is unknown, because you may not see the hosts of this change: "+
+		"ask someone who may to run muster rollout show %s, or pass --detach next time", oneLine(r.unchecked))
 }
 
 // nameFunc returns the function that names the report's hosts. It omits the environment if they all have the same.
@@ -239,9 +260,7 @@ func (r *report) finish(outcome error) {
 	case r.progress.ID != "":
 		r.note("%s", r.summary(outcome))
 		r.noteNextSteps()
-	case outcome != nil:
-	case r.s.rollout.HasChanges():
-		r.note("warning: the result is unknown, because you may not see the hosts of this change")
+	case outcome != nil, r.s.rollout.HasChanges():
 	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
 		r.note("No host needed a change.")
 	}

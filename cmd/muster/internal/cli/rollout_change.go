@@ -17,12 +17,17 @@ import (
 )
 
 // A change is the part of a rollout that concerns one host: a numbered list of tasks for its agent. With --host, the
-// subcommands of "muster rollout" act on a change. Their argument is then its number, or the ID of its rollout.
+// subcommands of "muster rollout" act on a change. Their argument still names a rollout, and only --change takes the
+// number of a change.
 
 func changeHostFlag(f *pflag.FlagSet, help string) {
 	f.String("host", "", help)
 	pathFlag(f, "host")
 	pathFlag(f, "env")
+}
+
+func changeNumberFlag(f *pflag.FlagSet) {
+	f.String("change", "", "with --host, use the change with this `NUMBER` from muster rollout list --host, instead of ID")
 }
 
 func listChangesVariant() command {
@@ -42,7 +47,8 @@ func showChangeVariant() command {
 		when:  "host",
 		waits: waitsOnRequest,
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "show the tasks on this `HOST` instead; ID can then also be a change number")
+			changeHostFlag(f, "show the tasks on this `HOST` instead")
+			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
 			if s.isWaiting {
@@ -61,7 +67,8 @@ func retryChangeVariant() command {
 		waits: waitsForRollout,
 		run:   retryChange,
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "retry only the failed tasks on this `HOST`; ID can then also be a change number")
+			changeHostFlag(f, "retry only the failed tasks on this `HOST`")
+			changeNumberFlag(f)
 			f.Bool("skip-interrupted", false, "with --host, treat the interrupted task as done instead of running it again")
 		},
 	}
@@ -72,7 +79,8 @@ func cancelChangeVariant() command {
 		when:  "host",
 		route: "host.changes.cancel",
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "cancel only the change on this `HOST`, before its next task; ID can then also be a change number")
+			changeHostFlag(f, "cancel only the change on this `HOST`, before its next task")
+			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
 			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
@@ -85,9 +93,10 @@ func dismissCommand() command {
 	return command{
 		use:   "dismiss [ID]",
 		short: "Dismiss a host's failed change, so that the host no longer counts as failed",
-		long: `Delete a failed change from a host, so that the host no longer counts as failed. ID is a change
-number or a rollout ID, and defaults to the host's newest failed change.`,
-		example: "  muster rollout dismiss 7 --host web1",
+		long: `Delete a failed change from a host, so that the host no longer counts as failed. Without a rollout's
+ID or --change, it deletes the host's newest failed change.`,
+		example: "  muster rollout dismiss --host web1\n  muster rollout dismiss --host web1 --change 7",
+		flags:   changeNumberFlag,
 		route:   "host.changes.delete",
 		run: func(s *session) error {
 			return s.callForChange(command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
@@ -100,22 +109,34 @@ func changeColumns() []column { return columns("NUMBER", "orderNum", "DESCRIPTIO
 // rolloutIDLength is the length of a rollout's ID, which may happen to consist of digits.
 const rolloutIDLength = 12
 
-// isNumber reports whether an argument is the number of a change or a revision, and not the ID of a rollout.
+// isNumber reports whether an argument is the number of a revision, and not the ID of a rollout.
 func isNumber(argument string) bool {
 	_, err := strconv.Atoi(argument)
 	return err == nil && len(argument) < rolloutIDLength
 }
 
-// changeNumber returns the number of the change of --host that the argument names. Without an argument, it picks the
-// newest change that isCandidate accepts, which may be nil. adjective describes such changes in the error.
+// changeNumber returns the number in --change. Otherwise it picks the newest change of --host that belongs to the
+// rollout in the argument, if there is one, and that isCandidate accepts, which may be nil. adjective describes such
+// changes in the error.
 func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
-	id := strings.Join(s.args, "")
-	if isNumber(id) {
-		return id, nil
+	name := strings.Join(s.args, "")
+	switch number := s.text("change"); {
+	case number == "":
+	case name != "":
+		return "", usagef("specify a rollout or --change, not both: see %s --help", s.cmd.CommandPath())
+	case !isNumber(number):
+		return "", usagef("--change %q is not a number: use one from muster rollout list --host HOST", number)
+	default:
+		return number, nil
 	}
 
 	op := client.Op{Name: "host.changes.list"}
 	if err := s.fill(&op, nil); err != nil {
+		return "", err
+	}
+
+	id, err := s.rolloutID(name)
+	if err != nil {
 		return "", err
 	}
 
@@ -131,12 +152,13 @@ func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeVi
 		}
 	}
 
-	if id != "" {
-		id = " in rollout " + id
+	if name != "" {
+		name = " in rollout " + name
 	}
 
-	return "", model.Errorf(model.NotFound, "host %s has no %schange%s: see muster rollout list --host %[1]s",
-		op.Params["host"], adjective, id)
+	return "", model.Errorf(model.NotFound,
+		"host %s has no %schange%s: see muster rollout list --host %[1]s, and pass a number from there with --change",
+		op.Params["host"], adjective, name)
 }
 
 // callForChange calls the route of c for the change that changeNumber finds.
@@ -152,7 +174,7 @@ func (s *session) callForChange(c command, adjective string, isCandidate func(mo
 
 // retryChange implements "muster rollout retry --host".
 func retryChange(s *session) error {
-	if (len(s.args) > 0 && isNumber(s.args[0])) || len(s.args) == 0 || s.peek("skip-interrupted") == "true" {
+	if len(s.args) == 0 || s.peek("change") != "" || s.peek("skip-interrupted") == "true" {
 		retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
 		return s.callForChange(retry, "failed ", model.ChangeView.Failed)
 	}
@@ -266,7 +288,7 @@ func showChange(s *session, op client.Op) error {
 			"REASON", "error"))
 }
 
-// waitForChanges implements "muster rollout show --host --follow". It waits for the change in the argument and all
+// waitForChanges implements "muster rollout show --host --follow". It waits for the selected change and all
 // later ones. By default it starts at the first pending change, so that old failures don't fail the command.
 func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
@@ -281,7 +303,7 @@ func waitForChanges(s *session) error {
 	}
 
 	var after int
-	if len(s.args) > 0 {
+	if len(s.args) > 0 || s.peek("change") != "" {
 		var number string
 		number, err = s.changeNumber("", nil)
 		after, _ = strconv.Atoi(number) // it is a number unless err is set

@@ -32,7 +32,8 @@ func rolloutCommand() command {
 		"their change.")
 	pause.waits = waitsNot
 	retry := control("retry", "Retry a rollout on the hosts where it failed",
-		"Other hosts are not touched. To continue a rollout that has stopped, run muster rollout resume.")
+		`Other hosts are not touched. If the rollout has stopped before reaching them, the exit status is 3,
+and muster rollout resume continues it.`)
 	retry.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "continue the run of a workflow without what has failed, or without the host that it waits for")
 	}

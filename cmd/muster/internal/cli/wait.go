@@ -73,7 +73,12 @@ func (s *session) waitForHosts() error {
 			return err
 		}
 
-		return s.waitForHostLists(ctx, r)
+		if err := s.waitForHostLists(ctx, r); err != nil {
+			return err
+		}
+
+		// This comes last, because a known failure says more.
+		return r.uncheckedError()
 	}, r.continuation)
 
 	r.finish(err)
@@ -105,10 +110,19 @@ func (s *session) waitForRollout(ctx context.Context, r *report) error {
 }
 
 // rolloutError returns the outcome of a rollout as the error of the command with the given name. The command cancel
-// always succeeds, and retry is not blamed for hosts that the rollout never reached.
+// always succeeds.
 func rolloutError(end model.RolloutProgress, hosts []model.RolloutHost, commandName string) error {
-	unfinished := []model.RolloutState{model.RolloutStopped, model.RolloutReplaced, model.RolloutCanceled}
+	unfinished := []model.RolloutState{
+		model.RolloutStopped, model.RolloutReplaced, model.RolloutCanceled, model.RolloutFailed,
+	}
 	incomplete := end.Counts.Canceled > 0 || slices.Contains(unfinished, end.State)
+
+	// A retry may repair the last hosts of a stopped rollout, or finish a run without the hosts that --skip gives up.
+	isRepaired := end.State == model.RolloutStopped && end.Pending+end.Counts.Canceled == 0
+	if commandName == "retry" && (isRepaired || end.State == model.RolloutSucceeded) {
+		incomplete = false
+	}
+
 	switch {
 	case commandName == "cancel":
 		return nil
@@ -116,13 +130,25 @@ func rolloutError(end model.RolloutProgress, hosts []model.RolloutHost, commandN
 		return hostsFailedError(end.Failed, hosts)
 	case (end.State == model.RolloutFailed || end.State == model.RolloutReplaced) && end.Reason != "":
 		return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
-	case incomplete && commandName != "retry":
-		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
+	case end.State == model.RolloutReverted:
+		return &statusError{status: exitTasksFailed, err: fmt.Errorf("rollout %s was reverted", rolloutName(end.Rollout))}
+	case incomplete:
+		return incompleteError(end.Rollout)
 	case len(end.Conflicts) > 0:
 		return conflictError(end.Conflicts)
 	}
 
 	return nil
+}
+
+// incompleteError returns the error for a rollout that has no failed hosts, but won't reach the others by itself.
+func incompleteError(ro model.Rollout) error {
+	text := "the rollout has not reached all its hosts"
+	if ro.State == model.RolloutStopped {
+		text += ": to continue it, run muster rollout resume " + rolloutName(ro)
+	}
+
+	return &statusError{status: exitTasksFailed, err: errors.New(text)}
 }
 
 // hostsFailedError names the most frequent cause among the failed hosts. failed is their number, in case hosts could

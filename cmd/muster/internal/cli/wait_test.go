@@ -1,11 +1,15 @@
 package cli
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -270,4 +274,75 @@ func TestTimelineOmitsCanceledEditThatNeverArrived(t *testing.T) {
 	if timeline := e.ok("host timeline Dev/h01"); strings.Contains(timeline, "broken") {
 		t.Errorf("the edit never reached h01: %s", timeline)
 	}
+}
+
+func TestRetryFailsUntilTheRolloutHasReachedAllHosts(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	site.Failing = []string{"h00"}
+	number := revise(e.shell, "setting set greeting hi --canary h00 --detach")
+	site.Settle()
+	site.Failing = nil
+
+	e.expectWhile(site.Settle, "rollout retry", exitTasksFailed, "run muster rollout resume "+number)
+	site.ExpectFiles("h00", "hi v1 80")
+	site.ExpectFiles("h01")
+	e.expectWhile(site.Settle, "rollout resume "+number, exitDone, "")
+	site.ExpectFiles("h01", "hi v1 80")
+}
+
+func TestNumberNamesTheRolloutEvenWithAHost(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.ok("setting set unused 1 --detach") // makes the numbers of revisions and changes differ
+	site.Failing = []string{"h00"}
+	number := revise(e.shell, "setting set greeting hi --detach")
+	site.Settle()
+	site.Failing = nil
+
+	change := strings.TrimSpace(e.ok("rollout show " + number + " --host h00 -o name"))
+	if change == number {
+		t.Fatalf("rollout %s was taken for a change", number)
+	}
+
+	expectPrinted(e.shell, "rollout show --host h00 --change "+change, "ERROR")
+	e.expect("rollout show --host h00 --follow --change "+change, exitTasksFailed, "failed")
+	e.expect("rollout retry "+number+" --host h00 --change "+change, exitUsage, "not both")
+	e.expect("rollout retry --change "+change, exitUsage, "requires --host")
+	e.expectWhile(site.Settle, "rollout retry "+number+" --host h00", exitDone, "Rollout "+number+" to 1 host")
+}
+
+func TestFollowingARevertedRolloutFails(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.ok("setting set greeting hi --detach")
+	site.Settle()
+	id := strings.Fields(e.ok("rollout list -o name"))[0]
+	e.expectWhile(site.Settle, "revert --yes "+id, exitDone, "")
+	e.expect("rollout show "+id+" --follow", exitTasksFailed, "was reverted")
+}
+
+func TestResultOnHiddenHostsIsUnknown(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// This is how the server answers a user who may read none of a rollout's hosts.
+		if strings.Contains(r.URL.Path, "/rollouts/") {
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusNotFound)
+			_, _ = io.WriteString(w, `{"status": 404, "error": ["there is no such rollout"]}`)
+			return
+		}
+
+		if r.Method != http.MethodGet {
+			w.Header().Set(spec.HeaderRollout, "hidden")
+		}
+
+		_, _ = io.WriteString(w, `{"name": "x", "count": 0, "items": []}`)
+	}))
+	defer server.Close()
+
+	sh := answering(t, nil)
+	sh.env["MUSTER_SERVER"] = server.URL + "/api"
+	sh.expect("setting set port 81 --env e", exitWaitOver, "the result is unknown")
+	sh.expect("setting set port 81 --env e --detach", exitDone, "")
 }
