@@ -129,9 +129,15 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 	}
 }
 
+// addTrigger makes the setting port trigger the orchestration tier, with bob's approval.
+func (g gatedSite) addTrigger(editor string) {
+	stored := g.store(editor, "POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`, "must approve")
+	g.ask("bob", "PUT", stored+"/_approve", "", 200, `"state":"done"`)
+}
+
 func TestLastEditorCannotApproveATrigger(t *testing.T) {
 	g := newLabeledSite(t)
-	g.ask("ann", "POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`, 201, "")
+	g.addTrigger("ann")
 	g.ask("ann", "PUT", g.store("bob", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 403, "the last to edit")
 }
 
@@ -139,7 +145,7 @@ func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 	for tool, want := range map[string]model.RolloutState{"uptime": model.RolloutRunning, "halt": model.RolloutStopped} {
 		t.Run(tool, func(t *testing.T) {
 			g := newLabeledSite(t)
-			g.write("POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
+			g.addTrigger("admin")
 			g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 200, `"state":"done"`)
 			g.setTool(tool)
 			g.Settle()

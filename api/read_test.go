@@ -276,7 +276,6 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 	// Enabling one-time codes ends waits that began with the password alone, and new login keys end waits in sessions.
 	s.user("eve", "users", "acme")
 	with = []string{"Authorization", basicAuth("eve", "eve-password")}
-	token := s.login("eve")
 	s.do("POST", "/account/totp", "", with...)
 	a = s.do("GET", settings, "", with...)
 	got = s.later("GET", settings+"?wait=5m&index="+a.at(), "", with...)
@@ -285,7 +284,8 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 		t.Errorf("codes turned on: %d %s", a.status, a.body)
 	}
 
-	with = []string{"Authorization", "", spec.HeaderJWT, token}
+	s.user("fay", "users", "acme")
+	with = []string{"Authorization", "", spec.HeaderJWT, s.login("fay")}
 	a = s.do("GET", settings, "", with...)
 	got = s.later("GET", settings+"?wait=5m&index="+a.at(), "", with...)
 	s.do("POST", "/loginkeys", "")

@@ -44,6 +44,10 @@ func webhookEndpoints() map[string]endpoint {
 			newSteps:      webhookRunSteps,
 		},
 		"notifications.run": acting(model.PermDeploy, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			if err := c.checkNotCopy(); err != nil {
+				return nil, err
+			}
+
 			return done{true}, notify.TestChannel(tx, at.org.ID, c.params["chan"])
 		}),
 		"notifications.deliveries.list": reading(model.PermView, noSecrets,
@@ -56,6 +60,16 @@ func webhookEndpoints() map[string]endpoint {
 				return deliveryList(c, r, at, health)
 			}),
 	}
+}
+
+// checkNotCopy returns a Conflict error on a restored copy, which never sends anything.
+func (c *call) checkNotCopy() error {
+	if c.srv.cfg.IsCopy == nil || !c.srv.cfg.IsCopy() {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict,
+		"this cluster is a restored copy, which sends no notifications: test the channel on the original cluster")
 }
 
 // begin checks that the webhook in the path can run, and records the run.
