@@ -92,6 +92,8 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 		e.addReach(tx, reach)
 	}
 
+	e.addReach(tx, triggerReach(tx, orgID))
+
 	for _, id := range drivenHosts(tx) {
 		for _, envID := range e.add(tx, id) {
 			e.atOnce[envID] = append(e.atOnce[envID], id)
