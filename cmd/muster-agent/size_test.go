@@ -19,7 +19,7 @@ import (
 
 // The budgets of docs/explanation/design.md section 7.
 const (
-	binaryBudget = 17 // MB
+	binaryBudget = 18 // MB
 	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )

@@ -332,7 +332,7 @@ type RolloutHost struct {
 	Changes     []int        `json:"changes"`        // numbers of its changes
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
-	Failure     *Failure     `json:"failure,omitempty"` // set if a task of one of its changes failed
+	Failure     *Failure     `json:"failure,omitempty"` // set if a task failed, for as long as its change is stored
 	Reason      string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
 	Check       CheckState   `json:"check,omitempty"`   // progress of the health check and soak
 	Offline     bool         `json:"offline,omitempty"` // it has not finished, and its agent is disconnected

@@ -96,6 +96,11 @@ func TestRestoredCopyLeavesTheOutsideWorldAlone(t *testing.T) {
 		t.Errorf("running a webhook on the copy: %v", err)
 	}
 
+	err = c.Call(t.Context(), client.Op{Name: "notifications.run", Params: spare.params("chan", "any")}, nil)
+	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "restored copy") {
+		t.Errorf("testing a channel on the copy: %v", err)
+	}
+
 	// Each change is made on the copy first. By the time production has reported its own, the copy would have too.
 	for i := range 3 {
 		create := func(r *rig, name string) {

@@ -211,7 +211,10 @@ func diffKey(local, server *Object, key string) []Field {
 	}
 
 	// ComodIT's format is either 1 or not specified.
-	isComodIT := func(format any) bool { return format != json.Number("2") }
+	isComodIT := func(format any) bool {
+		return format == nil || format == json.Number("0") || format == json.Number("1")
+	}
+
 	if key == "format" && local.Type.Name == "application" && isComodIT(current) && isComodIT(desired) {
 		return nil
 	}

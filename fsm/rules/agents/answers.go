@@ -177,7 +177,7 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 // error counts as drift again and is returned.
 func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
-	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID,
+	if err := notify.Resource(tx, "", w.HostID,
 		TitleOf(tx, &w.HostResource)+": the waiver "+why); err != nil {
 		return nil, err
 	}
@@ -220,7 +220,7 @@ func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 		return err
 	}
 
-	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID,
+	return notify.Resource(tx, model.NoticeQuestion, q.HostID,
 		TitleOf(tx, &q.HostResource)+": "+q.String())
 }
 

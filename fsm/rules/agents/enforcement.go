@@ -170,7 +170,7 @@ func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) e
 	}
 
 	text := o.Origin.Title(row.Path) + " is not corrected: " + c.String()
-	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, text)
+	return notify.Resource(tx, action, row.HostID, text)
 }
 
 // reportCompliant logs that a resource no longer drifts. If the agent corrected it, the message has the machine's time,
@@ -181,5 +181,5 @@ func reportCompliant(tx *state.Tx, hostID string, o Observation, path string) er
 	}
 
 	text := fmt.Sprintf("%s was corrected by the agent at %s", o.Origin.Title(path), o.At.UTC().Format(time.RFC3339))
-	return notify.Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, text)
+	return notify.Resource(tx, model.NoticeCompliant, hostID, text)
 }

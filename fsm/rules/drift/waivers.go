@@ -122,7 +122,7 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 	}
 
 	// The empty action means that this is only logged, and not sent to notification channels.
-	return waiver, notify.Host(tx, model.NotificationLogOf, "", h.ID,
+	return waiver, notify.Resource(tx, "", h.ID,
 		agents.TitleOf(tx, &waiver.HostResource)+" is "+waiver.String())
 }
 
@@ -277,7 +277,7 @@ func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
 		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text
 	}
 
-	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID, text)
+	return notify.Resource(tx, model.NoticeQuestion, q.HostID, text)
 }
 
 // DescribeWaiver returns the document of a waiver.

@@ -2,7 +2,6 @@ package notify
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -15,16 +14,21 @@ import (
 func Host(tx *state.Tx, log func(orgID string) string, action, hostID, text string) error {
 	if log != nil && log("") == model.NotificationLogOf("") {
 		rec := model.HistoryRecord{HostID: hostID, Kind: model.HistoryNotice, Message: text}
-		if strings.HasPrefix(text, "applications/") { // the ID of a resource
-			rec.Kind = model.HistoryDrift
-		}
-
 		if err := AddHistory(tx, rec); err != nil {
 			return err
 		}
 	}
 
 	return HostWithoutHistory(tx, log, action, hostID, text)
+}
+
+// Resource is like Host for the notification log, for a message about the drift of a resource or its resolution.
+func Resource(tx *state.Tx, action, hostID, text string) error {
+	if err := AddHistory(tx, model.HistoryRecord{HostID: hostID, Kind: model.HistoryDrift, Message: text}); err != nil {
+		return err
+	}
+
+	return HostWithoutHistory(tx, model.NotificationLogOf, action, hostID, text)
 }
 
 // Admission is like Host for the agent log, but also adds the line to the host's history. It is for the decisions about
@@ -82,7 +86,7 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	what := o.Title(c.Path)
 	if c.Sync == model.SyncWaived {
-		return Host(tx, model.NotificationLogOf, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
+		return Resource(tx, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
 	}
 
 	if c.Sync == model.SyncDrifted {
@@ -94,10 +98,10 @@ func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 		text += "; likely cause: " + c.Cause
 	}
 
-	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, text)
+	return Resource(tx, model.NoticeDrift, c.HostID, text)
 }
 
 // Compliant reports that a resource is in sync again. path is the path of a file or directory, and otherwise "".
 func Compliant(tx *state.Tx, hostID string, o model.Origin, path string) error {
-	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.Title(path)+" is in sync again")
+	return Resource(tx, model.NoticeCompliant, hostID, o.Title(path)+" is in sync again")
 }

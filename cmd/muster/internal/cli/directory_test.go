@@ -101,7 +101,8 @@ func TestFolderRoundTrip(t *testing.T) {
 	copied.Rename("acme")
 	var differences strings.Builder
 	writeDifferences(&differences, sitedir.Compare(copied, original))
-	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n"
+	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n" +
+		"~ notification channel chat\n    value: \"********\" -> (none)\n    paused: (none) -> true\n"
 	if differences.String() != want {
 		t.Errorf("the copy lacks more than the secrets: %s", &differences)
 	}

@@ -220,7 +220,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
 	exempt := flagsThatNeedData()
-	refusal := regexp.MustCompile(`more than once|not both|cannot be combined|requires --| needs [A-Z]|takes no argument`)
+	refusal := regexp.MustCompile(`more than once|not both|cannot be combined|requires --| needs [A-Z]|does not take the argument`)
 	seen := map[string]bool{}
 	tried := 0
 	for _, line := range probeLines(p.root, sh.file("file", "{}\n")) {
