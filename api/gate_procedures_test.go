@@ -86,7 +86,7 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 
 func TestApproverSeesTheCommandsThatASettingTriggers(t *testing.T) {
 	g := newLabeledSite(t)
-	g.write("POST", inAcme+"/orchestrations/tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
+	g.addTrigger("admin")
 	g.ask("bob", "GET", g.store("ann", "PUT", portOf, port("81"), "must approve"), "", 200, `"command":"env uptime"`)
 }
 

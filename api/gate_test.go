@@ -458,7 +458,8 @@ func TestApprovalDoesNotCoverALaterPlan(t *testing.T) {
 	g.write("POST", inAcme+"/applications/", `{"name": "cache", "packages": [{"name": "redis"}]}`)
 	request := g.store("ann", "POST", runOnHosts, `{"q": "h*", "action": "install", "application": "cache"}`, "")
 	install := inAcme + "/rollouts/" + g.ask("bob", "PUT", request+"/_approve", "", 200, "").header.Get(spec.HeaderRollout)
-	g.ask("ann", "PUT", inAcme+"/applications/cache", `{"packages": [{"name": "miner"}]}`, 200, "") // no host has it yet
+	request = g.store("ann", "PUT", inAcme+"/applications/cache", `{"packages": [{"name": "miner"}]}`, "must approve")
+	g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
 	g.expect(install, "stopped", hostCounts{Pending: 1})
 	request = g.store("ann", "PUT", install+"/_resume?plan="+g.plan("PUT", install+"/_resume?dry_run=true", "").ID,
 		"", "must approve")
