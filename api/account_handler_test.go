@@ -485,7 +485,7 @@ func TestGuessesOfACodeAreDelayedOnEveryRoute(t *testing.T) {
 			anna := s.withToken("anna", s.login("anna"))
 			anna.expect(200, "", "POST", "/account/totp", "")
 			if c.isConfirmed {
-				s.totp("anna")
+				anna.expect(200, "", "PUT", "/account/totp/_confirm", `{"code": "`+s.code("anna", 0)+`"}`)
 			}
 
 			anna.headers = append(anna.headers, spec.HeaderTOTP, "wrong")
