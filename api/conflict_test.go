@@ -223,7 +223,7 @@ func TestDeleteInUse(t *testing.T) {
 	for _, e := range []exchange{
 		{"DELETE", inAcme, "", 409, "Dev/web1"},
 		{"DELETE", inAcme + "/environments/Dev", "", 409, "Dev/web1"},
-		{"DELETE", web1, "", 409, "instance"},
+		{"DELETE", web1, "", 409, "muster host retire"},
 		{"DELETE", web1 + "/platform/", "", 409, "instance"},
 		{"DELETE", inAcme + "/platforms/cloud", "", 409, "Dev/web1"},
 		{"DELETE", inAcme + "/distributions/os", "", 409, "Dev/web1"},

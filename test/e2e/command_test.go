@@ -181,7 +181,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
 	}
 
-	r.shell("h00 --limit 60s", "sleep 99 & echo $! >pid").ends(0)
+	r.shell("h00 --max-runtime 60s", "sleep 99 & echo $! >pid").ends(0)
 	pid, err := strconv.Atoi(strings.TrimSpace(r.fileOf("h00", "pid")))
 	r.must(err)
 	r.must(syscall.Kill(pid, syscall.SIGKILL)) // it still runs

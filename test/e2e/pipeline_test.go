@@ -142,7 +142,7 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 	r.must(r.site.WaitVoters(r.ctx, 3))
 	r.site.Nodes[r.leader()].Kill()
 	await(model.RunError)
-	if !strings.Contains(run.Error, "step all/3") { // on a slow machine the call has timed out before the kill
+	if !strings.Contains(run.Error, "stage all/3") { // on a slow machine the call has timed out before the kill
 		t.Fatalf("the run has failed with %q", run.Error)
 	}
 

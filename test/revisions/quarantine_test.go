@@ -70,7 +70,7 @@ func decide(m *machine, verb, reviewID string) request {
 func (s *shop) expectReview(m *machine, want model.ReviewState) {
 	s.t.Helper()
 	host := get[model.Host](s.cluster, m.path())
-	if host.FactReview != want || strings.Contains(host.Reason, "fact review") != (want != "") {
+	if host.FactReview != want || strings.Contains(host.Reason, "facts --review") != (want != "") {
 		s.t.Fatalf("the review of %s is %q with the reason %q, want %q", m.name, host.FactReview, host.Reason, want)
 	}
 }

@@ -83,10 +83,22 @@ func shareArguments(r state.Reader, secret model.SecretRef) string {
 			name = pair[1]
 		}
 
-		words = append(words, "--"+strings.TrimSuffix(pair[0], "s"), model.ShellWord(name))
+		words = append(words, flagOfLevel(pair[0]), model.ShellWord(name))
 	}
 
 	return strings.Join(words, " ")
+}
+
+// flagOfLevel returns the command-line flag for a segment of an owner's path, such as --role for "roles".
+func flagOfLevel(segment string) string {
+	switch segment {
+	case "environments":
+		return "--env"
+	case "applications":
+		return "--app"
+	}
+
+	return "--" + strings.TrimSuffix(segment, "s")
 }
 
 // RecipientName returns the name of a host, an environment or an organization as in model.Share.With, or "" if it no
