@@ -663,7 +663,7 @@ func TestPromoteFromChangesOnlyIfNoViewMoves(t *testing.T) {
 		}
 	}
 
-	s.expectConflict(promoteFrom(prod, ""), "muster promote Prod --detach")
+	s.expectConflict(promoteFrom(prod, ""), "muster promote Prod")
 	s.do(promote(prod))
 	s.do(promoteFrom(prod, ""))
 	s.do(set(org, "v", "v4"))
