@@ -186,7 +186,11 @@ func fill(v reflect.Value, depth int) {
 
 // Rows of two organizations with the same names share no key, and share only cluster-wide ranges.
 func TestRangesKeepTenantsApart(t *testing.T) {
-	whole := []string{model.AllAgents, model.AllUsers, model.OpenChanges, model.OpenOrders, model.InvitationsFor("same")}
+	whole := []string{
+		model.AllAgents, model.SilentAgents, model.AllUsers, model.OpenChanges, model.OpenOrders,
+		model.InvitationsFor("same"),
+	}
+
 	a := rows("O1", "E1", "H1", "I1", "same")
 	b := rows("O2", "E2", "H2", "I2", "same")
 	for i := range a {

@@ -102,7 +102,7 @@ func TestHostStates(t *testing.T) {
 	expect(model.HostError)
 	w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, origin) })
 	expect(model.HostReady)
-	w.Refused(model.Conflict, "first, with muster machine destroy", func(tx *state.Tx) error {
+	w.Refused(model.Conflict, "muster host retire", func(tx *state.Tx) error {
 		return orchestrate.DeleteHost(tx, w.Org, h)
 	})
 	w.Do(func(tx *state.Tx) error { return instances.LockInstance(tx, w.Org, h, true) })
