@@ -354,11 +354,12 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 		body, ok = tried[r.Name]
 	}
 
-	if r.Name == "host.preview" {
+	switch {
+	case r.Name == "host.preview":
 		body = `{"template": "${pw} ${orgpw}"}`
-	} else if r.Name == "applications.convert" {
+	case r.Name == "applications.convert":
 		body = `{"name": "a", "yaml": "packages: [cron]"}`
-	} else if !ok {
+	case !ok:
 		body = described
 	}
 

@@ -119,6 +119,7 @@ func (n *Node) watchLeadership(ctx context.Context) {
 				stop()
 				stop = func() {}
 			}
+
 		case leads := <-n.leaderCh: // may be late, so openTerm checks raft's state again
 			stop()
 			stop = func() {}

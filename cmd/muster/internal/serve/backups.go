@@ -148,7 +148,8 @@ func (b *backups) reclaim(ctx context.Context) error {
 		return nil
 	}
 
-	if len(b.oversized(max(b.size(), minOversized))) == 0 || b.checkSpace(false, true) != nil {
+	hasRoom := b.checkSpace(false, true) == nil
+	if !hasRoom || len(b.oversized(max(b.size(), minOversized))) == 0 {
 		return nil
 	}
 
