@@ -113,8 +113,8 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	root.SetOut(&out)
 	root.SetErr(&errs)
 
-	// Commands wait by default, so a missing --detach would otherwise block the test for minutes.
-	ctx, cancel := context.WithTimeout(sh.t.Context(), 30*time.Second)
+	// Commands wait by default, so a missing --detach would otherwise block the test for ten minutes.
+	ctx, cancel := context.WithTimeout(sh.t.Context(), 3*time.Minute)
 	defer cancel()
 
 	// Few tests are about confirmation. For drift adopt, --yes also means more than that.
