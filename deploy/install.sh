@@ -97,7 +97,7 @@ parse_options() {
 	[ -n "$discover$trust" ] || return 0
 	[ -z "$token$token_file" ] || fail "give a token or --discover, not both" 64
 	case $discover in */*/* | *[[:cntrl:]]*) false ;; ?*/?*) ;; *) false ;; esac || fail "--discover: give ORGANIZATION/ENVIRONMENT" 64
-	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: give the fingerprint that muster agent discovery prints, or first-use" 64 ;; esac
+	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: specify the fingerprint that muster agent discovery prints, or first-use" 64 ;; esac
 }
 
 # Runs this script again through sudo, which is possible if it is a file.
@@ -153,7 +153,7 @@ read_token() {
 	elif [ -z "$token" ]; then
 		if [ -e "$identity" ] || [ -n "$discover" ] || grep -qs '^discover:' "$config"; then return 0; fi
 		terminal=$(stty -g 2>/dev/null </dev/tty) ||
-			fail "the enrollment token is missing: set MUSTER_ENROLL_TOKEN or give --token-file; muster token create makes one" 64
+			fail "the enrollment token is missing: set MUSTER_ENROLL_TOKEN or pass --token-file; muster token create makes one" 64
 		stty -echo </dev/tty
 		printf 'Enrollment token (not shown): ' >/dev/tty
 		read -r token </dev/tty || :
@@ -161,7 +161,7 @@ read_token() {
 		echo >/dev/tty
 	fi
 	token=$(printf '%s\n' "$token" | grep -o 'muster-enroll-1\.[A-Za-z0-9_-]*') ||
-		fail "that is no enrollment token: muster token create --token-only prints one"
+		fail "that is not an enrollment token: muster token create --token-only prints one"
 }
 
 # The node's certificate may be of a CA that this machine does not know. Nothing secret is sent, and nothing that

@@ -38,11 +38,11 @@ const switches = Object.fromEntries(events.map(({ name, label }) => [name, { typ
 const form = {
   fields: {
     name: textField("Name", { required: true }),
-    mail: { type: "array", pretty: "Mail addresses", items: { type: "string" } },
+    mail: { type: "array", pretty: "Email addresses", items: { type: "string" } },
     codes: {
       type: "array",
       pretty: "Codes of these addresses",
-      description: "An address gets notices once its code is here. Send a test to mail it its code, then give addresses and codes again.",
+      description: "An address receives notifications after you confirm it. Send a test to email its code, then enter the addresses and codes again.",
       items: { type: "string" },
     },
     url: textField("Or the URL of a chat", {

@@ -141,7 +141,7 @@ func rolloutError(end model.RolloutProgress, hosts []model.RolloutHost, commandN
 	return nil
 }
 
-// incompleteError returns the error for a rollout that has no failed hosts, but won't reach the others by itself.
+// incompleteError returns the error for a rollout that has no failed hosts, but won't continue automatically.
 func incompleteError(ro model.Rollout) error {
 	text := "the rollout has not reached all its hosts"
 	if ro.State == model.RolloutStopped {
