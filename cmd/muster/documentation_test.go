@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,13 +34,26 @@ func TestDocumentationIsChecked(t *testing.T) {
 	root := rootCommand(func(string) string { return "" })
 	commands := 0
 	sites := t.TempDir()
+	tested := pages.Tested(t, repository)
 	for _, b := range pages.Written(t, repository) {
-		switch b.Kind {
-		case "text": // output and drawings, and the jobs of CI systems
-			if !strings.Contains(b.Text, "MUSTER_SERVER: ") {
-				continue
-			}
+		path, _ := b.Path()
+		isFileOfTestedPage := path != "" && slices.Contains(tested, b.Page)
+		if strings.Contains(b.Text, "MUSTER_SERVER: ") {
+			b.Kind = "job"
+		} else if isFileOfTestedPage && b.Kind != "sh" {
+			continue // test/guides writes the file and uses it
+		}
 
+		switch b.Kind {
+		case "text": // output and drawings
+		case "console": // test/guides compares the output, except in blocks that it skips
+			for _, m := range regexp.MustCompile(`(?m)^\$ ((?:.*\\\n)*.*)`).FindAllStringSubmatch(b.Text, -1) {
+				for _, line := range musterCommands(m[1]) {
+					commands++
+					checkLine(t, root, b.String(), line)
+				}
+			}
+		case "job": // of a CI system
 			if err := yaml.Unmarshal([]byte(b.Text), new(any)); err != nil {
 				t.Errorf("%s is not YAML: %v", b, err)
 			}

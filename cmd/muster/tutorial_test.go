@@ -36,56 +36,6 @@ func steps(t *testing.T, page string) (out []step) {
 	return out
 }
 
-// The commands of these pages work and print what is shown there.
-func TestTutorial(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: starts a process for each command of the pages")
-	}
-
-	t.Run("tutorial", func(t *testing.T) {
-		t.Parallel()
-		runPage(t, "docs/tutorial/first-steps.md", 9)
-	})
-
-	t.Run("applications", func(t *testing.T) {
-		t.Parallel()
-		runPage(t, "docs/how-to/applications.md", 5)
-	})
-
-	t.Run("templates", func(t *testing.T) {
-		t.Parallel()
-		runPage(t, "docs/reference/templates.md", 5)
-	})
-
-	t.Run("examples", func(t *testing.T) {
-		t.Parallel()
-		runPage(t, "examples/README.md", 1)
-	})
-}
-
-// runPage runs the commands of a page, which has at least least blocks of them, in a directory beside simulated
-// machines.
-func runPage(t *testing.T, page string, least int) {
-	all := steps(t, page)
-	if len(all) < least {
-		t.Fatalf("only %d steps were found in %s", len(all), page)
-	}
-
-	if strings.HasPrefix(all[0].commands, "muster dev ") { // as startDev does
-		all = all[1:]
-	}
-
-	shell := devShell(t)
-	for _, s := range all {
-		printed := shell(s.commands)
-		for _, line := range strings.Split(strings.TrimSpace(s.want), "\n") {
-			if !strings.Contains(printed, line) {
-				t.Errorf("%s\nprints\n%s\nand not %q", s.commands, printed, line)
-			}
-		}
-	}
-}
-
 // The README's example is its only block with output, and follows the agent's line that muster dev prints. Its last
 // command is repeated until the drift is reported.
 func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {

@@ -78,6 +78,12 @@ func fullParts() []part {
 			tests:   []selector{lab("./test/machine")},
 		},
 		{
+			name:    "guides",
+			summary: "the guides that need guests",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/guides")},
+		},
+		{
 			name:    "web",
 			summary: "the web interface in Chromium",
 			setup:   []string{setupLab},

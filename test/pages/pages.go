@@ -4,6 +4,7 @@ package pages
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -24,13 +25,67 @@ type Block struct {
 // String returns the place of the block.
 func (b Block) String() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 
+// Path returns the file that a block shows, if its first line is a comment like "# muster.yaml". With "# in
+// muster.yaml", the block shows only a part of the file.
+func (b Block) Path() (path string, isPart bool) {
+	m := regexp.MustCompile(`^# (in )?(\S*[./]\S*\w)\n`).FindStringSubmatch(b.Text)
+	if m == nil {
+		return "", false
+	}
+
+	return m[2], m[1] != ""
+}
+
+// Tested returns the pages whose commands test/guides runs: all guides, and every other page that has a comment for
+// that test.
+func Tested(t testing.TB, root string) []string {
+	t.Helper()
+	var all []string
+	for _, file := range writtenFiles(t, root) {
+		text, err := os.ReadFile(filepath.Join(root, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if strings.HasPrefix(file, "docs/guides/") || strings.Contains(string(text), "\n<!-- test:") {
+			all = append(all, file)
+		}
+	}
+
+	return all
+}
+
 // Written returns the code blocks of all handwritten pages: the README files and docs, except for generated pages. It
 // fails the test if a block is not fenced or has no language. root is the path of the repository.
 func Written(t testing.TB, root string) []Block {
 	t.Helper()
+	var all []Block
+	for _, file := range writtenFiles(t, root) {
+		text, err := os.ReadFile(filepath.Join(root, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		blocks, err := Parse(string(text))
+		if err != nil {
+			t.Errorf("%s: %v", file, err)
+		}
+
+		for _, b := range blocks {
+			b.Page = file
+			all = append(all, b)
+		}
+	}
+
+	return all
+}
+
+// writtenFiles returns the paths of the handwritten pages below root.
+func writtenFiles(t testing.TB, root string) []string {
+	t.Helper()
 	var files []string
 	for _, pattern := range []string{"*.md", "*/*.md", "reference/collections/*.md"} {
-		found, err := filepath.Glob(filepath.Join(root, "docs", pattern))
+		found, err := fs.Glob(os.DirFS(root), "docs/"+pattern)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,38 +94,14 @@ func Written(t testing.TB, root string) []Block {
 	}
 
 	files = slices.DeleteFunc(files, func(file string) bool {
-		return file == filepath.Join(root, "docs/reference/api.md") ||
-			file == filepath.Join(root, "docs/reference/collections.md")
+		return file == "docs/reference/api.md" || file == "docs/reference/collections.md"
 	})
 
 	if len(files) < 10 {
 		t.Fatalf("only %d pages in docs", len(files))
 	}
 
-	var all []Block
-	for _, file := range append(files, filepath.Join(root, "README.md"), filepath.Join(root, "examples", "README.md")) {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		blocks, err := parse(string(text))
-		if err != nil {
-			t.Errorf("%s: %v", file, err)
-		}
-
-		page, err := filepath.Rel(root, file)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for _, b := range blocks {
-			b.Page = filepath.ToSlash(page)
-			all = append(all, b)
-		}
-	}
-
-	return all
+	return append(files, "README.md", "examples/README.md")
 }
 
 // File returns the first block that shows a whole file, such as /etc/muster/server.yaml, and not a part that is "in"
@@ -87,9 +118,9 @@ func File(t testing.TB, root, path string) Block {
 	return Block{}
 }
 
-// parse returns the fenced code blocks of a Markdown page. The error lists the blocks that have no language, and the
+// Parse returns the fenced code blocks of a Markdown page. The error lists the blocks that have no language, and the
 // blocks that are indented instead of fenced.
-func parse(page string) (all []Block, err error) {
+func Parse(page string) (all []Block, err error) {
 	comment := regexp.MustCompile(`^# (?:in )?(/\S+)\n`)
 	var errs []error
 	open := false

@@ -6,7 +6,7 @@ import (
 )
 
 func TestParseReturnsBlocks(t *testing.T) {
-	blocks, err := parse("Text\n\n```ini\n# /etc/a.conf\na = 1\n```\n\n```sh\n# comment\nls\n```\n")
+	blocks, err := Parse("Text\n\n```ini\n# /etc/a.conf\na = 1\n```\n\n```sh\n# comment\nls\n```\n")
 	if err != nil || len(blocks) != 2 {
 		t.Fatalf("%+v, %v", blocks, err)
 	}
@@ -22,7 +22,7 @@ func TestParseReturnsBlocks(t *testing.T) {
 
 func TestParseRefusesBlocksWithoutKind(t *testing.T) {
 	for page, want := range map[string]string{"```\nls\n```\n": "line 1", "Text\n\n    ls\n": "line 3"} {
-		if _, err := parse(page); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Parse(page); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", page, err)
 		}
 	}

@@ -1,0 +1,149 @@
+# shellcheck shell=bash
+# Functions for the hidden scripts of pages. The test sets HOME, REPOSITORY, TEST_DIR and TEST_ADDRESS.
+
+# Fixed authors and dates give commits the same IDs in every run.
+export GIT_AUTHOR_NAME=Anna GIT_AUTHOR_EMAIL=anna@example.com GIT_AUTHOR_DATE='2026-01-05T10:00:00Z'
+export GIT_COMMITTER_NAME=Anna GIT_COMMITTER_EMAIL=anna@example.com GIT_COMMITTER_DATE='2026-01-05T10:00:00Z'
+export GIT_CONFIG_NOSYSTEM=1
+umask 022
+
+# shown_as REAL SHOWN replaces REAL with SHOWN in all later output, and SHOWN with REAL in commands and files.
+shown_as() {
+	printf '%s\t%s\n' "${1:?}" "${2:?}" >>"$TEST_DIR/shown-as"
+}
+
+shown_as "$HOME" /home/you
+
+# fails COMMAND... succeeds if the command fails.
+fails() {
+	if "$@"; then
+		echo "this command should have failed: $*"
+		return 1
+	fi
+}
+
+# wait_until COMMAND... repeats a command until it succeeds. The test's timeout ends the wait.
+wait_until() {
+	until "$@" >/dev/null 2>&1; do sleep 0.1; done
+}
+
+# prints PATTERN COMMAND... succeeds if a line of the command's output matches the regular expression.
+prints() {
+	grep -Eq -- "$1" <<<"$("${@:2}" 2>&1)"
+}
+
+# start_dev [FLAG...] starts muster dev in the background, and prints its instructions when it is ready.
+start_dev() {
+	local log=$TEST_DIR/server.log
+	: >"$log"
+	command muster dev --http "$TEST_ADDRESS" "$@" >>"$log" 2>"$TEST_DIR/server.err" &
+	until grep -q Ctrl-C "$log"; do
+		kill -0 $! || { cat "$log" "$TEST_DIR/server.err"; return 1; }
+		sleep 0.1
+	done
+	cat "$log"
+}
+
+# start_cluster [FLAG...] starts muster dev with the organization acme and the environment Prod, and logs in as admin.
+start_cluster() {
+	local packages=()
+	if [ -d "$TEST_DIR/dist" ]; then packages=(--agent-packages "$TEST_DIR/dist/agent"); fi
+	start_dev --data "$TEST_DIR/server" "${packages[@]}" "$@" >/dev/null
+	BUS=$(sed -n 's/.*"bus": "\(.*\)".*/\1/p' "$TEST_DIR/server/dev.json")
+	ADMIN_PASSWORD_FILE=$TEST_DIR/server/n1/admin-password
+	shown_as "http://$TEST_ADDRESS" https://muster.example.com:8000
+	{
+		muster login --server "http://$TEST_ADDRESS" --user admin --password-file "$ADMIN_PASSWORD_FILE"
+		muster org create acme
+		muster context set --org acme
+		muster env create Prod
+	} >"$TEST_DIR/setup.log" 2>&1 || { cat "$TEST_DIR/setup.log"; return 1; }
+}
+
+is_guest() {
+	[ -e "$TEST_DIR/guests/$1" ]
+}
+
+# host_root NAME prints the directory that holds the files of a host that is not a guest.
+host_root() {
+	echo "$TEST_DIR/hosts/$1/root"
+}
+
+# on_host NAME SCRIPT runs a script on a host. Unless the host is a guest, the script runs on this machine, with the
+# usual system directories moved below the host's root.
+on_host() {
+	local prelude='set -o pipefail; sudo() { "$@"; }; cd' root script
+	if is_guest "$1"; then
+		"$TEST_DIR/guests/$1" bash -c "$prelude"$'\n'"$2"
+		return
+	fi
+
+	root=$(host_root "$1")
+	script=$(sed -E "s#(^|[ <>='\"])(/(etc|srv|var|opt|home|usr/local)\\b)#\\1$root\\2#g" <<<"$2")
+	prelude+="; muster-agent() { command muster-agent \"\$@\" --state '$TEST_DIR/hosts/$1/state'; }"
+	HOME=$root bash -c "$prelude"$'\n'"$script" 2>&1 | sed "s#$root##g"
+}
+
+# copy_to GUEST FILE PATH copies a file to a guest.
+copy_to() {
+	on_host "$1" "mkdir -p \"\$(dirname '$3')\" && cat >'$3'" <"$2"
+}
+
+# add_host ENVIRONMENT/NAME [LABEL=VALUE...] enrolls an agent, and waits until its host is in sync. The agent runs on
+# the guest with that name. Without such a guest it simulates a machine, but runs programs if REAL_COMMANDS is set.
+add_host() {
+	local environment=${1%/*} name=${1#*/} label labels=()
+	local dir=$TEST_DIR/hosts/$name
+	for label in "${@:2}"; do labels+=(--label "$label"); done
+	mkdir -p "$dir/root"
+	muster token create --env "$environment" --uses 1 --token-only --quiet "${labels[@]}" >"$dir/token"
+	if [ -n "${REAL_COMMANDS:-}" ]; then touch "$dir/real-commands"; fi
+	if is_guest "$name"; then
+		copy_to "$name" "$(type -P muster-agent)" /usr/bin/muster-agent
+		copy_to "$name" "$dir/token" /etc/muster-agent/token
+		on_host "$name" 'chmod 755 /usr/bin/muster-agent; chmod 600 /etc/muster-agent/token'
+	fi
+
+	start_host "$name"
+	wait_until prints "^$name .* in-sync" muster host list --env "$environment"
+}
+
+# start_host NAME starts the agent of a host from add_host.
+start_host() {
+	local dir=$TEST_DIR/hosts/$1 simulate=(--simulate)
+	if is_guest "$1"; then
+		on_host "$1" "systemd-run --quiet --collect --unit muster-agent muster-agent run --bus $BUS"
+		return
+	fi
+
+	if [ -e "$dir/real-commands" ]; then simulate=(); fi
+	muster-agent run --bus "$BUS" --token-file "$dir/token" --state "$dir/state" --root "$dir/root" --name "$1" \
+		"${simulate[@]}" >>"$dir/log" 2>&1 &
+	echo $! >"$dir/pid"
+}
+
+# stop_host NAME stops the agent of a host from add_host.
+stop_host() {
+	local pid
+	if is_guest "$1"; then
+		on_host "$1" 'systemctl stop muster-agent'
+		return
+	fi
+
+	pid=$(cat "$TEST_DIR/hosts/$1/pid")
+	kill "$pid"
+	wait "$pid"
+}
+
+# build_packages builds the deb and rpm packages in $TEST_DIR/dist, like make packages. Only pages with guests can.
+build_packages() (
+	set -a
+	# shellcheck source=/dev/null
+	. "$TEST_DIR/go.env"
+	mkdir "$TEST_DIR/programs"
+	for program in muster muster-agent; do
+		cp "$(type -P $program)" "$TEST_DIR/programs/$program-linux-$GOARCH"
+	done
+
+	FAST=1 "$REPOSITORY/deploy/build-packages" 1.0.0 "$TEST_DIR/programs" "$TEST_DIR/dist"
+)
