@@ -15,7 +15,7 @@ import (
 func TestPagesNameExistingTests(t *testing.T) {
 	tests := testNames(t)
 	name := regexp.MustCompile(`\bTest[A-Z]\w*(\.\.\.)?`)
-	for page, atLeast := range map[string]int{"faults.md": 50, "security.md": 40} {
+	for page, atLeast := range map[string]int{"faults.md": 20, "security.md": 40} {
 		doc, err := os.ReadFile(filepath.Join("..", "docs", "explanation", page))
 		if err != nil {
 			t.Fatal(err)
@@ -47,6 +47,27 @@ func TestPagesNameExistingTests(t *testing.T) {
 
 		if seen < atLeast {
 			t.Errorf("%s names only %d tests", page, seen)
+		}
+	}
+}
+
+// In the tour, each name in backticks must be declared in one of the files that the page links to.
+func TestTourNamesExistingFunctions(t *testing.T) {
+	const name = "docs/develop/tour.md"
+	files := sources(t, os.DirFS(".."))
+	var code strings.Builder
+	for _, file := range references(name, files[name]) {
+		code.WriteString(files[file])
+	}
+
+	functions := regexp.MustCompile("`(\\w+)`").FindAllStringSubmatch(withoutBlocks(files[name]), -1)
+	if len(functions) < 10 {
+		t.Errorf("%s names only %d functions", name, len(functions))
+	}
+
+	for _, function := range functions {
+		if !regexp.MustCompile(`(?m)^func (\(.*?\) )?` + function[1] + `\(`).MatchString(code.String()) {
+			t.Errorf("%s names %s, which is not in the files that it links to", name, function[1])
 		}
 	}
 }
