@@ -120,6 +120,20 @@ web-pictures: setup build ## retake the screenshots in docs/how-to/web.md
 	@scripts/setup-lab pngquant
 	@scripts/web-pictures
 
+.PHONY: docs docs-serve recording
+WEBSITE := command -v npm >/dev/null || { echo "npm is missing: install Node.js" >&2; exit 1; }; \
+	cd website && npm install --silent --ignore-scripts --no-audit --no-fund &&
+
+docs: ## build the documentation site in website/dist and check its links; needs npm
+	@$(WEBSITE) npx vitepress build
+
+docs-serve: ## preview the documentation site while you edit it; needs npm
+	@$(WEBSITE) npx vitepress dev
+
+recording: build ## record the README's terminal session again
+	@scripts/setup-lab termtosvg
+	@scripts/record-drift
+
 demo: build ## demonstrate Muster with three nodes and two agents, without root; KEEP=1 leaves them running
 	@mkdir -p .cache && go build -o .cache/demo ./test/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
@@ -143,4 +157,4 @@ demo-provision: build ## demonstrate provisioning on a private libvirt (needs ro
 	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 
 clean: ## remove everything that the other targets built
-	rm -rf bin dist bench .cache
+	rm -rf bin dist bench .cache website/dist

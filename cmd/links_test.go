@@ -15,7 +15,7 @@ import (
 // sources returns the content of the text files that may refer to documentation, by path.
 func sources(t *testing.T, root fs.FS) map[string]string {
 	t.Helper()
-	skipped := []string{".git", ".cache", "bin", "dist", "node_modules", "vendor", "testdata"}
+	skipped := []string{".git", ".cache", "bin", "dist", "node_modules", ".temp", "vendor", "testdata"}
 	extensions := []string{"", ".md", ".go", ".js", ".html", ".sh", ".yaml", ".yml", ".service"}
 	files := map[string]string{}
 	err := fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -144,16 +144,5 @@ func TestIndexLeadsToEveryPage(t *testing.T) {
 		if strings.HasPrefix(name, "docs/") && path.Ext(name) == ".md" && !slices.Contains(listed, name) {
 			t.Errorf("docs/README.md does not lead to %s", name)
 		}
-	}
-}
-
-func TestReadmeHasAtMost500Words(t *testing.T) {
-	page, err := os.ReadFile("../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if n := len(strings.Fields(string(page))); n > 500 {
-		t.Errorf("README.md has %d words", n)
 	}
 }

@@ -84,6 +84,12 @@ func fullParts() []part {
 			tests:   []selector{lab("./test/guides")},
 		},
 		{
+			name:    "docs",
+			summary: "the documentation site's links, search and diagrams",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/web", "TestDocumentationSite*")},
+		},
+		{
 			name:    "web",
 			summary: "the web interface in Chromium",
 			setup:   []string{setupLab},

@@ -1,0 +1,89 @@
+// Builds the documentation site from docs/. The pages are written for GitHub, and this configuration adapts them.
+import { readFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { slug } from "github-slugger";
+import { defineConfig } from "vitepress";
+import { checkLinks, docsDirectory, repositoryURL, siteLink } from "./links.js";
+import { sidebar } from "./sidebar.js";
+
+const localPath = (name) => fileURLToPath(new URL(name, import.meta.url));
+const icon = `data:image/svg+xml;base64,${readFileSync(localPath("../../api/ui/static/icon.svg"), "base64")}`;
+
+export default defineConfig({
+  title: "Muster",
+  description: "Configuration management for Linux servers",
+  base: process.env.DOCS_BASE ?? "/",
+  srcDir: docsDirectory,
+  outDir: "dist",
+  rewrites: (page) => page.replace(/README\.md$/, "index.md"),
+  head: [["link", { rel: "icon", href: icon }]],
+  metaChunk: true,
+
+  // checkLinks replaces the built-in check, which ignores anchors and links into the repository.
+  ignoreDeadLinks: true,
+  buildEnd: checkLinks,
+
+  markdown: {
+    anchor: { slugify: (heading) => slug(heading) },
+    attrs: { disable: true }, // GitHub shows braces as they are
+    languageAlias: { haproxy: "ini" },
+    config(markdown) {
+      markdown.use(rewriteLinks).use(protectInlineCode).use(drawDiagrams);
+    },
+  },
+
+  vite: {
+    // The pages are outside this directory, so they can't find its node_modules.
+    resolve: { alias: [{ find: /^vue(\/server-renderer)?$/, replacement: localPath("../node_modules/vue") + "$1" }] },
+    build: { chunkSizeWarningLimit: 3000 },
+  },
+
+  themeConfig: {
+    logo: { src: icon, alt: "" },
+    sidebar: sidebar(),
+    outline: [2, 3],
+    socialLinks: [{ icon: "github", link: repositoryURL }],
+    editLink: { pattern: `${repositoryURL}/edit/main/docs/:path` },
+    search: {
+      provider: "local",
+      options: { detailedView: true, miniSearch: { searchOptions: { combineWith: "AND", boostDocument: searchWeight } } },
+    },
+  },
+});
+
+/**
+ * Returns how much a section counts in search results. Without weights, the long generated reference would crowd out
+ * the guides. VitePress sends this function's source to the browser, so it can't use anything else in this file.
+ */
+function searchWeight(url) {
+  if (/\/(guides|explanation)\//.test(url)) return 3;
+  if (/\/(develop\/|reference\/(cli\/|library\/|api))/.test(url)) return 0.3;
+  return 1;
+}
+
+function rewriteLinks(markdown) {
+  const render = markdown.renderer.rules.link_open;
+  markdown.renderer.rules.link_open = (tokens, index, options, page, renderer) => {
+    const link = tokens[index];
+    link.attrSet("href", siteLink(page.relativePath, link.attrGet("href")));
+    return render(tokens, index, options, page, renderer);
+  };
+}
+
+/** Keeps Vue from evaluating {{ }} in inline code. */
+function protectInlineCode(markdown) {
+  const render = markdown.renderer.rules.code_inline;
+  markdown.renderer.rules.code_inline = (tokens, index, ...rest) => {
+    tokens[index].attrSet("v-pre", "");
+    return render(tokens, index, ...rest);
+  };
+}
+
+/** Replaces Mermaid code blocks with the theme's Diagram component. */
+function drawDiagrams(markdown) {
+  const render = markdown.renderer.rules.fence;
+  markdown.renderer.rules.fence = (tokens, index, ...rest) => {
+    const { info, content } = tokens[index];
+    return info === "mermaid" ? `<Diagram source="${encodeURIComponent(content)}" />` : render(tokens, index, ...rest);
+  };
+}
