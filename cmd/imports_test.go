@@ -160,7 +160,7 @@ func rules() []rule {
 	}
 }
 
-// TestImportTable holds the code against the table of docs/explanation/design.md, section 2.
+// TestImportTable checks that each package imports only what the rules above allow.
 func TestImportTable(t *testing.T) {
 	for p, deps := range dependencies(t) {
 		for _, r := range rules() {

@@ -1,5 +1,4 @@
 // Package cause searches a machine's logs for the likely cause of drift, such as a package upgrade or a sudo command.
-// docs/explanation/drift.md has the rules.
 package cause
 
 import (

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// The budgets of docs/explanation/design.md section 7.
+// The budgets of docs/explanation/design.md.
 const (
 	binaryBudget = 18 // MB
 	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget

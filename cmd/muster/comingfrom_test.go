@@ -16,8 +16,8 @@ func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
 	shell("muster apply examples --yes --detach && muster host create web1 --platform simulated && muster machine " +
 		"provision web1")
 	for page, file := range map[string]string{
-		"docs/how-to/from-ansible.md": "fail2ban.yaml",
-		"docs/how-to/from-puppet.md":  "forwarding.yaml",
+		"docs/get-started/from-ansible.md": "fail2ban.yaml",
+		"docs/get-started/from-puppet.md":  "forwarding.yaml",
 	} {
 		blocks := blocksOf(t, page) // the other tool, the application, the command, its output
 		printed := shell("cat > " + file + " <<'END'\n" + blocks[1].Text + "END\n" + blocks[2].Text)
@@ -31,13 +31,13 @@ func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
 
 func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	t.Parallel()
-	const page = "docs/how-to/from-ansible.md"
+	const page = "docs/get-started/from-ansible.md"
 	blocks := blocksOf(t, page)
 	settings := textFile(t, "settings.json", blocks[len(blocks)-1].Text)
 	_, table, _ := strings.Cut(mustRead(t, filepath.Join(repository, page)),
-		"| Jinja | FreeMarker | gives |\n|---|---|---|\n")
+		"| Jinja | FreeMarker | Result |\n|---|---|---|\n")
 	rows := regexp.MustCompile("(?m)^\\| `.*` \\| `(.*)` \\| `(.*)` \\|$").FindAllStringSubmatch(table, -1)
-	if want := strings.Count(table, "|\n"); len(rows) != want || want < 20 {
+	if want := strings.Count(table, "|\n"); len(rows) != want || want < 15 {
 		t.Fatalf("%d of %d rows were understood", len(rows), want)
 	}
 

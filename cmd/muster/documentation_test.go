@@ -46,6 +46,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 
 		switch b.Kind {
 		case "text": // output and drawings
+		case "mermaid": // test/web TestDocumentationSiteInBrowser
 		case "console": // test/guides compares the output, except in blocks that it skips
 			for _, m := range regexp.MustCompile(`(?m)^\$ ((?:.*\\\n)*.*)`).FindAllStringSubmatch(b.Text, -1) {
 				for _, line := range musterCommands(m[1]) {

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// These limits come from docs/explanation/design.md, section 7.
+// These limits come from docs/explanation/design.md.
 const (
 	binaryBudget = 15.0 // MB
 	memoryBudget = 25.0 // MB, resident
