@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +13,24 @@ import (
 // maxEnvironmentsWithZeros is the number of environments up to which each has a series for every host status. With more
 // environments, series with the value 0 are omitted, so there are no more series than hosts.
 const maxEnvironmentsWithZeros = 200
+
+// Metric describes a gauge.
+type Metric struct {
+	Name   string
+	Help   string
+	Labels []string
+}
+
+// OrganizationMetrics returns the gauges that the API serves for each organization.
+func OrganizationMetrics() []Metric {
+	return []Metric{
+		{"muster_hosts", "Hosts by environment and status.", []string{"environment", "status"}},
+		{"muster_changes_open", "Host changes that have not finished.", nil},
+		{"muster_rollouts", "Open rollouts of actions or in waves, by state: running, paused or stopped.", []string{"state"}},
+		{"muster_quota_used", "How much of a resource the organization uses.", []string{"resource"}},
+		{"muster_quota_limit", "How much of a resource the organization may use.", []string{"resource"}},
+	}
+}
 
 // organizationMetrics returns an organization's gauges in the Prometheus text format: hosts by environment and status,
 // open changes, active rollouts, and quota usage. It counts only what the caller may see.
@@ -39,22 +56,22 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	var out gauges
-	out.begin("muster_hosts", "Hosts by environment and status.")
+	out.begin("muster_hosts")
 	for _, name := range slices.Sorted(maps.Keys(environments)) {
 		for _, status := range model.HostStatuses() {
 			// With very many environments, omit the zeros, so that there are no more series than hosts.
 			if n := environments[name][status]; n > 0 || len(environments) <= maxEnvironmentsWithZeros {
-				out.add(int64(n), "environment", name, "status", string(status))
+				out.add(int64(n), name, string(status))
 			}
 		}
 	}
 
-	out.begin("muster_changes_open", "Changes of hosts that are not done.")
+	out.begin("muster_changes_open")
 	out.add(int64(openChanges))
-	out.begin("muster_rollouts", "Rollouts in waves and actions that have not ended, by state.")
+	out.begin("muster_rollouts")
 	rollouts := c.rolloutViewer(r, at).CountActive()
 	for _, s := range []model.RolloutState{model.RolloutRunning, model.RolloutPaused, model.RolloutStopped} {
-		out.add(int64(rollouts[s]), "state", string(s))
+		out.add(int64(rollouts[s]), string(s))
 	}
 
 	// The quota describes the whole organization, so access to only some environments or hosts is not enough.
@@ -67,26 +84,27 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 
 // gauges writes gauges in the text format of Prometheus.
 type gauges struct {
-	text strings.Builder
-	name string
+	text   strings.Builder
+	metric Metric // the one that was started last
 }
 
-// begin starts a metric.
-func (g *gauges) begin(name, help string) {
-	g.name = name
-	fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %[1]s gauge\n", name, help)
+// begin starts one of OrganizationMetrics.
+func (g *gauges) begin(name string) {
+	all := OrganizationMetrics()
+	g.metric = all[slices.IndexFunc(all, func(m Metric) bool { return m.Name == name })]
+	fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %[1]s gauge\n", name, g.metric.Help)
 }
 
-// add writes a series of the metric that was begun last. labels are pairs of name and value.
-func (g *gauges) add(value int64, labels ...string) {
-	g.text.WriteString(g.name)
-	separator := ""
-	for pair := range slices.Chunk(labels, 2) {
-		fmt.Fprintf(&g.text, `%s%s="%s"`, cmp.Or(separator, "{"), pair[0], escapeLabel(pair[1]))
+// add writes a series of the current metric, with a value for each of its labels.
+func (g *gauges) add(value int64, labelValues ...string) {
+	g.text.WriteString(g.metric.Name)
+	separator := "{"
+	for i, label := range g.metric.Labels {
+		fmt.Fprintf(&g.text, `%s%s="%s"`, separator, label, escapeLabel(labelValues[i]))
 		separator = ","
 	}
 
-	if len(labels) > 0 {
+	if len(g.metric.Labels) > 0 {
 		g.text.WriteByte('}')
 	}
 
@@ -108,13 +126,13 @@ func (g *gauges) addQuota(q model.QuotaUse) {
 		{"bytes", q.Used.Bytes, int64(q.Quota.Bytes)},
 	}
 
-	g.begin("muster_quota_used", "How much of a resource the organization uses.")
+	g.begin("muster_quota_used")
 	for _, r := range resources {
-		g.add(r.used, "resource", r.name)
+		g.add(r.used, r.name)
 	}
 
-	g.begin("muster_quota_limit", "How much of a resource the organization may use.")
+	g.begin("muster_quota_limit")
 	for _, r := range resources {
-		g.add(r.limit, "resource", r.name)
+		g.add(r.limit, r.name)
 	}
 }

@@ -19,7 +19,7 @@ func TestOnePageListsExactlyTheRoutesThatAreNotBuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, section, _ := strings.Cut(string(page), "\n## What is not built of ComodIT\n")
+	_, section, _ := strings.Cut(string(page), "\n## Unsupported ComodIT features\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	var listed, want []string
 	for line := range strings.Lines(section) {

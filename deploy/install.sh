@@ -12,7 +12,7 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
                       the value of MUSTER_ENROLL_TOKEN, or a question. An enrolled machine needs none.
   --discover ORG/ENV  instead of a token: ask to join this environment, and wait there to be accepted
   --trust FINGERPRINT with --discover: what muster agent discovery prints, or first-use
-  --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
+  --bus URL           address of the bus, may be repeated; default: the configured addresses, or else the node's
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
   --no-start          only install and configure: the agent enrolls at the next boot. For installers and images
@@ -60,7 +60,7 @@ add_bus() {
 	*[!]A-Za-z0-9.:/_%[-]*) ;;
 	amqp://?* | amqps://?*) bus="${bus:+$bus, }\"$1\"" && return ;;
 	esac
-	fail "--bus: give an address like amqps://muster.example.org:5671" 64
+	fail "--bus: specify an address like amqps://muster.example.org:5671" 64
 }
 
 parse_options() {
@@ -92,11 +92,11 @@ parse_options() {
 		esac
 		shift
 	done
-	case $name in *[!A-Za-z0-9._-]*) fail "--name: give letters, digits, dots and dashes" 64 ;; esac
-	case $wait in '' | 0* | *[!0-9]*) fail "--wait: give a number of seconds, 1 or more" 64 ;; esac
+	case $name in *[!A-Za-z0-9._-]*) fail "--name: use only letters, digits, dots and dashes" 64 ;; esac
+	case $wait in '' | 0* | *[!0-9]*) fail "--wait: specify a number of seconds, 1 or more" 64 ;; esac
 	[ -n "$discover$trust" ] || return 0
 	[ -z "$token$token_file" ] || fail "give a token or --discover, not both" 64
-	case $discover in */*/* | *[[:cntrl:]]*) false ;; ?*/?*) ;; *) false ;; esac || fail "--discover: give ORGANIZATION/ENVIRONMENT" 64
+	case $discover in */*/* | *[[:cntrl:]]*) false ;; ?*/?*) ;; *) false ;; esac || fail "--discover: specify ORGANIZATION/ENVIRONMENT" 64
 	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: specify the fingerprint that muster agent discovery prints, or first-use" 64 ;; esac
 }
 
@@ -180,7 +180,7 @@ find_bus() {
 	if [ -n "$bus" ] || grep -qs '^bus:' "$config"; then return; fi
 	if [ -z "$node_bus" ]; then
 		download bus
-		node_bus=$(grep -x 'amqps://[^[:space:]]*' "$work/bus") || fail "the node names no bus: give --bus"
+		node_bus=$(grep -x 'amqps://[^[:space:]]*' "$work/bus") || fail "the node names no bus: pass --bus"
 	fi
 	for url in $node_bus; do add_bus "$url"; done
 }

@@ -34,10 +34,10 @@ func TestTruncatedScriptRunsNothing(t *testing.T) {
 
 func TestScriptRefusesWrongOptions(t *testing.T) {
 	for args, want := range map[string]string{
-		"--bus http://a":                      "--bus: give",
-		`--bus=amqps://a"b`:                   "--bus: give",
-		"--name a/b":                          "--name: give",
-		"--wait 1m":                           "--wait: give",
+		"--bus http://a":                      "--bus: specify",
+		`--bus=amqps://a"b`:                   "--bus: specify",
+		"--name a/b":                          "--name: use only",
+		"--wait 1m":                           "--wait: specify",
 		"--bus amqps://[::1]:5671/%2f --name": "--name needs a value",
 		"--token=secret":                      "unknown option --token;",
 		"secret":                              "only options",

@@ -14,7 +14,7 @@ import (
 
 // seenSection returns the documentation of what was seen to work, and the cells of its tables' rows.
 func seenSection(t *testing.T) (text string, rows [][]string) {
-	page, err := os.ReadFile("../docs/reference/provisioning.md")
+	page, err := os.ReadFile("DESIGN.md")
 	_, text, found := strings.Cut(string(page), "\n## What was seen to work\n")
 	if !found {
 		t.Fatalf("the section is missing (%v)", err)

@@ -120,8 +120,8 @@ func page(t *testing.T, name string) string {
 		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
 	}
 
-	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster library add %[2]s`, "+
-		"and give its hosts settings like these:\n\n%[4]s\n"+
+	text := fmt.Sprintf("%s# %s\n\n%s. Assign it to a [role](../../guides/roles.md), "+
+		"and configure it with settings like these:\n\n%s\n"+
 		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
 		"## Parameters\n\n| key | type | default | meaning |\n|---|---|---|---|\n",
 		generated, name, strings.TrimSuffix(doc.Description, "."), app.Guide(), strings.Join(systems, ", "))
@@ -149,7 +149,7 @@ func page(t *testing.T, name string) string {
 // With the argument "write" the test writes the pages.
 func TestPagesAreInSync(t *testing.T) {
 	want := map[string]string{"README.md": generated + "# The library\n\nThese applications come with Muster. " +
-		"[Use the library](../../how-to/library.md) shows how to install, change and update them.\n\n" +
+		"The [application reference](../applications.md#library-applications) explains how to update them.\n\n" +
 		"| application | what it does |\n|---|---|\n"}
 	for _, name := range library.Names() {
 		_, doc := get(t, name)

@@ -1,5 +1,5 @@
-// Package plugin extends the agent with executables that provide resource types and facts. docs/reference/plugins.md
-// describes the protocol, and DESIGN.md how plugins are contained.
+// Package plugin extends the agent with executables that provide resource types and facts.
+// docs/reference/agent.md#plugin-protocol describes the protocol, and DESIGN.md how plugins are contained.
 package plugin
 
 import (

@@ -2,7 +2,7 @@
 //
 // An export is a directory in the layout of ComodIT's client (see [Layout]). An archive packs that directory into a
 // zstd-compressed tar file, with a manifest at the start and a checksum at the end. See
-// docs/reference/organization-file.md.
+// api/transfer/DESIGN.md.
 package archive
 
 import (

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -24,6 +23,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/collection"
 )
+
+// requiredInJSON ends the comment of a field that the API requires and that YAML can omit.
+const requiredInJSON = " It is required in JSON."
 
 // comments holds the comments of structs and fields by names such as "model.File" and "model.File.Path".
 type comments map[string]string
@@ -127,8 +129,9 @@ func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 	properties := ordered.New()
 	required := []string{}
 	for _, f := range c.fields(t, typ) {
-		meaning, needed := strings.CutSuffix(f.meaning, "; required")
-		if needed || (!open && f.Tag.Get("json") == f.key) {
+		meaning, isRequired := strings.CutSuffix(strings.ToUpper(f.meaning[:1])+f.meaning[1:], " It is required.")
+		isRequired = isRequired || strings.HasSuffix(meaning, requiredInJSON)
+		if isRequired || (!open && f.Tag.Get("json") == f.key) {
 			required = append(required, f.key)
 		}
 
@@ -195,9 +198,9 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 		`{"name": "data", "path": "/srv/shop", "mode": "750"}`)
 	add(model.TypePackages, new(model.Package), "A package.", `{"name": "nginx"}`)
 	add(model.TypeServices, new(model.Service), "A service that runs or is stopped.", `{"name": "nginx", "enabled": true}`)
-	add(model.TypeUsers, new(model.UserResource), "A user of the machine.", `{"name": "shop", "system": true}`)
-	add(model.TypeGroups, new(model.GroupResource), "A group of the machine.", `{"name": "shop"}`)
-	add(model.TypeRepositories, new(model.Repository), "A source of packages.",
+	add(model.TypeUsers, new(model.UserResource), "A local user account.", `{"name": "shop", "system": true}`)
+	add(model.TypeGroups, new(model.GroupResource), "A local group.", `{"name": "shop"}`)
+	add(model.TypeRepositories, new(model.Repository), "A package repository.",
 		`{"name": "shop", "location": "https://packages.example.org/debian stable main"}`)
 	for _, d := range collection.List() {
 		add(d.Name, d.New(), "", d.Example)
@@ -223,37 +226,11 @@ func checkGenerated(t *testing.T, path, content string) {
 
 func TestCollectionsAreInSync(t *testing.T) {
 	var lines []string
-	var page strings.Builder
-	page.WriteString("# Collections: attributes\n\nThis page is generated from the Go types (`go generate ./api/spec`). " +
-		"[Collections](collections/README.md) explains how to use them.\n" +
-		"`muster app schema NAME --json-schema` prints a JSON schema. " +
-		"Attributes marked *id* identify a resource, and cannot be templates in ComodIT's format.\n")
-	escape := strings.NewReplacer("|", `\|`).Replace
 	for _, c := range generateCollections(t) {
 		lines = append(lines, string(model.ToJSON(c)))
-		fmt.Fprintf(&page, "\n## %s\n\n%s\n", c.Name, c.Description)
-		if c.Place != "" {
-			fmt.Fprintf(&page, "The default place is `%s`.\n", c.Place)
-		}
-
-		example, err := c.YAML()
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		fmt.Fprintf(&page, "\n```yaml\n%s```\n\n| attribute | type | meaning |\n|---|---|---|\n", example)
-		rows, err := c.Attributes()
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for _, row := range rows {
-			fmt.Fprintf(&page, "| `%s` | %s | %s |\n", row[0], escape(row[1]), escape(row[2]))
-		}
 	}
 
 	checkGenerated(t, "collections.json", "[\n"+strings.Join(lines, ",\n")+"\n]\n")
-	checkGenerated(t, "../../docs/reference/collections.md", page.String())
 }
 
 func TestExamplesPassSchemaAndValidation(t *testing.T) {

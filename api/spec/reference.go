@@ -10,16 +10,15 @@ import (
 // by a table of routes for each section.
 func Reference() string {
 	var b strings.Builder
-	b.WriteString("# REST API: routes\n\n")
-	b.WriteString("This page is generated from the route table in `api/spec` (`go generate ./api/spec`). " +
-		"The routes are described in\n" +
+	b.WriteString("<!-- Generated from the route table: go generate ./api/spec -->\n\n# REST API routes\n\n")
+	b.WriteString("This page lists all routes. Their behavior is described in\n" +
 		"[the contract](api-contract.md). All paths are below the API root, `/api`. " +
-		"A final `/` and double ones are ignored.\n" +
+		"Trailing and repeated slashes are ignored.\n" +
 		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. " +
 		"Every request that changes something accepts `dry_run=true`: it\n" +
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
 		"[openapi.json](openapi.json) describes each parameter and field. " +
-		"It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
+		"It omits [the routes that are not built](compatibility.md#unsupported-comodit-features), which respond with 501.\n" +
 		"The Go methods are in `api/client`.\n\n")
 	built := map[Part]int{}
 	planned := map[Part]int{}

@@ -1,7 +1,7 @@
 // Package transfer exports an organization to an archive and imports one from an archive.
 //
 // The import may be in another cluster or under another name. Package archive defines the layout, and
-// docs/reference/organization-file.md documents the format.
+// api/transfer/DESIGN.md documents the format.
 package transfer
 
 import (

@@ -27,7 +27,7 @@ type disaster struct {
 
 func newDisaster(t *testing.T) *disaster {
 	d := &disaster{t: t, bin: testenv.Programs(t), dir: t.TempDir()}
-	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")),
+	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/reference/runbooks.md")),
 		"### Recover from the loss of all nodes\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	parts := strings.Split(strings.ReplaceAll(section, "```sh\n", "```"), "```")

@@ -97,6 +97,9 @@ func undent(text string) string {
 	return strings.Join(lines, "\n")
 }
 
+// generatedMark starts each Markdown page of the reference.
+const generatedMark = "<!-- Generated from the commands: go generate ./cmd/muster -->\n\n"
+
 // reference returns the files of the reference by their paths below docs/reference.
 func reference(t *testing.T) map[string]string {
 	t.Helper()
@@ -105,8 +108,7 @@ func reference(t *testing.T) map[string]string {
 	root.InitDefaultCompletionCmd()
 	files := map[string]string{}
 	var index strings.Builder
-	index.WriteString("# muster: the commands\n\nMade from the commands themselves (`go generate ./cmd/muster`). " +
-		"The same as man pages: `docs/reference/man`.\n\n")
+	index.WriteString("# Command reference\n\nThese pages are also available as man pages.\n\n")
 	for _, g := range append(root.Groups(), &cobra.Group{Title: "More:"}) {
 		fmt.Fprintf(&index, "## %s\n\n", strings.TrimRight(g.Title, ":"))
 		for _, cmd := range root.Commands() {
@@ -117,14 +119,14 @@ func reference(t *testing.T) map[string]string {
 
 			text := page(cmd)
 			fmt.Fprintf(&index, "* [muster %s](muster-%s.md): %s\n", cmd.Name(), cmd.Name(), cmd.Short)
-			files["cli/muster-"+cmd.Name()+".md"] = text
+			files["cli/muster-"+cmd.Name()+".md"] = generatedMark + text
 			files["man/muster-"+cmd.Name()+".1"] = man("muster-"+cmd.Name(), cmd.Short, text)
 		}
 
 		index.WriteString("\n")
 	}
 
-	files["cli/README.md"] = strings.TrimRight(index.String(), "\n") + "\n"
+	files["cli/README.md"] = generatedMark + strings.TrimRight(index.String(), "\n") + "\n"
 	files["man/muster.1"] = man("muster", root.Short,
 		"# muster\n\n"+prose(root.Long)+"\n\n"+strings.ReplaceAll(index.String(), ".md)", ".1)"))
 	return files

@@ -250,7 +250,7 @@ func (d *disaster) metrics(n *node, texts ...string) {
 func (s s3Server) loseAllDisks() {
 	t := s.t
 	d := newDisaster(s.t)
-	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")), "### Restore from S3\n")
+	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/reference/runbooks.md")), "### Restore from S3\n")
 	fetch := strings.Replace(strings.Split(strings.Replace(section, "```sh\n", "```", 1), "```")[1],
 		"https://s3.example.org/backups", s.url, 1)
 	foreign := []string{
@@ -352,7 +352,7 @@ func (s s3Server) loseAllDisks() {
 // refusals tries keys and objects that must give no snapshot.
 func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	t := s.t
-	file := "/media/safe/muster.snapshot"
+	file := "/media/safe/muster.backup"
 	var all []backup.Object
 	must(t, json.Unmarshal([]byte(d.run(n, "muster backup list -o json")), &all))
 	name := all[slices.IndexFunc(all, func(o backup.Object) bool { return o.Key == key })].Name

@@ -1,4 +1,4 @@
-# Three nodes behind HAProxy. ./up creates the secrets and starts them; see docs/how-to/deploy.md.
+# Three nodes behind HAProxy. ./up creates the secrets and starts them; see docs/reference/cluster.md#docker-compose.
 name: muster
 
 x-confined: &confined

@@ -13,8 +13,8 @@ contents:
   - {src: "${AGENT_FOLDER}/*", dst: /usr/share/muster/agent/, expand: true}
   - {src: ../docs/reference/man/*.1, dst: /usr/share/man/man1/, file_info: {mode: 0o644}}
   - {dst: /usr/share/doc/muster, type: dir}
-  - {src: ../docs/how-to/cluster.md, dst: /usr/share/doc/muster/cluster.md, file_info: {mode: 0o644}}
-  - {src: ../docs/reference/cluster.md, dst: /usr/share/doc/muster/cluster-reference.md, file_info: {mode: 0o644}}
+  - {src: ../docs/reference/runbooks.md, dst: /usr/share/doc/muster/runbooks.md, file_info: {mode: 0o644}}
+  - {src: ../docs/reference/cluster.md, dst: /usr/share/doc/muster/cluster.md, file_info: {mode: 0o644}}
   - {src: ../LICENSE, dst: /usr/share/doc/muster/copyright, file_info: {mode: 0o644}}
 scripts:
   postinstall: scripts/server-postinstall

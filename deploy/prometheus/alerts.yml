@@ -1,4 +1,4 @@
-# Alerts for the operators of a cluster. Each has a runbook in docs/how-to/runbooks.md, and a test in alerts_test.yml.
+# Alerts for the operators of a cluster. Each has a runbook in docs/reference/runbooks.md, and a test in alerts_test.yml.
 groups:
   - name: muster
     rules:
@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: The node {{ $labels.instance }} does not respond.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternodedown
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternodedown
 
       - alert: MusterNoLeader
         expr: muster_cluster_has_leader == 0
@@ -18,7 +18,7 @@ groups:
           severity: critical
         annotations:
           summary: The node {{ $labels.instance }} knows no leader, so it accepts no writes.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternoleader
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternoleader
 
       - alert: MusterSeveralLeaders
         expr: sum by (job) (muster_cluster_is_leader) > 1
@@ -27,7 +27,7 @@ groups:
           severity: critical
         annotations:
           summary: Several nodes lead, so they are separate clusters with different data.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterseveralleaders
 
       - alert: MusterMemberUnhealthy
         expr: max by (job, member) (muster_cluster_member_healthy) == 0
@@ -36,7 +36,7 @@ groups:
           severity: critical
         annotations:
           summary: The member {{ $labels.member }} does not work, so it does not count toward the majority.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermemberunhealthy
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermemberunhealthy
 
       - alert: MusterLogLinesDropped
         expr: increase(muster_log_lines_dropped_total[10m]) > 0
@@ -44,7 +44,7 @@ groups:
           severity: warning
         annotations:
           summary: The node {{ $labels.instance }} drops log lines, because their destination is blocked.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterloglinesdropped
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterloglinesdropped
 
       - alert: MusterNoFailureTolerance
         expr: max by (job) (muster_cluster_failure_tolerance) < 1
@@ -53,7 +53,7 @@ groups:
           severity: warning
         annotations:
           summary: The cluster stops if one more node fails.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternofailuretolerance
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternofailuretolerance
 
       # increase() extrapolates, so 3 elections may count as 3.2.
       - alert: MusterFrequentElections
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: The cluster had more than 3 elections in 15 minutes.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterfrequentelections
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterfrequentelections
 
       - alert: MusterRequestsFail
         expr: |
@@ -73,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: More than 1 % of the requests fail.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterrequestsfail
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterrequestsfail
 
       - alert: MusterSlowDisk
         expr: histogram_quantile(0.99, rate(muster_raft_fsync_duration_seconds_bucket[5m])) > 0.5
@@ -82,7 +82,7 @@ groups:
           severity: warning
         annotations:
           summary: The disk of {{ $labels.instance }} takes more than 0.5 s for some writes.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterslowdisk
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterslowdisk
 
       - alert: MusterDiskFillsUp
         expr: predict_linear(muster_disk_free_bytes[6h], 24 * 3600) < 0
@@ -91,7 +91,7 @@ groups:
           severity: warning
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within a day.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterdiskfillsup
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterdiskfillsup
 
       # The cluster refuses new data, or less than 5 % and less than 1 GiB are free. A node leaves the load balancer at 2 % and 64 MiB.
       - alert: MusterDiskFull
@@ -101,7 +101,7 @@ groups:
           severity: critical
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full, and the node will stop.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterdiskfull
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterdiskfull
 
       - alert: MusterBusDown
         expr: max by (job) (muster_bus_up) == 0
@@ -110,7 +110,7 @@ groups:
           severity: critical
         annotations:
           summary: The leader cannot reach agents, since the broker does not work.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbusdown
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbusdown
 
       - alert: MusterChangeOverdue
         expr: max by (job) (muster_change_oldest_due_seconds) > 300
@@ -119,7 +119,7 @@ groups:
           severity: warning
         annotations:
           summary: A connected agent has not begun a change for more than 5 minutes.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterchangeoverdue
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterchangeoverdue
 
       # Machines that have been off for longer, and deleted hosts, do not count.
       - alert: MusterAgentsGone
@@ -132,7 +132,7 @@ groups:
           severity: critical
         annotations:
           summary: A fifth of the agents, or more, have disconnected.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musteragentsgone
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musteragentsgone
 
       - alert: MusterBackupFails
         expr: muster_backup_failing == 1
@@ -141,7 +141,7 @@ groups:
           severity: warning
         annotations:
           summary: The {{ $labels.target }} backup fails, as {{ $labels.instance }} reports.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackupfails
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbackupfails
 
       # If none has ever succeeded, the time counts from the start of the node.
       - alert: MusterBackupTooOld
@@ -155,7 +155,7 @@ groups:
           severity: critical
         annotations:
           summary: No {{ $labels.target }} backup has succeeded for 3 intervals, as {{ $labels.instance }} reports.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackuptooold
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbackuptooold
 
       # A batch is due every hour, even without records.
       - alert: MusterAuditExportFails
@@ -167,7 +167,7 @@ groups:
           severity: warning
         annotations:
           summary: Audit records are not being exported.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterauditexportfails
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterauditexportfails
 
       - alert: MusterAuditRecordsLost
         expr: time() - max by (job) (muster_audit_export_last_loss_timestamp_seconds > 0) < 24 * 3600
@@ -175,7 +175,7 @@ groups:
           severity: critical
         annotations:
           summary: Audit records were dropped before they could be exported.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterauditrecordslost
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterauditrecordslost
 
       - alert: MusterKeyNotExported
         expr: max by (job) (muster_key_export_due) == 1
@@ -184,7 +184,7 @@ groups:
           severity: warning
         annotations:
           summary: Backups need a cluster key that was not exported.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterkeynotexported
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterkeynotexported
 
       - alert: MusterCertificateExpires
         expr: muster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -193,7 +193,7 @@ groups:
           severity: warning
         annotations:
           summary: The {{ $labels.kind }} certificate that {{ $labels.instance }} reports expires within 14 days.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustercertificateexpires
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustercertificateexpires
 
       - alert: MusterMixedVersions
         expr: count by (job) (count by (job, version) (muster_build_info)) > 1
@@ -202,4 +202,4 @@ groups:
           severity: warning
         annotations:
           summary: The nodes have had different versions for an hour.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermixedversions
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermixedversions

@@ -3,7 +3,7 @@ rule_files:
   - alerts.yml
 
 tests:
-  - name: "MusterNodeDown: a restart is no alert, a dead node is"
+  - name: "MusterNodeDown: fires for a dead node, but not for a restart"
     interval: 1m
     input_series:
       - {series: 'up{job="muster",instance="n1"}', values: 1 0 1 1 0x10}
@@ -18,9 +18,9 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: n1}
             exp_annotations:
               summary: The node n1 does not respond.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternodedown
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternodedown
 
-  - name: "MusterNoLeader: an election is no alert, a lost majority is"
+  - name: "MusterNoLeader: fires for a lost majority, but not for an election"
     interval: 30s
     input_series:
       - {series: 'muster_cluster_has_leader{job="muster",instance="n1"}', values: 1 0 1 1 0x10}
@@ -33,9 +33,9 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: n1}
             exp_annotations:
               summary: The node n1 knows no leader, so it accepts no writes.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternoleader
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternoleader
 
-  - name: "MusterSeveralLeaders: scrapes around an election are no alert, a second cluster is"
+  - name: "MusterSeveralLeaders: fires for a second cluster, but not around an election"
     interval: 30s
     input_series:
       - {series: 'muster_cluster_is_leader{job="muster",instance="n1"}', values: 1 1 0 0 1x10}
@@ -48,7 +48,7 @@ tests:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
               summary: Several nodes lead, so they are separate clusters with different data.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterseveralleaders
 
   - name: "MusterMemberUnhealthy: it ignores a restart, and continues across an election"
     interval: 1m
@@ -63,7 +63,7 @@ tests:
           - exp_labels: {severity: critical, job: muster, member: n3}
             exp_annotations:
               summary: The member n3 does not work, so it does not count toward the majority.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermemberunhealthy
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermemberunhealthy
 
   - name: "MusterLogLinesDropped: it ends ten minutes after the last dropped line"
     interval: 1m
@@ -77,7 +77,7 @@ tests:
           - exp_labels: {severity: warning, job: muster, instance: n1}
             exp_annotations:
               summary: The node n1 drops log lines, because their destination is blocked.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterloglinesdropped
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterloglinesdropped
       - {eval_time: 15m, alertname: MusterLogLinesDropped, exp_alerts: []}
 
   - name: "MusterNoFailureTolerance: it goes on under another leader"
@@ -93,7 +93,7 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: The cluster stops if one more node fails.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternofailuretolerance
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musternofailuretolerance
 
   - name: "MusterFrequentElections: a rolling restart has three, the fourth is an alert"
     interval: 1m
@@ -107,9 +107,9 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: The cluster had more than 3 elections in 15 minutes.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterfrequentelections
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterfrequentelections
 
-  - name: "MusterRequestsFail: 0.5 % are no alert, 2 % are"
+  - name: "MusterRequestsFail: fires at 2%, but not at 0.5%"
     interval: 1m
     input_series:
       - {series: 'muster_http_requests_total{job="muster",instance="n1",group="hosts",class="2xx"}', values: 0+1000x40}
@@ -123,7 +123,7 @@ tests:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
               summary: More than 1 % of the requests fail.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterrequestsfail
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterrequestsfail
 
   - name: "MusterSlowDisk: one in ten is slow on n1, one in a thousand on n2"
     interval: 1m
@@ -142,7 +142,7 @@ tests:
           - exp_labels: {severity: warning, job: muster, instance: n1}
             exp_annotations:
               summary: The disk of n1 takes more than 0.5 s for some writes.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterslowdisk
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterslowdisk
 
   - name: "MusterDiskFillsUp: n1 has 20 hours left, n2 a week"
     interval: 5m
@@ -157,7 +157,7 @@ tests:
           - exp_labels: {severity: warning, job: muster, instance: n1}
             exp_annotations:
               summary: The disk of n1 will be full within a day.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterdiskfillsup
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterdiskfillsup
 
   - name: "MusterDiskFull: 3 % of a large disk are enough"
     interval: 1m
@@ -174,7 +174,7 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: n1}
             exp_annotations:
               summary: The disk of n1 is nearly full, and the node will stop.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterdiskfull
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterdiskfull
 
   - name: "MusterBusDown: the broker stops and starts again"
     interval: 1m
@@ -188,7 +188,7 @@ tests:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
               summary: The leader cannot reach agents, since the broker does not work.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbusdown
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbusdown
       - {eval_time: 6m, alertname: MusterBusDown, exp_alerts: []}
 
   - name: "MusterChangeOverdue: a change is due for ever longer"
@@ -203,9 +203,9 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: A connected agent has not begun a change for more than 5 minutes.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterchangeoverdue
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterchangeoverdue
 
-  - name: "MusterAgentsGone: a tenth is no alert, a fifth is, also under another leader"
+  - name: "MusterAgentsGone: fires for a fifth, even under a new leader, but not for a tenth"
     interval: 1m
     input_series:
       - {series: 'muster_agents{job="muster",instance="n1",state="online"}', values: 100x9 90x9 stale}
@@ -220,7 +220,7 @@ tests:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
               summary: A fifth of the agents, or more, have disconnected.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musteragentsgone
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musteragentsgone
 
   - name: "MusterAgentsGone: a cluster without agents"
     interval: 1m
@@ -230,7 +230,7 @@ tests:
     alert_rule_test:
       - {eval_time: 10m, alertname: MusterAgentsGone, exp_alerts: []}
 
-  - name: "MusterBackupFails: a retry that succeeds is no alert"
+  - name: "MusterBackupFails: does not fire if a retry succeeds"
     interval: 1m
     input_series:
       - {series: 'muster_backup_failing{job="muster",instance="n1",target="s3"}', values: 0 1 0 0 1x10}
@@ -242,7 +242,7 @@ tests:
           - exp_labels: {severity: warning, job: muster, instance: n1, target: s3}
             exp_annotations:
               summary: The s3 backup fails, as n1 reports.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackupfails
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbackupfails
 
   - name: "MusterBackupTooOld: the last one gets old"
     interval: 5m
@@ -258,7 +258,7 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: n1, target: local}
             exp_annotations:
               summary: No local backup has succeeded for 3 intervals, as n1 reports.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackuptooold
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbackuptooold
 
   - name: "MusterBackupTooOld: there never was one"
     interval: 5m
@@ -274,7 +274,7 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: n1, target: s3}
             exp_annotations:
               summary: No s3 backup has succeeded for 3 intervals, as n1 reports.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackuptooold
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterbackuptooold
 
   - name: "MusterAuditExportFails: uploads fail for a while, and later no batch is sent"
     interval: 5m
@@ -288,7 +288,7 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: Audit records are not being exported.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterauditexportfails
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterauditexportfails
       - {eval_time: 1h, alertname: MusterAuditExportFails, exp_alerts: []}
       - eval_time: 2h30m
         alertname: MusterAuditExportFails
@@ -296,7 +296,7 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: Audit records are not being exported.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterauditexportfails
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterauditexportfails
 
   - name: "MusterAuditRecordsLost: a loss after an hour"
     interval: 5m
@@ -310,9 +310,9 @@ tests:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
               summary: Audit records were dropped before they could be exported.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterauditrecordslost
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterauditrecordslost
 
-  - name: "MusterKeyNotExported: an export within an hour is no alert, and a new leader does not end it"
+  - name: "MusterKeyNotExported: fires after an hour without an export, even under a new leader"
     interval: 5m
     input_series:
       - {series: 'muster_key_export_due{job="muster",instance="n1"}', values: 1x5 0 1x5 stale}
@@ -325,7 +325,7 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: Backups need a cluster key that was not exported.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterkeynotexported
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterkeynotexported
 
   - name: "MusterCertificateExpires: 14 days and an hour are left at first"
     interval: 5m
@@ -340,7 +340,7 @@ tests:
           - exp_labels: {severity: warning, job: muster, instance: n1, kind: api}
             exp_annotations:
               summary: The api certificate that n1 reports expires within 14 days.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustercertificateexpires
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustercertificateexpires
 
   - name: "MusterMixedVersions: an upgrade stops halfway"
     interval: 5m
@@ -357,4 +357,4 @@ tests:
           - exp_labels: {severity: warning, job: muster}
             exp_annotations:
               summary: The nodes have had different versions for an hour.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#mustermixedversions
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#mustermixedversions

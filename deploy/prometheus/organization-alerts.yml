@@ -1,4 +1,4 @@
-# Example alerts for the members of an organization. Each has a runbook in docs/how-to/runbooks.md, and a test in organization-alerts_test.yml.
+# Example alerts for the members of an organization. Each has a runbook in docs/reference/runbooks.md, and a test in organization-alerts_test.yml.
 groups:
   - name: muster-organization
     rules:
@@ -9,7 +9,7 @@ groups:
           severity: warning
         annotations:
           summary: Hosts in {{ $labels.environment }} are offline.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsoffline
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsoffline
 
       - alert: MusterHostsDrifted
         expr: muster_hosts{status="drifted"} > 0
@@ -18,7 +18,7 @@ groups:
           severity: warning
         annotations:
           summary: Hosts in {{ $labels.environment }} have drifted.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsdrifted
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsdrifted
 
       - alert: MusterHostsFailed
         expr: muster_hosts{status="failed"} > 0
@@ -27,7 +27,7 @@ groups:
           severity: warning
         annotations:
           summary: Changes have failed on hosts in {{ $labels.environment }}.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsfailed
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsfailed
 
       - alert: MusterRolloutStopped
         expr: muster_rollouts{state="stopped"} > 0
@@ -36,7 +36,7 @@ groups:
           severity: warning
         annotations:
           summary: A rollout has stopped because hosts failed.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterrolloutstopped
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterrolloutstopped
 
       - alert: MusterQuotaNearlyUsed
         expr: muster_quota_used / (muster_quota_limit > 0) >= 0.9
@@ -45,4 +45,4 @@ groups:
           severity: warning
         annotations:
           summary: The organization uses 90 % or more of its quota for {{ $labels.resource }}.
-          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterquotanearlyused
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterquotanearlyused

@@ -17,7 +17,7 @@ tests:
           - exp_labels: {severity: warning, job: muster-acme, instance: muster.example.com, environment: Prod, status: offline}
             exp_annotations:
               summary: Hosts in Prod are offline.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsoffline
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsoffline
 
   - name: "MusterHostsDrifted: only the environment with such hosts"
     interval: 1m
@@ -33,7 +33,7 @@ tests:
           - exp_labels: {severity: warning, job: muster-acme, instance: muster.example.com, environment: Prod, status: drifted}
             exp_annotations:
               summary: Hosts in Prod have drifted.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsdrifted
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsdrifted
 
   - name: "MusterHostsFailed: only the environment with such hosts"
     interval: 1m
@@ -49,9 +49,9 @@ tests:
           - exp_labels: {severity: warning, job: muster-acme, instance: muster.example.com, environment: Prod, status: failed}
             exp_annotations:
               summary: Changes have failed on hosts in Prod.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterhostsfailed
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterhostsfailed
 
-  - name: "MusterRolloutStopped: a paused rollout is no alert"
+  - name: "MusterRolloutStopped: does not fire for a paused rollout"
     interval: 1m
     input_series:
       - {series: 'muster_rollouts{job="muster-acme",instance="muster.example.com",state="paused"}', values: 1x10}
@@ -64,9 +64,9 @@ tests:
           - exp_labels: {severity: warning, job: muster-acme, instance: muster.example.com, state: stopped}
             exp_annotations:
               summary: A rollout has stopped because hosts failed.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterrolloutstopped
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterrolloutstopped
 
-  - name: "MusterQuotaNearlyUsed: 89 % are no alert, 90 % are"
+  - name: "MusterQuotaNearlyUsed: fires at 90%, but not at 89%"
     interval: 1m
     input_series:
       - {series: 'muster_quota_used{job="muster-acme",instance="muster.example.com",resource="hosts"}', values: 89x19 90x20}
@@ -79,4 +79,4 @@ tests:
           - exp_labels: {severity: warning, job: muster-acme, instance: muster.example.com, resource: hosts}
             exp_annotations:
               summary: The organization uses 90 % or more of its quota for hosts.
-              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterquotanearlyused
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/reference/runbooks.md#musterquotanearlyused

@@ -1,4 +1,4 @@
-# Prometheus for the members of an organization. Replace the name acme, the address, and the file with the application key.
+# Prometheus for the members of an organization. Replace the name acme, the address, and the file with the API key.
 global:
   scrape_interval: 1m
   evaluation_interval: 1m

@@ -1,4 +1,4 @@
-description: Forwards the mail of root; needs examples/plugins/alias on the machine
+description: Forwards root's email; needs examples/plugins/alias on the machine
 parameters:
   - {key: operator, value: ops@example.org, schema: {type: string}}
 resources:

@@ -11,10 +11,14 @@ import (
 type Application struct {
 	UUID    string `json:"uuid"`
 	Version int    `json:"version"`
-	// Format is 2 if strings are templates and resources may have `when` and `each`; default 1
-	Format       int       `json:"format,omitempty"`
-	Name         string    `json:"name"`        // unique in the organization; required
-	Description  string    `json:"description"` // human-readable description
+	// Format is 1 for ComodIT's format, or 2 for Muster's, which adds templates in all strings and fields such as
+	// `when`, `each` and `content`. The default is 2 in YAML, and 1 in JSON.
+	Format int `json:"format,omitempty"`
+	// Name is the application's name, which is unique in the organization. YAML uses the file's name by default. It is
+	// required in JSON.
+	Name string `json:"name"`
+	// Description is a description of what the application does.
+	Description  string    `json:"description"`
 	Organization string    `json:"organization"`
 	Locked       bool      `json:"locked" readonly:"true"` // it cannot be changed
 	Packages     []Package `json:"packages"`               // packages to install
@@ -27,14 +31,18 @@ type Application struct {
 	Users        []UserResource  `json:"users"`        // users of the machine
 	Groups       []GroupResource `json:"groups"`       // groups of the machine
 	Repositories []Repository    `json:"repositories"` // sources of packages
-	// Entries is the list of resources of all other types, including plugins. They are applied in this order
-	Entries    []Entry     `json:"resources"`
-	Parameters []Parameter `json:"parameters" createonly:"muster app edit"` // settings that the templates use
-	// Handlers is the list of actions to run when a setting changes, or when the application is installed or uninstalled
+	// Entries is the list of resources of all other types, including plugins. Each item has a `collection`, a `name`
+	// and `attributes`. They are applied in this order.
+	Entries []Entry `json:"resources"`
+	// Parameters is the list of settings that the templates use.
+	Parameters []Parameter `json:"parameters" createonly:"muster app edit"`
+	// Handlers is the list of actions to run when a setting or resource changes, or when the application is installed
+	// or uninstalled.
 	Handlers []Handler `json:"handlers"`
-	// Compatibility is the list of operating systems that the application supports. Only format 2 enforces it
+	// Compatibility is the list of operating systems that the application supports. Other systems are refused, except
+	// in ComodIT's format.
 	Compatibility []Compatibility `json:"compatibility"`
-	// CopyOf is the library application that this one was copied from, with a digest of the copied version
+	// CopyOf is the library application that this one was copied from, with a digest of the copied version.
 	CopyOf string `json:"copyOf,omitempty"`
 	Handling
 	SiteMark

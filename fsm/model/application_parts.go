@@ -7,8 +7,10 @@ import "encoding/json"
 
 // Delimiter is the pair of markers around an interpolation in a template. The default is ${ and }.
 type Delimiter struct {
-	Start string `json:"start"` // text that starts an interpolation; default `${`
-	End   string `json:"end"`   // text that ends an interpolation; default `}`
+	// Start is the text that starts an interpolation. The default is `${`.
+	Start string `json:"start"`
+	// End is the text that ends an interpolation. The default is `}`.
+	End string `json:"end"`
 
 	preserved
 }
@@ -25,13 +27,19 @@ type Template struct {
 // File is a file that an application, platform or distribution provides. The files of platforms and distributions have
 // only a name and a delimiter (contract sections 3.4 and 3.5).
 type File struct {
-	UUID     string    `json:"uuid"`
-	Version  int       `json:"version"`
-	Name     string    `json:"name"`     // unique in the application; required
-	Path     string    `json:"path"`     // absolute path on the machine; required
-	Owner    string    `json:"owner"`    // name or number; default root for new files
-	Group    string    `json:"group"`    // name or number; default root for new files
-	Mode     string    `json:"mode"`     // octal digits as text, such as "644"; default 644 for new files
+	UUID    string `json:"uuid"`
+	Version int    `json:"version"`
+	// Name is the name that plans, drift reports and handlers use. YAML derives it from the path. It is required in
+	// JSON.
+	Name string `json:"name"`
+	// Path is the file's absolute path. It is required.
+	Path string `json:"path"`
+	// Owner is the owner's name or ID. A new file belongs to root by default.
+	Owner string `json:"owner"`
+	// Group is the group's name or ID. A new file belongs to root by default.
+	Group string `json:"group"`
+	// Mode is the octal mode. The default for a new file is 644.
+	Mode     string    `json:"mode"`
 	Template *Template `json:"template"` // how to render the content
 	// Delimiter is the pair of markers around interpolations in a platform's or distribution's file, which has no template
 	// field
@@ -39,18 +47,21 @@ type File struct {
 	Handling
 	Declaration
 
-	Content *string `json:"content,omitempty"`  // format 2: the template; it is stored as an upload, and not returned here
-	Literal bool    `json:"verbatim,omitempty"` // format 2: write the content as it is, not as a template; default false
+	// Content is the file's template. The API stores it separately, and returns it only on request.
+	Content *string `json:"content,omitempty"`
+	// Literal is whether to write the content unchanged instead of rendering it as a template.
+	Literal bool `json:"verbatim,omitempty"`
 
-	// Ensure is `present`, or `absent` to remove the file until the application is uninstalled (format 2); default present
+	// Ensure is `present`, or `absent` to remove the file until the application is uninstalled. The default is
+	// `present`.
 	Ensure string `json:"ensure,omitempty"`
-	// KeepContent is true to write the content only if the file is missing, and never compare it (format 2); default false
+	// KeepContent is whether to write the content only if the file is missing, and never compare it.
 	KeepContent bool `json:"keepContent,omitempty"`
-	// Validator is a program and its arguments that must accept new content before it is installed. %s stands for the file
-	// to check (format 2)
+	// Validator is a program and its arguments that must accept new content before it is installed. %s stands for the
+	// file to check.
 	Validator []string `json:"validate,omitempty"`
-	// Place is when the file is applied: `before-packages`, `before-files`, `before-services` or `after-services` (format
-	// 2); default before-services
+	// Place is when the file is applied: `before-packages`, `before-files`, `before-services` or `after-services`. The
+	// default is `before-services`.
 	Place Place `json:"place,omitempty"`
 
 	verbatim bool
@@ -65,23 +76,25 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 
 // Package is a package of an application.
 type Package struct {
-	Name string `json:"name"` // name of the package; required
-	// Names is the package's name for package managers that use a different one: `apt`, `dnf` (also for yum), `zypper`,
-	// `pacman`, `apk`
+	// Name is the package's name. It is required.
+	Name string `json:"name"`
+	// Names is the package's name for package managers that use a different one, by manager: `apt`, `dnf` (also for
+	// yum), `zypper`, `pacman` or `apk`.
 	Names map[string]string `json:"names,omitempty"`
-	// Ensure is `present`, `absent` or, in format 2, `latest` for the newest version in the machine's package index;
-	// default present
+	// Ensure is `present`, `absent`, or `latest` for the newest version in the host's package index. The default is
+	// `present`.
 	Ensure string `json:"ensure,omitempty"`
-	// Version is the version in the package manager's notation. Any other version is upgraded or downgraded; default any
+	// Version is the version in the package manager's notation. Any other version is upgraded or downgraded. By
+	// default, any version is accepted.
 	Version string `json:"version,omitempty"`
-	// Hold is true to exclude the package from system upgrades, or false to include it; default left as it is
+	// Hold is whether to exclude the package from system upgrades. By default, an existing hold is left unchanged.
 	Hold *bool `json:"hold,omitempty"`
 
-	// Recommends is whether apt, dnf or zypper also installs recommended packages (format 2); default as the machine is
-	// set up
+	// Recommends is whether apt, dnf or zypper also installs recommended packages. By default, the host's configuration
+	// decides.
 	Recommends *bool `json:"recommends,omitempty"`
 	// Repository is the release that apt prefers, the repositories that dnf also enables, or the repository that zypper
-	// installs from (format 2)
+	// installs from.
 	Repository string `json:"repository,omitempty"`
 	Handling
 	Declaration
@@ -91,12 +104,13 @@ type Package struct {
 
 // Service is a service of an application.
 type Service struct {
-	// Name is the name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
-	Name    string `json:"name"`
-	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
+	// Name is the name of the systemd unit, with or without .service, or of the script in /etc/init.d. It is required.
+	Name string `json:"name"`
+	// Enabled is whether the service runs now and starts at boot. With null, the service is left unchanged. The default
+	// is true in YAML, and null in JSON.
+	Enabled *bool `json:"enabled"`
 
-	// Running is whether the service runs now. If it is set, enabled only controls starting at boot (format 2); default as
-	// enabled
+	// Running is whether the service runs now. If it is set, `enabled` only controls starting at boot.
 	Running *bool `json:"running,omitempty"`
 	Handling
 	Declaration
@@ -106,17 +120,23 @@ type Service struct {
 
 // Directory is a directory of an application.
 type Directory struct {
-	Name  string `json:"name"`  // unique in the application; required
-	Path  string `json:"path"`  // absolute path on the machine; required
-	Owner string `json:"owner"` // name or number; default root for new directories
-	Group string `json:"group"` // name or number; default root for new directories
-	Mode  string `json:"mode"`  // octal digits as text, such as "755"; default 755 for new directories
+	// Name is the name that plans, drift reports and handlers use. YAML derives it from the path. It is required in
+	// JSON.
+	Name string `json:"name"`
+	// Path is the directory's absolute path. It is required.
+	Path string `json:"path"`
+	// Owner is the owner's name or ID. A new directory belongs to root by default.
+	Owner string `json:"owner"`
+	// Group is the group's name or ID. A new directory belongs to root by default.
+	Group string `json:"group"`
+	// Mode is the octal mode. The default for a new directory is 755.
+	Mode string `json:"mode"`
 
-	// Ensure is `present`, or `absent` to remove the directory until the application is uninstalled (format 2); default
-	// present
+	// Ensure is `present`, or `absent` to remove the directory until the application is uninstalled. The default is
+	// `present`.
 	Ensure string `json:"ensure,omitempty"`
-	// Place is when the directory is applied: `before-packages`, `before-files`, `before-services` or `after-services`
-	// (format 2); default before-services
+	// Place is when the directory is applied: `before-packages`, `before-files`, `before-services` or `after-services`.
+	// The default is `before-services`.
 	Place Place `json:"place,omitempty"`
 	Handling
 	Declaration
@@ -126,20 +146,32 @@ type Directory struct {
 
 // UserResource is a user of the machine that an application declares.
 type UserResource struct {
-	Name       string   `json:"name"`       // login name; required
-	Password   string   `json:"password"`   // hash of the password, as in shadow(5)
-	LoginGroup string   `json:"loginGroup"` // name or number of the primary group; default chosen by the machine
-	Groups     []string `json:"groups"`     // names of additional groups
-	UID        *int     `json:"uid"`        // number; default chosen by the machine
-	GID        *int     `json:"gid"`        // number of the primary group, if loginGroup is empty
-	Home       string   `json:"home"`       // absolute path of the home directory; default chosen by the machine
-	FullName   string   `json:"fullName"`   // the user's full name
-	Shell      string   `json:"shell"`      // path of the login shell; default chosen by the machine
-	System     bool     `json:"system"`     // create a system user; default false
-	// CreateHome is whether to create the home directory, and to move it when home changes; default true, unless system
+	// Name is the login name. It is required.
+	Name string `json:"name"`
+	// Password is the password hash, as in shadow(5).
+	Password string `json:"password"`
+	// LoginGroup is the name or ID of the primary group. By default, the host chooses it.
+	LoginGroup string `json:"loginGroup"`
+	// Groups is the list of additional groups.
+	Groups []string `json:"groups"`
+	// UID is the user ID. By default, the host chooses it.
+	UID *int `json:"uid"`
+	// GID is the ID of the primary group, if `loginGroup` is empty.
+	GID *int `json:"gid"`
+	// Home is the absolute path of the home directory. By default, the host chooses it.
+	Home string `json:"home"`
+	// FullName is the user's full name.
+	FullName string `json:"fullName"`
+	// Shell is the path of the login shell. By default, the host chooses it.
+	Shell string `json:"shell"`
+	// System is whether to create a system user.
+	System bool `json:"system"`
+	// CreateHome is whether to create the home directory, and to move it when `home` changes. The default is true,
+	// except for system users.
 	CreateHome *bool `json:"createHome"`
 
-	// Ensure is `present`, or `absent` to remove the user until the application is uninstalled (format 2); default present
+	// Ensure is `present`, or `absent` to remove the user until the application is uninstalled. The default is
+	// `present`.
 	Ensure string `json:"ensure,omitempty"`
 	Handling
 	Declaration
@@ -149,11 +181,13 @@ type UserResource struct {
 
 // GroupResource is a group of the machine that an application declares.
 type GroupResource struct {
-	Name string `json:"name"` // name of the group; required
-	GID  *int   `json:"gid"`  // number; default chosen by the machine
+	// Name is the group's name. It is required.
+	Name string `json:"name"`
+	// GID is the group ID. By default, the host chooses it.
+	GID *int `json:"gid"`
 
-	// Ensure is `present`, or `absent` to remove the group until the application is uninstalled (format 2); default
-	// present
+	// Ensure is `present`, or `absent` to remove the group until the application is uninstalled. The default is
+	// `present`.
 	Ensure string `json:"ensure,omitempty"`
 	Handling
 	Declaration
@@ -163,13 +197,15 @@ type GroupResource struct {
 
 // Repository is a package repository of an application.
 type Repository struct {
-	Name string `json:"name"` // unique in the application; required
-	// Location is a URL or, for apt, "URL SUITE COMPONENT..." as in sources.list(5), optionally preceded by options in
-	// square brackets; required
-	Location   string   `json:"location"`
-	Components []string `json:"components"` // components to use in addition to the ones in location
-	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`. Other
-	// machines skip it; default all
+	// Name is the repository's name, which also names its file on the host. It is required.
+	Name string `json:"name"`
+	// Location is a URL or, for apt, "URL SUITE COMPONENT..." as in sources.list(5). Options in square brackets can
+	// precede it. It is required.
+	Location string `json:"location"`
+	// Components is a list of components to use in addition to the ones in `location`.
+	Components []string `json:"components"`
+	// Managers is the list of package managers that use the repository: `apt`, `dnf`, `zypper`, `pacman` or `apk`.
+	// Other hosts skip it. The default is all of them.
 	Managers []string `json:"managers,omitempty"`
 	Handling
 	Declaration
@@ -179,12 +215,11 @@ type Repository struct {
 
 // Action is one step of a handler.
 type Action struct {
-	// Action is `update`, `execute`, `restart` or `reload`. The last two don't start a service that should be stopped;
-	// required
+	// Action is `update`, `execute`, `restart` or `reload`. The last two don't start a service that should be stopped.
+	// It is required.
 	Action string `json:"action"`
-	// Resource is the target: `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and
-	// `resource://COLLECTION/NAME` for update, `resource://commands/NAME` also for execute, `service://NAME` for update,
-	// restart and reload; required
+	// Resource is the target, such as `service://NAME`, `file://NAME`, `tree://NAME` or `resource://TYPE/NAME`. You can
+	// execute only files and commands, and restart or reload only services. It is required.
 	Resource string `json:"resource"`
 
 	preserved
@@ -193,32 +228,40 @@ type Action struct {
 // Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and
 // _uninstall.
 type Handler struct {
-	Name string `json:"name"` // needed to run it by hand with `muster app run-handler`
-	// On is the list of triggers: setting keys, `_install` and `_uninstall`. Format 2 also accepts `file://NAME`,
-	// `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`
+	// Name is the name with which `muster app run-handler` runs the handler.
+	Name string `json:"name"`
+	// On is the list of triggers: setting keys, `_install`, `_uninstall`, or resources such as `file://NAME`,
+	// `tree://NAME`, `package://NAME` and `resource://TYPE/NAME`.
 	On []string `json:"on"`
-	Do []Action `json:"do"` // actions, done in this order
+	// Do is the list of actions, which run in this order.
+	Do []Action `json:"do"`
 
-	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
+	// Risky is whether to undo the change if the host stops working after these actions.
+	Risky *Risky `json:"risky,omitempty"`
 
-	When json.RawMessage `json:"when,omitempty"` // format 2: the handler is declared only if this is true
+	// When is a condition. The handler is declared only if it is true.
+	When json.RawMessage `json:"when,omitempty"`
 
 	preserved
 }
 
 // Parameter declares a setting of an application, with its default and schema.
 type Parameter struct {
-	UUID        string          `json:"uuid"`
-	Version     int             `json:"version"`
-	Name        string          `json:"name"`        // unique in the application; required
-	Description string          `json:"description"` // human-readable description
-	Key         string          `json:"key"`         // key of the setting; required
-	Value       json.RawMessage `json:"value"`       // value to use if there is no setting; default none
-	// Schema is the JSON schema of valid values. With `secret: true`, the value is hidden from users who may not see
-	// secrets
+	UUID    string `json:"uuid"`
+	Version int    `json:"version"`
+	// Name is a name that is unique in the application. YAML uses the key by default. It is required in JSON.
+	Name string `json:"name"`
+	// Description is a description of what the setting does.
+	Description string `json:"description"`
+	// Key is the setting's key. It is required.
+	Key string `json:"key"`
+	// Value is the default value, which applies if no setting has the key.
+	Value json.RawMessage `json:"value"`
+	// Schema is the JSON Schema of valid values. With `secret: true`, the value is hidden from users who may not see
+	// secrets.
 	Schema json.RawMessage `json:"schema"`
-	// Generate is the length of a random secret of letters and digits, which is generated for each host that has no
-	// setting (format 2)
+	// Generate is the length of a random secret of letters and digits, which Muster generates for each host that has no
+	// setting.
 	Generate int `json:"generate"`
 
 	preserved
@@ -232,8 +275,10 @@ func (p Parameter) MarshalJSON() ([]byte, error) { return marshalPreserved(&p, n
 
 // Compatibility names an operating system that an application is made for.
 type Compatibility struct {
-	Type    string `json:"type"`    // operating system
-	Version string `json:"version"` // version of the operating system
+	// Type is the value of the fact `os`, such as debian.
+	Type string `json:"type"`
+	// Version is the value of the fact `osVersion`, or its first numbers. By default, any version is accepted.
+	Version string `json:"version"`
 
 	preserved
 }

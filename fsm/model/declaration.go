@@ -14,8 +14,9 @@ const Format2 = 2
 // Declaration controls on which hosts, and how many times, a format 2 application declares a resource. Expand evaluates
 // and removes both fields.
 type Declaration struct {
-	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this is true
-	// Each is a list or an object. The resource is declared once for each `item` in it (format 2)
+	// When is a condition. The resource is declared only if it is true.
+	When json.RawMessage `json:"when,omitempty"`
+	// Each is a list or an object. The resource is declared once for each `item` in it.
 	Each json.RawMessage `json:"each,omitempty"`
 
 	binding Binding

@@ -19,17 +19,20 @@ import (
 // Entry is an element of an application's "resources" list, which holds the resources of plugins and of all types that
 // don't have a list of their own.
 type Entry struct {
-	// Collection is the resource type as shown by `muster app schema`, or `plugin.NAME`; required
+	// Collection is the resource type as shown by `muster app schema`, or `plugin.NAME`. It is required.
 	Collection string `json:"collection"`
-	Name       string `json:"name"` // unique among the application's resources of the collection; required
-	// Attributes is the object of attributes described by `muster app schema`. Its strings are templates
+	// Name is the name that plans, drift reports and handlers use. YAML derives it from the attributes, unless it
+	// appears on the host. It is required in JSON.
+	Name string `json:"name"`
+	// Attributes is the object of attributes that `muster app schema` describes. Its strings are templates.
 	Attributes json.RawMessage `json:"attributes"`
-	Verbatim   bool            `json:"verbatim"` // use the strings as they are, not as templates; default false
-	// Place is when the resource is applied: `before-packages`, `before-files`, `before-services` or `after-services`;
-	// default by collection
+	// Verbatim is whether to use the strings unchanged instead of rendering them as templates.
+	Verbatim bool `json:"verbatim"`
+	// Place is when the resource is applied: `before-packages`, `before-files`, `before-services` or `after-services`.
+	// The default depends on the type.
 	Place Place `json:"place"`
-	// Restart is whether to restart the application's services when the resource changes; default true for lines, blocks,
-	// ini, links, archives and git
+	// Restart is whether to restart the application's services when the resource changes. The default is true only for
+	// `lines`, `blocks`, `ini`, `links`, `archives` and `git`.
 	Restart *bool `json:"restart"`
 	Handling
 	Declaration

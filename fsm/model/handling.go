@@ -23,13 +23,14 @@ const (
 // DriftRule configures how the agent responds to drift. It can be set on a resource, application, host, environment or
 // organization. Each unset field is inherited from the next level in that list.
 type DriftRule struct {
-	// Drift is `report`, `enforce`, or `report-only`, which overrides enforce at all levels; default inherited, else
-	// report
+	// Drift is the drift mode: `report`, `enforce`, or `report-only`, which overrides `enforce` at all levels. By
+	// default, it is inherited, or else `report`.
 	Drift DriftMode `json:"drift,omitempty"`
-	// DriftAttempts is the number of consecutive corrections after which the agent gives up; default inherited, else 5
+	// DriftAttempts is the number of consecutive corrections after which the agent gives up. By default, it is
+	// inherited, or else 5.
 	DriftAttempts int `json:"driftAttempts,omitempty"`
-	// DriftWait is the number of seconds between the first two corrections. The wait doubles after each correction;
-	// default inherited, else 5
+	// DriftWait is the number of seconds between the first two corrections. The wait doubles after each correction. By
+	// default, it is inherited, or else 5.
 	DriftWait int `json:"driftWait,omitempty"`
 }
 
@@ -52,7 +53,8 @@ func (r DriftRule) CheckDrift() error {
 // Handling holds the options that control how the agent treats an application or one of its resources.
 type Handling struct {
 	DriftRule
-	Risky *Risky `json:"risky,omitempty"` // undo a change unless the machine still works after it
+	// Risky is whether to undo a change if the host stops working after it.
+	Risky *Risky `json:"risky,omitempty"`
 }
 
 // Handled implements Resource.

@@ -20,9 +20,13 @@ const (
 // Risky marks a change as risky. The agent undoes such a change unless it can still reach the bus and the check passes
 // afterward. Use `true` for the defaults, or `false` to turn off an inherited mark.
 type Risky struct {
-	Timeout int      `json:"timeout,omitempty"` // seconds for the check and the bus, from 5 to 3600; default 60
-	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it exits with status 0
-	// Undo is a program and its arguments that reverts what scripts did. It runs after the resources have been restored
+	// Timeout is the number of seconds in which the check must pass and the agent must reconnect, from 5 to 3600. The
+	// default is 60.
+	Timeout int `json:"timeout,omitempty"`
+	// Check is a program and its arguments. It is repeated until it exits with status 0.
+	Check []string `json:"check,omitempty"`
+	// Undo is a program and its arguments that reverts what scripts did. It runs after the resources have been
+	// restored.
 	Undo []string `json:"undo,omitempty"`
 	Off  bool     `json:"-"`
 }

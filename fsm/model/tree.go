@@ -15,20 +15,28 @@ import (
 // Tree is a directory and everything in it, uploaded as a whole. Hosts receive its entries as ordinary files and
 // directories, which are named TREE/PATH.
 type Tree struct {
-	Name  string `json:"name"`  // unique among the trees and directories of the application; required
-	Path  string `json:"path"`  // absolute path of the top directory on the machine; required
-	Owner string `json:"owner"` // name or number, for everything in it; default root for new files
-	Group string `json:"group"` // name or number, for everything in it; default root for new files
-	// Mode is the mode of all files, such as "640". Executable files would then get 750; default as uploaded
-	Mode          string `json:"mode"`
-	DirectoryMode string `json:"directoryMode"` // mode of all directories, such as "750"; default as uploaded
-	// Templates is the list of patterns for the files to render, such as `*.conf` (in any directory) or `etc/*.ini`;
-	// default none
-	Templates []string   `json:"templates"`
-	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in the templates
+	// Name is the name of the tree. YAML derives it from the path. It is required in JSON.
+	Name string `json:"name"`
+	// Path is the absolute path of the top directory. It is required.
+	Path string `json:"path"`
+	// Owner is the owner's name or ID, for everything in the tree. New files belong to root by default.
+	Owner string `json:"owner"`
+	// Group is the group's name or ID, for everything in the tree. New files belong to root by default.
+	Group string `json:"group"`
+	// Mode is the octal mode of all files. With 640, executable files get 750. By default, files keep their uploaded
+	// modes.
+	Mode string `json:"mode"`
+	// DirectoryMode is the octal mode of all directories. By default, they keep their uploaded modes.
+	DirectoryMode string `json:"directoryMode"`
+	// Templates is the list of patterns for the files to render, such as `*.conf` (in any directory) or `etc/*.ini`.
+	// Other files are copied unchanged.
+	Templates []string `json:"templates"`
+	// Delimiter is the pair of markers around interpolations in the templates.
+	Delimiter *Delimiter `json:"delimiter"`
 	Handling
 
-	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this is true
+	// When is a condition. The resource is declared only if it is true.
+	When json.RawMessage `json:"when,omitempty"`
 
 	entries     []TreeEntry
 	directories []Directory

@@ -31,9 +31,9 @@ type Firewall struct {
 
 // FirewallPolicy has the default action for each direction.
 type FirewallPolicy struct {
-	Input   string `json:"input,omitempty" enum:"accept,drop,reject"`   // for connections to the machine
-	Output  string `json:"output,omitempty" enum:"accept,drop,reject"`  // for connections from the machine
-	Forward string `json:"forward,omitempty" enum:"accept,drop,reject"` // for connections that it routes
+	Input   string `json:"input,omitempty" enum:"accept,drop,reject"`   // the policy for inbound connections.
+	Output  string `json:"output,omitempty" enum:"accept,drop,reject"`  // the policy for outbound connections.
+	Forward string `json:"forward,omitempty" enum:"accept,drop,reject"` // the policy for routed connections.
 }
 
 // FirewallRule decides what happens to new connections that match all of its attributes.

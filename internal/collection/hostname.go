@@ -4,7 +4,8 @@ import "errors"
 
 // Hostname is the name of the machine, now and after a boot.
 type Hostname struct {
-	Name string `json:"name"` // short or fully qualified
+	// Name is the short or fully qualified host name.
+	Name string `json:"name"`
 }
 
 func hostname() Definition {

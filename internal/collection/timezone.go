@@ -4,7 +4,8 @@ import "errors"
 
 // Timezone is the time zone of the machine.
 type Timezone struct {
-	Zone string `json:"zone"` // a name in /usr/share/zoneinfo
+	// Zone is the name of a time zone in /usr/share/zoneinfo.
+	Zone string `json:"zone"`
 }
 
 func timezone() Definition {

@@ -3,7 +3,7 @@
 // Shares enforce them. The package calls whoever is being limited a party.
 package limits
 
-// Limits holds the limits of one node. docs/reference/cluster.md lists them for operators.
+// Limits holds the limits of one node. docs/reference/limits.md is generated from the comments of its fields.
 //
 // A limit marked "shared" is divided as Shares describes: each party may use only as much as remains free.
 type Limits struct {
@@ -26,7 +26,7 @@ type Limits struct {
 	Requests int
 	// Watches limits a user's or key's event streams and other requests that wait for changes.
 	Watches int
-	// RequestsWaiting limits how many of an organization's requests may queue for each of the limits above.
+	// RequestsWaiting limits how many of an organization's requests may queue for each concurrency limit.
 	RequestsWaiting int
 	// APIConnections limits the open connections from an address that is not a trusted proxy.
 	APIConnections int
@@ -43,43 +43,76 @@ type Limits struct {
 	PasswordsWaiting int
 
 	// Webhooks and notification channels.
-	Deliveries        int // concurrent deliveries
-	DeliveriesAtOnce  int // concurrent deliveries per organization
-	DeliveriesWaiting int // queued deliveries per organization
-	WebhookRuns       int // concurrent runs that a caller waits for, per organization
+
+	// Deliveries limits concurrent deliveries to webhooks and notification channels.
+	Deliveries int
+	// DeliveriesAtOnce limits an organization's concurrent deliveries.
+	DeliveriesAtOnce int
+	// DeliveriesWaiting limits an organization's queued deliveries.
+	DeliveriesWaiting int
+	// WebhookRuns limits an organization's concurrent webhook runs that a caller waits for.
+	WebhookRuns int
 
 	// The embedded broker.
-	Connections         int // logged-in connections; shared among organizations
-	ConnectionsPerAgent int // logged-in connections per agent
-	ConnectionsPerToken int // connections of machines that enroll with one token
+
+	// Connections limits the connections of agents that have logged in. It is shared among organizations.
+	Connections int
+	// ConnectionsPerAgent limits one agent's connections.
+	ConnectionsPerAgent int
+	// ConnectionsPerToken limits the connections of machines that enroll with one token.
+	ConnectionsPerToken int
 	// SilentConnections limits connections that have not logged in yet. It is shared among addresses, and an address that
 	// exceeds its share loses its oldest connection. The same number may queue for login.
-	SilentConnections   int
-	LoginsPerSecond     float64 // logins started; organizations take turns, as do the addresses within each
-	LoginsPerUser       float64 // logins per second by one user from one address
-	Channels            int     // channels per connection
-	QueuesPerConnection int     // queues that an enrolling machine may declare
-	ConsumersPerQueue   int     // consumers of an agent's queue
-	UnackedMessages     int     // unacknowledged messages per channel of an agent
-	MessageBytes        int     // size of one message
-	QueueBytes          int     // total size of the messages to one agent, including unacknowledged ones
-	BrokerBytes         int     // total size of the messages from agents, and separately to agents; shared
+	SilentConnections int
+	// LoginsPerSecond limits how many agent logins start per second. Organizations take turns, as do the addresses
+	// within each.
+	LoginsPerSecond float64
+	// LoginsPerUser limits the logins per second of one agent or token from one address.
+	LoginsPerUser float64
+	// Channels limits the AMQP channels of a connection.
+	Channels int
+	// QueuesPerConnection limits the queues that an enrolling machine may declare.
+	QueuesPerConnection int
+	// ConsumersPerQueue limits the consumers of an agent's queue.
+	ConsumersPerQueue int
+	// UnackedMessages limits the unacknowledged messages on an agent's channel.
+	UnackedMessages int
+	// MessageBytes limits the size of one message.
+	MessageBytes int
+	// QueueBytes limits the total size of the messages to one agent, including unacknowledged ones.
+	QueueBytes int
+	// BrokerBytes limits the total size of the messages from agents, and separately to agents. It is shared among
+	// organizations and their agents.
+	BrokerBytes int
 
 	// What one agent or token may send. The broker stops reading from a sender that exceeds these rates, and the leader
 	// drops the excess.
-	MessagesPerSecond   float64
-	BytesPerSecond      int
+
+	// MessagesPerSecond limits one agent's messages per second.
+	MessagesPerSecond float64
+	// BytesPerSecond limits one agent's data per second.
+	BytesPerSecond int
+	// HeartbeatsPerSecond limits one agent's heartbeats per second.
 	HeartbeatsPerSecond float64
 
 	// Streams to agents that callers on this node have open or are opening.
-	Streams         int // shared among organizations
-	StreamsPerAgent int // a hypervisor needs one for each console that is recorded
+
+	// Streams limits the streams to agents, for sessions and hypervisors. It is shared among organizations.
+	Streams int
+	// StreamsPerAgent limits the streams to one agent. A hypervisor needs one for each console that is recorded.
+	StreamsPerAgent int
 
 	// The leader.
-	FetchedMessages  int // agent messages waiting to be recorded; shared among organizations and their agents
-	Queries          int // unanswered queries to agents for files and states; shared among organizations
-	ComplianceErrors int // compliance errors per host
-	ComplianceBytes  int // total size of the states in a host's compliance errors
+
+	// FetchedMessages limits the agent messages that wait for the leader to record them. It is shared among
+	// organizations and their agents.
+	FetchedMessages int
+	// Queries limits the unanswered queries to agents for files and states. It is shared among organizations.
+	Queries int
+	// ComplianceErrors limits the drifted resources that are listed for one host.
+	ComplianceErrors int
+	// ComplianceBytes limits the total size of the states in a host's drift reports.
+	ComplianceBytes int
 }
 
 // Default returns the limits that suit an ordinary node. The fields of Limits document each limit's unit and scope.

@@ -3,8 +3,6 @@ package limits_test
 import (
 	"context"
 	"errors"
-	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -138,21 +136,6 @@ func TestRates(t *testing.T) {
 			t.Errorf("after the wait: %s", w)
 		}
 	})
-}
-
-// TestLimitsAreDocumented checks that the table for operators names each field.
-func TestLimitsAreDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/reference/cluster.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	fields := reflect.TypeFor[limits.Limits]()
-	for i := range fields.NumField() {
-		if name := fields.Field(i).Name; !strings.Contains(string(doc), "\n| `"+name+"` | ") {
-			t.Errorf("docs/reference/cluster.md does not document the limit %s", name)
-		}
-	}
 }
 
 func TestSharesLeaveSomethingForOthers(t *testing.T) {

@@ -22,11 +22,11 @@
 #     attributes: {module: community.postgresql.postgresql_user, user: postgres, args: {name: reader, password: "${reader_password}"}}
 # ```
 #
-# * A module is found among Python's packages, or in `/usr/share/ansible/collections`. Short names are those of `ansible.builtin`.
+# * A module is found among Python's packages, or in `/usr/share/ansible/collections`. Short names refer to `ansible.builtin`.
 # * A module without check mode fails, and so does one whose check always reports a change, like `pip` with `extra_args`. Use the
 #   collection [`commands`](../collections/commands.md) there.
 # * Modules that need Ansible's controller fail: use Muster's `files` for `template` and `copy`, and `packages` for `package`.
-# * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, give the module `state: absent`.
+# * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, set `state: absent`.
 # * Who may set `ansible_tasks` can do anything on the machine.
 description: Makes any installed module of Ansible a resource that is watched for drift
 compatibility: [{type: debian, version: "12"}]
@@ -44,10 +44,10 @@ parameters:
           name: {type: string, pattern: '^\w[\w .-]*$', description: for tasks and drift}
           module: {type: string, pattern: '^(\w+\.\w+\.)?\w+$', description: name of the module}
           args: {type: object, description: its arguments; Jinja is not evaluated}
-          secrets: {type: object, additionalProperties: {type: string, secret: true}, description: further arguments that are secret}
+          secrets: {type: object, additionalProperties: {type: string, secret: true}, description: additional secret arguments}
           user: {type: string, default: root, description: who runs it}
   - key: ansible_packages
-    description: further packages, with collections or with the libraries that modules need
+    description: additional packages, with collections or with the libraries that modules need
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z0-9][a-z0-9.+-]+$'}}
   - key: ansible_interval

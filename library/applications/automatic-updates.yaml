@@ -6,18 +6,18 @@
 #   automatic_updates_reboot_time: "04:30"
 # ```
 #
-# Without settings, Debian's security updates are installed every morning, and the machine never reboots by itself. Updated services
+# Without settings, Debian's security updates are installed every morning, and the machine never reboots automatically. Updated services
 # restart. `unattended-upgrade --dry-run -v` on the machine shows what would happen, and `/var/log/unattended-upgrades` what did.
 # The test does not reboot and sends no mail: it shows only that apt has these options.
 description: Installs security updates every day, with unattended-upgrades
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: automatic_updates_scope
-    description: "`security` updates, also the `stable` updates of this release, or those of `all` sources"
+    description: "which updates to install: `security` updates, also this release's `stable` updates, or updates from `all` sources"
     value: security
     schema: {enum: [security, stable, all]}
   - key: automatic_updates_origins
-    description: further sources, as patterns such as `origin=Docker` or `site=packages.example.org`; `apt-cache policy` shows the values
+    description: additional sources, as patterns such as `origin=Docker` or `site=packages.example.org`; `apt-cache policy` shows the values
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z]+=[^"\x00-\x1f]+$'}}
   - key: automatic_updates_excluded
@@ -29,7 +29,7 @@ parameters:
     value: "06:00"
     schema: {type: string, pattern: '^[\w*][\w *:,./~+-]*$'}
   - key: automatic_updates_random_delay
-    description: most minutes that a machine waits, so that not all update at once
+    description: maximum random delay in minutes, so that hosts don't all update at the same time
     value: 60
     schema: {type: integer, minimum: 0}
   - key: automatic_updates_reboot

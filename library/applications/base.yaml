@@ -14,7 +14,7 @@
 #   there before stays.
 # * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
-# * The test's guest may not set the clock, so the test shows only that chrony runs and asks the stated servers.
+# * The test's guest may not set the clock, so the test shows only that chrony runs and queries the configured servers.
 description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronization and packages
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -36,7 +36,7 @@ parameters:
             description: whether the user may run everything as root without a password, with the user's password, or not through this rule
           full_name: {type: string, description: for people}
           shell: {type: string, pattern: '^/[\w./-]+$', default: /bin/bash, description: login shell}
-          groups: {type: array, items: {type: string}, description: "all further groups; if it is empty, the groups stay as they are"}
+          groups: {type: array, items: {type: string}, description: "all additional groups; an empty list leaves the groups unchanged"}
           uid: {type: integer, minimum: 1, description: number of the account; the machine chooses one by default}
   - key: base_passwords
     description: hashes of passwords by login name, as `openssl passwd -6` prints them; a new account without one has no password
@@ -51,7 +51,7 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z_][a-z0-9_.-]{0,31}$'}}
   - key: base_sudo_rules
-    description: 'further rules of sudoers(5) by name, such as `{deploy: "deploy ALL=(root) NOPASSWD: /usr/bin/true"}`'
+    description: 'additional sudoers(5) rules by name, such as `{deploy: "deploy ALL=(root) NOPASSWD: /usr/bin/true"}`'
     value: {}
     schema: {type: object, propertyNames: {pattern: '^[\w-]+$'}, additionalProperties: {type: string}}
   - key: base_removed_users
@@ -79,7 +79,7 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^[0-9a-fA-F:.]+(/\d+)?$'}}
   - key: base_packages
-    description: further packages
+    description: additional packages
     value: []
     schema: {type: array, items: {type: string}}
   - key: base_removed_packages

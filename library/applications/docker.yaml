@@ -11,7 +11,7 @@
 # * **Published ports pass the [firewall](firewall.md).** With `docker_publish_address: 127.0.0.1`, a container on the default network is
 #   reachable from outside only if you publish it on another address.
 # * `/etc/docker/daemon.json` is written before the first start, so Docker never takes a network that you use elsewhere. A change restarts
-#   the daemon, and is [undone](../../explanation/risky-changes.md) if it does not start or the agent is cut off.
+#   the daemon, and is [undone](../applications.md#risky-changes) if it does not start or the agent is cut off.
 # * Uninstalling keeps images, containers and volumes. Stop the containers first, or they run on.
 # * The test's guest has no control groups to give away, so the test creates images, networks and containers, but starts no container.
 description: The Docker engine, with rotated logs and containers that survive its restarts
@@ -69,7 +69,7 @@ parameters:
     value: []
     schema: {type: array, items: {type: string}}
   - key: docker_options
-    description: further keys of `daemon.json`, which override those above
+    description: additional `daemon.json` keys, which override the settings above
     value: {}
     schema: {type: object}
   - key: docker_proxy
@@ -109,17 +109,17 @@ files:
       - "%s"
     risky: {timeout: 300}
     content: |
-      <#assign stated = {
+      <#assign configured = {
         'data-root': docker_data_root, 'live-restore': docker_live_restore, 'log-driver': docker_log_driver, 'log-opts': docker_log_options,
         'ip': docker_publish_address, 'bip': docker_bridge_address, 'default-address-pools': docker_address_pools,
         'registry-mirrors': docker_registry_mirrors, 'insecure-registries': docker_insecure_registries
       } + docker_options>
       {
-      <#list stated?keys?filter(key -> stated[key]?has_content) as key>
-        ${key?to_json}: ${stated[key]?to_json}<#sep>,</#sep>
+      <#list configured?keys?filter(key -> configured[key]?has_content) as key>
+        ${key?to_json}: ${configured[key]?to_json}<#sep>,</#sep>
       </#list>
       }
-  # The unit names a file that only root can read, since systemd shows Environment= to every user.
+  # The unit names a file that only root can read, because systemd shows Environment= to every user.
   - name: unit
     path: /etc/systemd/system/docker.service.d/muster.conf
     place: before-packages

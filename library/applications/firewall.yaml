@@ -12,7 +12,7 @@
 # * The rules are one set of the [collection `firewall`](../collections/firewall.md), so other applications can open their own ports.
 #   The tables of Docker and fail2ban stay. Do not enable `nftables.service`: Debian's configuration for it deletes all tables.
 # * **Ports that Docker publishes are not closed by this application.** Publish them on one address, or see `docker_publish_address`.
-# * A change that cuts the agent off is [undone](../../explanation/risky-changes.md). One that would close all ports of sshd is refused.
+# * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports of sshd is refused.
 # * A list of sources may be a setting that selects hosts.
 description: Closes all incoming ports but SSH and those that you list, with nftables
 compatibility: [{type: debian, version: "12"}]
@@ -50,7 +50,7 @@ parameters:
     value: true
     schema: {type: boolean}
   - key: firewall_rules
-    description: further rules
+    description: additional rules
     value: []
     schema:
       type: array

@@ -15,7 +15,7 @@
 # `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
 # HAProxy takes it. The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
 #
-# The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
+# The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -79,7 +79,7 @@ parameters:
     value: ""
     schema: {type: string}
   - key: haproxy_key
-    description: private key of the certificate, as PEM; set it first, or both in one write
+    description: the certificate's private key, as PEM; set it before the certificate, or in the same change
     value: ""
     schema: {type: string, secret: true}
   - key: haproxy_tls_port
@@ -99,19 +99,19 @@ parameters:
     value: 8404
     schema: {type: integer, minimum: 0, maximum: 65535}
   - key: haproxy_extra_global
-    description: further lines of the section `global`
+    description: additional lines for the `global` section
     value: []
     schema: &lines {type: array, items: {type: string}}
   - key: haproxy_extra_frontend
-    description: further lines of the frontend
+    description: additional lines for the frontend
     value: []
     schema: *lines
   - key: haproxy_extra_backend
-    description: further lines of the backend, before its servers
+    description: additional lines for the backend, before its servers
     value: []
     schema: *lines
   - key: haproxy_extra
-    description: further lines at the end, for other sections
+    description: additional lines at the end, for other sections
     value: []
     schema: *lines
 packages: [haproxy]

@@ -11,8 +11,8 @@
 # Debian sets it up, and the agent needs that. There are no anonymous accounts and no test database.
 #
 # * **No database is ever dropped**, neither when you take it off the list nor when you uninstall.
-# * An account has exactly the stated privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
-# * A changed option restarts the server. If it does not start, the old options [return](../../explanation/risky-changes.md).
+# * An account has exactly the listed privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
+# * A changed option restarts the server. If it does not start, the old options [return](../applications.md#risky-changes).
 description: A MariaDB server with databases, accounts and their privileges
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -25,11 +25,11 @@ parameters:
     value: 3306
     schema: {type: integer, minimum: 1024, maximum: 65535}
   - key: mariadb_max_connections
-    description: most clients at once
+    description: maximum number of concurrent clients
     value: 151
     schema: {type: integer, minimum: 10, maximum: 100000}
   - key: mariadb_buffer_pool_size
-    description: memory for InnoDB's cache; give it most of a machine that does nothing else
+    description: memory for InnoDB's cache; on a dedicated host, use most of the memory
     value: 128M
     schema: {type: string, pattern: '^[1-9]\d*[MG]$'}
   - key: mariadb_max_allowed_packet
@@ -49,7 +49,7 @@ parameters:
     value: 1
     schema: {type: integer, minimum: 1}
   - key: mariadb_options
-    description: 'further options of the server, which override those above, such as `{wait_timeout: 600}`'
+    description: 'additional server options, which override the settings above, such as `{wait_timeout: 600}`'
     value: {}
     schema:
       type: object
@@ -69,7 +69,7 @@ parameters:
           collation:
             type: string
             pattern: '^[a-z0-9_]+$'
-            description: default for new tables, such as `utf8mb4_unicode_ci`, which also names the character set; else that of the server
+            description: default for new tables, such as `utf8mb4_unicode_ci`, which also names the character set; by default, the server's collation
   - key: mariadb_users
     description: accounts
     value: []

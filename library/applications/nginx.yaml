@@ -19,7 +19,7 @@
 # Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. nginx cannot reload another `address` for a port that
 # it listens on: restart it with `muster host service restart`.
 #
-# The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
+# The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Serves static sites, redirects and reverse proxies, with TLS
 compatibility: [{type: debian, version: "12"}]
 parameters:
@@ -66,10 +66,10 @@ parameters:
                 redirect: *redirect
                 allow: *allow
                 password_file: *passwords
-                extra: &extra {type: array, items: {type: string}, description: further lines of its block}
+                extra: &extra {type: array, items: {type: string}, description: additional lines for its block}
           extra: *extra
   - key: nginx_workers
-    description: number of worker processes, or `auto` for one on each processor
+    description: number of worker processes, or `auto` for one per CPU
     value: auto
     schema: {anyOf: [{type: integer, minimum: 1}, {enum: [auto]}]}
   - key: nginx_connections
@@ -100,7 +100,7 @@ parameters:
     value: ""
     schema: {type: string}
   - key: nginx_key
-    description: private key of the certificate, as PEM; set it first, or both in one write
+    description: the certificate's private key, as PEM; set it before the certificate, or in the same change
     value: ""
     schema: {type: string, secret: true}
   - key: nginx_modules
@@ -108,11 +108,11 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^libnginx-mod-[a-z0-9-]+$'}}
   - key: nginx_extra_http
-    description: further lines of the block `http`
+    description: additional lines for the `http` block
     value: []
     schema: {type: array, items: {type: string}}
   - key: nginx_extra
-    description: further lines outside of all blocks
+    description: additional lines outside of all blocks
     value: []
     schema: {type: array, items: {type: string}}
 packages:

@@ -5,7 +5,7 @@
 #   node_exporter_flags: {collector.filesystem.mount-points-exclude: "^/(dev|proc|run|sys)($|/)"}
 # ```
 #
-# Without settings, everybody who reaches port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
+# Without settings, anyone who can reach port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
 # A change restarts the exporter.
 description: Serves the metrics of the machine to Prometheus
 compatibility: [{type: debian, version: "12"}]
@@ -31,7 +31,7 @@ parameters:
     value: /var/lib/prometheus/node-exporter
     schema: {type: string, pattern: '^/[\w./-]+$'}
   - key: node_exporter_flags
-    description: further flags without their dashes, and their values
+    description: additional flags without their dashes, and their values
     value: {}
     schema:
       type: object
@@ -46,7 +46,7 @@ parameters:
     value: ""
     schema: {type: string, secret: true}
   - key: node_exporter_users
-    description: users who may read the metrics, with the bcrypt hashes of their passwords; everybody may if it is empty
+    description: users who may read the metrics, with the bcrypt hashes of their passwords; if it is empty, anyone can read them
     value: {}
     schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
 packages: [prometheus-node-exporter]

@@ -11,7 +11,7 @@
 # password. `muster setting show postgresql_password --host HOST --show-secrets` prints the generated password.
 #
 # * **No database, extension or user is ever dropped**, neither when you take it off its list nor when you uninstall. A user who is taken
-#   off the list can no longer log in; a comment on the role marks those of the list.
+#   off the list can no longer log in; a comment on the role marks the listed roles.
 # * PostgreSQL must accept the options before they are written. A change reloads the server, and restarts it only if an option needs that.
 #   What you set with `ALTER SYSTEM` wins over them.
 # * Users and databases are checked every ten minutes.
@@ -21,7 +21,7 @@ description: A PostgreSQL server with users, databases and rules of access
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: postgresql_version
-    description: major version; by default that of the system
+    description: major version; by default, the distribution's version
     value: "${_facts.osVersion?switch('12', 15, '13', 17)}"
     schema: {type: integer, minimum: 15}
   - key: postgresql_addresses
@@ -44,7 +44,7 @@ parameters:
     value: ""
     schema: {type: string}
   - key: postgresql_key
-    description: private key of the certificate, as PEM; set it first, or both in one write
+    description: the certificate's private key, as PEM; set it before the certificate, or in the same change
     value: ""
     schema: {type: string, secret: true}
   - key: postgresql_access
@@ -66,7 +66,7 @@ parameters:
           method: {enum: [scram-sha-256, md5, trust, reject], default: scram-sha-256, description: how they log in}
           tls: {type: boolean, default: true, description: the rule matches only connections with TLS; a rule that rejects matches all}
   - key: postgresql_extra_access
-    description: further lines of `pg_hba.conf`, copied as they are; the server checks them only after they are written
+    description: additional lines for `pg_hba.conf`, copied as they are; the server checks them only after they are written
     value: []
     schema: {type: array, items: {type: string}}
   - key: postgresql_users
@@ -108,7 +108,7 @@ parameters:
           locale: {type: string, pattern: '^[\w.@-]+$', default: C.UTF-8, description: only for its creation; the machine must have it}
           extensions: {type: array, items: {type: string, pattern: '^[\w-]+$'}, description: extensions to create in it}
   - key: postgresql_packages
-    description: further packages, such as `postgresql-15-postgis-3`
+    description: additional packages, such as `postgresql-15-postgis-3`
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z0-9][a-z0-9.+-]+$'}}
 packages:
@@ -124,7 +124,7 @@ files:
     validate:
       - sh
       - -c
-      - key=$(openssl pkey -passin pass:none -pubout -in "$1") && test "$key" = "$(openssl x509 -noout -pubkey -in "$1")" || { echo the key is not that of the certificate >&2; exit 1; }
+      - key=$(openssl pkey -passin pass:none -pubout -in "$1") && test "$key" = "$(openssl x509 -noout -pubkey -in "$1")" || { echo the key does not match the certificate >&2; exit 1; }
       - sh
       - "%s"
     content: |

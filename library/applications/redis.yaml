@@ -10,7 +10,7 @@
 # `/etc/redis/redis.conf`.
 #
 # * A change restarts the server, which keeps its data unless `redis_save` is empty and `redis_appendonly` is false. If it does not start,
-#   the old configuration [returns](../../explanation/risky-changes.md).
+#   the old configuration [returns](../applications.md#risky-changes).
 # * You can switch `redis_appendonly` on a server with data: the running server writes the new files first.
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
@@ -42,7 +42,7 @@ parameters:
     value: ["3600 1", "300 100", "60 10000"]
     schema: {type: array, items: {type: string, pattern: '^[1-9]\d* \d+$'}}
   - key: redis_appendonly
-    description: also log each write, so that a crash loses less
+    description: also log every change to the data, so that a crash loses less
     value: false
     schema: {type: boolean}
   - key: redis_appendfsync
@@ -54,7 +54,7 @@ parameters:
     value: 16
     schema: {type: integer, minimum: 1}
   - key: redis_maxclients
-    description: most clients at once
+    description: maximum number of concurrent clients
     value: 10000
     schema: {type: integer, minimum: 1}
   - key: redis_timeout
@@ -66,11 +66,11 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^@?[a-z]+(\|[a-z-]+)?$'}}
   - key: redis_replica_of
-    description: '`"HOST PORT"` of a primary with the same password. **Its data replaces that of this server**'
+    description: '`"HOST PORT"` of a primary with the same password. **Its data replaces all data on this server**'
     value: ""
     schema: {type: string, pattern: '^([\w.:-]+ \d+)?$'}
   - key: redis_options
-    description: further directives with their arguments, which override those above; a list repeats the directive
+    description: additional directives with their arguments, which override the settings above; a list repeats the directive
     value: {}
     schema:
       type: object
@@ -90,7 +90,7 @@ files:
       case $said in *">>> 'end-of-file'"*) ;; *) echo "$said"; exit 1;; esac
 
       # At its start Redis reads either the log or the snapshot, so the running server must write the other one before they are switched.
-      # This is done here, since only validate runs before every write of the file, also before a correction.
+      # This is done here because only validate runs whenever the file is written, including for a correction.
       value() { sed -n "s/^$1 //p" "$2" | tail -n 1 | tr -d '"'; }
       old=/etc/redis/redis.conf
       [ -e $old ] && [ "$(value appendonly $old | grep . || echo no)" != "$(value appendonly "$1")" ] || exit 0
@@ -105,7 +105,7 @@ files:
       fi
       ask config set appendonly yes
       while ask info persistence | grep -qE '^aof_rewrite_(in_progress|scheduled):1'; do sleep 0.2; done
-      ask info persistence | grep -q '^aof_last_bgrewrite_status:ok' || { echo "Redis could not write its log of writes"; exit 1; }
+      ask info persistence | grep -q '^aof_last_bgrewrite_status:ok' || { echo "Redis could not rewrite its append-only file"; exit 1; }
   - name: config
     path: /etc/redis/redis.conf
     owner: redis

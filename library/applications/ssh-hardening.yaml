@@ -9,7 +9,7 @@
 # Without settings, only keys log in. Install [base](base.md) first, so that there are some. The options go into
 # `/etc/ssh/sshd_config.d/00-muster.conf`; the rest of the configuration stays. sshd is reloaded, so sessions go on.
 #
-# A change is [undone](../../explanation/risky-changes.md) in these cases:
+# A change is [undone](../applications.md#risky-changes) in these cases:
 #
 # * Local accounts have a password or a key, but none of them could log in afterwards. The check does not know `Match` blocks for
 #   addresses, accounts in a directory service, or whether you still have the private key.
@@ -18,7 +18,7 @@
 #
 # To move the port behind a [firewall](firewall.md), set `ssh_hardening_ports` to the old and the new port first, and then to the new one.
 # Uninstalling removes the server only if this application had installed it.
-description: An OpenSSH server that accepts only keys, and refuses changes that would lock everybody out
+description: An OpenSSH server that accepts only keys, and refuses changes that would lock everyone out
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: ssh_hardening_ports
@@ -78,15 +78,15 @@ parameters:
     value: false
     schema: {type: boolean}
   - key: ssh_hardening_ciphers
-    description: ciphers; empty for those of OpenSSH
+    description: ciphers; empty for OpenSSH's defaults
     value: []
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
   - key: ssh_hardening_kex_algorithms
-    description: methods of key exchange; empty for those of OpenSSH
+    description: methods of key exchange; empty for OpenSSH's defaults
     value: []
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
   - key: ssh_hardening_macs
-    description: message authentication codes; empty for those of OpenSSH, which include SHA-1
+    description: message authentication codes; empty for OpenSSH's defaults, which include SHA-1
     value: [hmac-sha2-256-etm@openssh.com, hmac-sha2-512-etm@openssh.com, umac-128-etm@openssh.com, hmac-sha2-256, hmac-sha2-512]
     schema: {type: array, items: {type: string, pattern: '^\w[\w@.-]+$'}}
   - key: ssh_hardening_banner
@@ -94,7 +94,7 @@ parameters:
     value: ""
     schema: {type: string, multiline: true}
   - key: ssh_hardening_options
-    description: 'further keywords of sshd_config(5), which override those above, such as `{MaxSessions: 4}`'
+    description: 'additional sshd_config(5) keywords, which override the settings above, such as `{MaxSessions: 4}`'
     value: {}
     schema:
       type: object

@@ -7,14 +7,14 @@ run() {
 	"$@" | tee output
 }
 
-# Ends the demonstration unless the last command has printed a text.
+# Ends the demonstration unless the last command has printed the expected string.
 expect() { grep -q "$1" output || ! echo "expected: $1" >&2; }
 
 # Waits until a condition holds.
 await() {
 	local end=$((SECONDS + 300))
 	until "$@" >/dev/null 2>&1; do
-		[ $SECONDS -lt $end ] || ! echo "waited in vain for: $*" >&2 || exit 1
+		[ $SECONDS -lt $end ] || ! echo "timed out waiting for: $*" >&2 || exit 1
 		sleep 0.3
 	done
 }

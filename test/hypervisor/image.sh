@@ -65,7 +65,7 @@ systemctl -q --root=root mask getty-static.service e2scrub_reap.service timers.t
 rm root/sbin/init
 cat >root/sbin/init <<'END'
 #!/bin/sh
-# With version 1 of control groups, libvirt leaves those of systemd to the host's systemd. Without that, containers would share them, and
+# With version 1 of control groups, libvirt leaves systemd's groups to the host's systemd. Without that, containers would share them, and
 # remove each other's.
 if [ -n "$container_uuid" ] && [ -d /sys/fs/cgroup/systemd ]; then
 	mkdir /sys/fs/cgroup/unified

@@ -17,14 +17,14 @@ import (
 const (
 	rulesDir  = "../../deploy/prometheus"
 	dashboard = "../../deploy/grafana/muster.json"
-	runbooks  = "../../docs/how-to/runbooks.md"
+	runbooks  = "../../docs/reference/runbooks.md"
 	reference = "../../docs/reference/metrics.md"
 )
 
 // The headings of the reference's tables.
 const (
-	ofNode         = "Of a node"
-	ofOrganization = "Of an organization"
+	ofNode         = "Node metrics"
+	ofOrganization = "Organization metrics"
 )
 
 func read(t *testing.T, path string) string {
@@ -146,7 +146,7 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 				}
 
 				if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link,
-					"/docs/how-to/runbooks.md#"+strings.ToLower(r.Alert)) {
+					"/docs/reference/runbooks.md#"+strings.ToLower(r.Alert)) {
 					t.Errorf("%s links to the runbook %q", r.Alert, link)
 				}
 			}

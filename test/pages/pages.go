@@ -84,7 +84,7 @@ func Written(t testing.TB, root string) []Block {
 func writtenFiles(t testing.TB, root string) []string {
 	t.Helper()
 	var files []string
-	for _, pattern := range []string{"*.md", "*/*.md", "reference/collections/*.md"} {
+	for _, pattern := range []string{"*.md", "*/*.md"} {
 		found, err := fs.Glob(os.DirFS(root), "docs/"+pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -94,7 +94,8 @@ func writtenFiles(t testing.TB, root string) []string {
 	}
 
 	files = slices.DeleteFunc(files, func(file string) bool {
-		return file == "docs/reference/api.md" || file == "docs/reference/collections.md"
+		text, _ := os.ReadFile(filepath.Join(root, file)) // callers report a file that they cannot read
+		return strings.HasPrefix(string(text), "<!-- Generated ")
 	})
 
 	if len(files) < 10 {

@@ -27,7 +27,7 @@ func meaningOf(b bool) meaning {
 }
 
 // enabled says whether the unit counts as enabled. Together with running, it implements the table of states in
-// docs/reference/collections/services.md.
+// agent/resource/DESIGN.md.
 func (u unit) enabled() meaning {
 	switch u.file {
 	case "enabled":

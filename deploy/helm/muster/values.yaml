@@ -23,7 +23,7 @@ storage:
   size: 30Gi  # holds the default quota of one organization
   className: ""  # default: the cluster's default class
 
-# Each node holds all hosts in memory; docs/reference/sizing.md has figures.
+# Each node holds all hosts in memory; docs/reference/cluster.md#sizing has figures.
 # The limit is required: a node adapts its garbage collection to it.
 resources:
   requests:

@@ -1,4 +1,4 @@
-description: Takes a server out of the HAProxy of the library, and puts it back
+description: Drains and restores a server in the library's HAProxy
 packages: [socat]
 files:
   - path: /usr/local/bin/lbctl

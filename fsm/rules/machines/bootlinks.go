@@ -70,7 +70,7 @@ func warnOfOldAgent(tx *state.Tx, instance *model.InstanceRow) error {
 
 		text := fmt.Sprintf(
 			"file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
-				"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"",
+				"replace it in lines %s as docs/reference/provisioning.md shows under \"Installers\"",
 			f.Name, distribution.Name, strings.Join(lines, ", "))
 		if err := notify.MachineEntry(tx, instance.HostID, model.MachineEntry{
 			Instance: instance.ID,

@@ -82,7 +82,7 @@ func openDataDir(data string) (*cluster.DataDir, error) {
 
 // errDamage is returned after damage was printed.
 var errDamage = errors.New("damage was found in the data directory: run muster cluster status on another node, and " +
-	"see the section on damaged nodes in docs/how-to/cluster.md")
+	"see docs/reference/runbooks.md#replace-a-node")
 
 // debugLog prints the Raft log entries between --from and --to from the data directory of a stopped node. It prints
 // them one at a time, because the log may not fit in memory. It returns errDamage if an entry is damaged.

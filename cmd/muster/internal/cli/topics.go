@@ -162,7 +162,7 @@ A host's name is enough if it is unique in the organization. Otherwise, write EN
 The shell and deploy permissions both amount to root access on the hosts.
 
 A user's groups on one level add up. If a user is in groups on several levels, the most specific level takes
-precedence. An organization's administrators have every permission in it. For examples, see docs/how-to/access.md.`,
+precedence. An organization's administrators have every permission in it. For examples, see docs/guides/people.md.`,
 			Example: `  muster group add deployers anna --env Staging
   muster group add readonly ben --env Prod`,
 		},

@@ -34,31 +34,38 @@ func newGauges(m *server) *gauges {
 	}
 	define("build_info", "Always 1, with the version of this node.", "version")
 	define("cluster_has_leader", "1 if this node knows a leader.")
-	define("cluster_is_leader", "1 if this node leads, and the majority confirms it.")
-	define("cluster_member_healthy", "1 if a member works: it stores entries and serves reads.", "member")
-	define("cluster_failure_tolerance", "Healthy voters that may still fail without the loss of the majority.")
+	define("cluster_is_leader", "1 if this node is the leader, and the majority confirms it.")
+	define("cluster_member_healthy",
+		"1 if a member stores entries and serves reads. Only the leader reports it.", "member")
+	define("cluster_failure_tolerance",
+		"Healthy voters that can fail before the majority is lost. Only the leader reports it.")
 	define("cluster_leader_changes_total", "Elections that this node has seen.")
 	define("log_lines_dropped_total", "Log lines that were dropped, because their destination did not accept them.")
 	define("raft_applied_index", "Index of the last log entry that this node has applied.")
-	define("disk_free_bytes", "Free space on the disk of the data directory.")
-	define("disk_size_bytes", "Size of the disk of the data directory.")
-	define("disk_needed_bytes", "Free space below which the cluster refuses new data.")
+	define("disk_free_bytes", "Free space on the data directory's disk.")
+	define("disk_size_bytes", "Size of the data directory's disk.")
+	define("disk_needed_bytes", "Free space below which the cluster refuses large changes.")
 	define("state_bytes", "Size of the state on disk.")
-	define("bus_up", "1 if the leader can send through the broker, or through at least one embedded hub.")
-	define("hub_connections", "Connections to this node's embedded hub.")
-	define("hub_logins_shed_total", "Connections that this node closed before their handshake, since it was busy or full.")
-	define("agents", "Enrolled agents by state.", "state")
+	define("bus_up", "1 if the cluster can send messages to agents. Only the leader reports it.")
+	define("hub_connections", "Connections to this node's built-in message broker.")
+	define("hub_logins_shed_total",
+		"Agent connections that this node closed because it was busy or full.")
+	define("agents", "Enrolled agents by state: online or offline. Only the leader reports it.", "state")
 	define("change_oldest_due_seconds",
-		"Longest time for which a change could have begun on a connected agent, and has not.")
-	define("backup_last_success_timestamp_seconds", "When the last backup succeeded, or 0.", "target")
+		"Age of the oldest change that a connected agent could have started. Only the leader reports it.")
+	define("backup_last_success_timestamp_seconds",
+		"When the last backup succeeded, or 0. The target is local or s3.", "target")
 	define("backup_interval_seconds", "Configured time between two backups.", "target")
-	define("backup_failing", "1 if the last attempt of a backup failed.", "target")
+	define("backup_failing", "1 if the last backup attempt failed.", "target")
 	define("audit_export_last_success_timestamp_seconds", "When a batch of audit records was last exported, or 0.")
 	define("audit_export_failing", "1 if the last upload of audit records failed.")
 	define("audit_export_last_loss_timestamp_seconds", "When audit records were last dropped before their export, or 0.")
-	define("certificate_expiry_timestamp_seconds", "When a certificate expires.", "kind")
-	define("key_created_timestamp_seconds", "When the key in use was created.", "kind")
-	define("key_export_due", "1 if backups need a cluster key that was not exported.")
+	define("certificate_expiry_timestamp_seconds",
+		"When a certificate expires, by kind: node, ca, api or broker.", "kind")
+	define("key_created_timestamp_seconds",
+		"When the current key was created, by kind: cluster, gossip, node_ca or bus_ca.", "kind")
+	define("key_export_due",
+		"1 if backups need a cluster key that was not exported. Only the leader reports it.")
 	return g
 }
 

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// metrics holds the Prometheus metrics of one server. docs/reference/metrics.md lists them.
+// metrics holds the Prometheus metrics of one server. docs/reference/metrics.md is generated from them.
 type metrics struct {
 	registry *prometheus.Registry
 	gauges   *gauges
@@ -115,16 +115,17 @@ func newCounters(registry *prometheus.Registry) *counters {
 	short := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}
 	requestTimes := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "muster_http_request_duration_seconds",
-		Help:    "Time to answer requests of the API that wait for nothing.",
+		Help:    "Duration of API requests by kind: read or write. Long polls and streams are excluded.",
 		Buckets: short,
 	}, []string{"kind"})
 
 	registry.MustRegister(requestTimes)
 	c := &counters{
 		requests: counter("muster_http_requests_total",
-			"Requests of the API by group of routes and class of status.", "group", "class"),
-		limits:     counter("muster_limit_reached_total", "Requests that were refused with 429, by limit.", "limit"),
-		changes:    counter("muster_changes_finished_total", "Changes that ended while this node led.", "result"),
+			"API requests by route group and status class.", "group", "class"),
+		limits: counter("muster_limit_reached_total", "Requests that were refused with 429, by limit.", "limit"),
+		changes: counter("muster_changes_finished_total",
+			"Host changes that finished while this node was the leader.", "result"),
 		deliveries: counter("muster_deliveries_total", "Attempts to send to webhooks and notification channels.", "result"),
 		reads:      requestTimes.WithLabelValues("read"),
 		writes:     requestTimes.WithLabelValues("write"),
@@ -132,7 +133,7 @@ func newCounters(registry *prometheus.Registry) *counters {
 			"Time from proposing a commit until the leader has applied it.", short),
 		syncs: histogram("muster_raft_fsync_duration_seconds",
 			"Time to write and flush a batch of log entries.", short),
-		changeTimes: histogram("muster_change_duration_seconds", "Time from the order of a change to its end.",
+		changeTimes: histogram("muster_change_duration_seconds", "Time from sending a host change until it finishes.",
 			[]float64{.1, .5, 1, 5, 15, 60, 300, 900, 3600}),
 	}
 

@@ -19,7 +19,7 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
-      # The variables of Services would begin with MUSTER_, like those of settings.
+      # The variables of Services would start with MUSTER_, and the server would read them as options.
       enableServiceLinks: false
       # The longest drain, and the time to stop after it.
       terminationGracePeriodSeconds: 90

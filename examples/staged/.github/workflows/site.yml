@@ -1,5 +1,5 @@
 # Plans on a pull request, applies to Staging on merge, and promotes to Prod on request.
-# docs/how-to/site.md explains the API key and the plan.
+# docs/guides/git-and-ci.md explains the API key and the plan.
 name: site
 on:
   pull_request:
