@@ -200,3 +200,13 @@ func TestRevertRevealsNoSecret(t *testing.T) {
 		t.Errorf("the revert reveals the secret: %s", shown)
 	}
 }
+
+func TestRetiredHostIsDeletedAfterItsRollout(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	w.expect(w.write("PUT", waveEnv+"/hosts/h00/_retire", `{}`), "succeeded", model.RolloutCounts{Succeeded: 1})
+	w.play([]exchange{
+		{"GET", waveEnv + "/hosts/h00", "", 404, "h00"},
+		{"GET", waveEnv + "/hosts/h01", "", 200, "h01"},
+	})
+}

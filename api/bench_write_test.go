@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"fmt"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -17,6 +18,12 @@ import (
 // BenchmarkWrite measures a PUT of a setting of 1 KiB with an API key, including encoding, decoding and
 // applying the commit, but without network, log and other nodes. It also reports the size of the commit.
 func BenchmarkWrite(b *testing.B) {
+	for _, others := range []int{0, 1000} {
+		b.Run(fmt.Sprintf("beside %d settings", others), func(b *testing.B) { benchmarkWrite(b, others) })
+	}
+}
+
+func benchmarkWrite(b *testing.B, otherSettings int) {
 	db := statetest.New(b, orchestrate.Tables()...)
 	a, err := api.New(api.Config{Store: db, Log: newLog()})
 	if err != nil {
@@ -50,6 +57,21 @@ func BenchmarkWrite(b *testing.B) {
 		b.Fatal(err)
 	}
 
+	send := func(method, path, body string) {
+		r := httptest.NewRequest(method, "/api/organizations/acme/settings/"+path, strings.NewReader(body))
+		r.Header.Set("X-ComodIT-AppKey", key.Token)
+		r.Header.Set("Content-Type", "application/json")
+		w := httptest.NewRecorder()
+		a.Handler().ServeHTTP(w, r)
+		if w.Code >= 300 {
+			b.Fatal(w.Code, w.Body)
+		}
+	}
+
+	for i := range otherSettings {
+		send("POST", "", fmt.Sprintf(`{"key":"other%d","value":%s}`, i, value("ab")))
+	}
+
 	commit := 0
 	notes := 0
 	db.BeforeCommit(func(c *state.Commit) {
@@ -65,14 +87,7 @@ func BenchmarkWrite(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		n++
-		r := httptest.NewRequest("PUT", "/api/organizations/acme/settings/motd", strings.NewReader(bodies[n%2]))
-		r.Header.Set("X-ComodIT-AppKey", key.Token)
-		r.Header.Set("Content-Type", "application/json")
-		w := httptest.NewRecorder()
-		a.Handler().ServeHTTP(w, r)
-		if w.Code != 200 {
-			b.Fatal(w.Code, w.Body)
-		}
+		send("PUT", "motd", bodies[n%2])
 	}
 
 	b.ReportMetric(float64(commit), "B/commit")

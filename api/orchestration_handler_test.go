@@ -106,6 +106,13 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 	w.play([]exchange{{"PUT", w.startProcedure(orchestrations+"reload") + "/_cancel", "", 200, `"status":"ERROR"`}})
 }
 
+func TestWorkflowRunsOnOneHost(t *testing.T) {
+	t.Parallel()
+	w := newProcedureSite(t)
+	w.expect(w.write("PUT", waveEnv+"/hosts/h01/workflows/reload/_run", ""),
+		"succeeded", model.RolloutCounts{Succeeded: 1})
+}
+
 func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 	t.Parallel()
 	w := newProcedureSite(t)
