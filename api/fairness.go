@@ -17,6 +17,7 @@ import (
 // competes for each.
 type shares struct {
 	renderings turns          // by organization: requests that render templates, or read much
+	writes     turns          // by organization: requests that run and commit their transaction
 	transfers  turns          // by organization: requests that hold a large content in memory
 	runs       turns          // by organization: webhooks that callers wait for
 	requests   turns          // by caller
@@ -41,7 +42,7 @@ type turns struct {
 // LimitNames returns the values of Answered.Limit.
 func LimitNames() []string {
 	return []string{
-		"renderings", "transfers", "webhookRuns", "requests", "views", "watches", "platformCalls", "links",
+		"renderings", "writes", "transfers", "webhookRuns", "requests", "views", "watches", "platformCalls", "links",
 		"requestBytes", "accountWrites", "logins",
 		"requestsPerSecond", "bytesPerSecond",
 	}
@@ -75,6 +76,7 @@ type heldShares struct {
 func newShares(l limits.Limits) shares {
 	return shares{
 		renderings: turns{limits.NewTurns(l.Renderings, 1, l.RequestsWaiting), "renderings"},
+		writes:     turns{limits.NewTurns(2*l.Writes, l.Writes, math.MaxInt), "writes"},
 		transfers:  turns{limits.NewTurns(math.MaxInt, l.Transfers, l.RequestsWaiting), "transfers"},
 		runs:       turns{limits.NewTurns(math.MaxInt, l.WebhookRuns, 0), "webhookRuns"},
 		requests:   turns{limits.NewTurns(math.MaxInt, l.Requests, 0), "requests"},
@@ -129,6 +131,37 @@ func acquire(ctx context.Context, of turns, party, what string) (release func(),
 	}
 
 	return release, err
+}
+
+const (
+	// maxWriteWait is how long a change may wait for its turn. It is shorter than the usual timeouts of clients, or an
+	// overloaded node would spend all its time on requests that nobody waits for anymore.
+	maxWriteWait = 3 * time.Second
+	// maxWriteTurn ends the turn of a slow change, so that it can't hold up the others.
+	maxWriteTurn = time.Second
+)
+
+// admitWrite waits for the request's turn to run and commit its transaction, and returns the function that ends the
+// turn.
+//
+// Go shares the processors equally among goroutines. On an overloaded node, hundreds of transactions would delay raft's
+// heartbeats by seconds, and the cluster would hold one election after another. A turn includes the commit, so a node
+// starts transactions only as fast as the cluster commits them.
+func admitWrite(c *call) (end func(), err error) {
+	ctx, cancel := context.WithTimeout(c.req.Context(), maxWriteWait)
+	defer cancel()
+
+	release, err := c.turn(ctx, c.srv.shares.writes, c.party(), "changes")
+	if err != nil {
+		return nil, err
+	}
+
+	timer := time.AfterFunc(maxWriteTurn, release)
+	return func() {
+		if timer.Stop() {
+			release()
+		}
+	}, nil
 }
 
 // errTooMany returns the error for a request that gets no turn.

@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,6 +56,49 @@ func TestLongRequestsOfTwoOrganizationsLeaveATurnForAThird(t *testing.T) {
 		time.Sleep(2 * timeout)
 		if len(srv.shares.longRenderings) > 0 {
 			t.Error("the long turn was not released")
+		}
+	})
+}
+
+func TestOverloadedNodeStartsWritesOnlyAsFastAsTheyEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := limits.Default()
+		srv := &Server{shares: newShares(l)}
+		admit := func(orgID string) error {
+			c := &call{heldShares: &heldShares{}, srv: srv}
+			c.req = httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/", nil)
+			c.chargedOrgID = orgID
+			_, err := admitWrite(c) // the commit never ends
+			return err
+		}
+
+		const flood = 500
+		results := make(chan error, flood)
+		for range flood {
+			go func() { results <- admit("flooding") }()
+		}
+
+		synctest.Wait()
+		if len(results) != l.Writes {
+			t.Errorf("%d writes have started, want %d", len(results), l.Writes)
+		}
+
+		start := time.Now()
+		if err := admit("other"); err != nil || time.Since(start) > 0 {
+			t.Errorf("another organization got %v after %s", err, time.Since(start))
+		}
+
+		started := 0
+		for range flood {
+			if err := <-results; err == nil {
+				started++
+			} else if !isTooMany(err) {
+				t.Fatal(err)
+			}
+		}
+
+		if started < 3*l.Writes || started > 4*l.Writes || time.Since(start) != maxWriteWait {
+			t.Errorf("%d writes have started within %s, and the others were refused", started, time.Since(start))
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -182,6 +183,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 		if err != nil {
 			return answer{}
 		}
+
 		defer resp.Body.Close() //nolint:errcheck // read only
 		b, _ := io.ReadAll(resp.Body)
 		return answer{resp.StatusCode, resp.Header, string(b)}
@@ -212,6 +214,7 @@ func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 				answers <- answer{}
 				return
 			}
+
 			defer resp.Body.Close() //nolint:errcheck // read only
 			b, _ := io.ReadAll(resp.Body)
 			answers <- answer{resp.StatusCode, resp.Header, string(b)}
@@ -262,4 +265,41 @@ func TestErrorsAreDelayedForACallerWhoCausesMany(t *testing.T) {
 		start := time.Now()
 		return few.raw("GET", "/organizations/none", "").status == http.StatusNotFound && time.Since(start) >= time.Second
 	})
+}
+
+func TestWriteIsRefusedIfItGetsNoTurn(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	full := s.limited(func(l *limits.Limits) { l.Writes = 0 })
+	busy(t, "a change", full.raw("PUT", "/organizations/acme", `{"description": "refused"}`))
+	if a := full.raw("GET", "/organizations/acme", ""); a.status != http.StatusOK || strings.Contains(a.body, "refused") {
+		t.Errorf("a read after the refusal: %d %s", a.status, a.body)
+	}
+}
+
+func TestStoredRequestStaysPendingWhileTheLeaderIsBusy(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	request := requests + s.seedRequest()
+	due := s.db.Now().Add(24*time.Hour + time.Minute)
+	s.db.SetClock(func() time.Time { return due })
+
+	step := func(l limits.Limits) {
+		leader, err := api.New(api.Config{Store: s.db, Log: newLog(), Limits: l})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		slow := &limits.Background{}
+		_, _ = leader.StepStoredRequests(t.Context(), state.NewWatchSet(), slow) // the request's state shows the outcome
+		slow.Wait()
+	}
+
+	full := limits.Default()
+	full.Writes = 0
+	step(full)
+	step(limits.Default())
+	if a := s.raw("GET", request, ""); !strings.Contains(a.body, `"state":"done"`) {
+		t.Errorf("the request has not run: %s", a.body)
+	}
 }

@@ -403,7 +403,8 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 
 // runStored runs a stored request, a change that had to wait and is now due, with its author's current permissions. If
 // a gate (a required approval or a maintenance window) holds it again, it is postponed, and any other failure is
-// recorded in the request. Only errors from the store or ctx are returned.
+// recorded in the request. It returns only errors that leave the request pending: those of the store, of ctx and of the
+// node's limits.
 //
 // Several nodes may call runStored concurrently, because the transaction that makes the change also ends the request.
 func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
@@ -421,6 +422,11 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 
 	if runErr == nil || ctx.Err() != nil {
 		return ctx.Err()
+	}
+
+	// A busy node is no reason to fail a change that nobody is there to repeat.
+	if _, isLimited := errors.AsType[*limitError](runErr); isLimited {
+		return runErr
 	}
 
 	if model.CodeOf(runErr) == model.Internal {

@@ -112,6 +112,13 @@ type writeResult struct {
 // leave part of the work to the leader: first without the changes for the hosts, and then, for a deletion, by only
 // marking the object as deleted.
 func commitWrite(c *call) (result writeResult, err error) {
+	endTurn, err := admitWrite(c)
+	if err != nil {
+		return result, err
+	}
+
+	defer endTurn()
+
 	transaction := func(tx *state.Tx) (err error) {
 		tx.SetActor(c.caller.name)
 		result.epoch = tx.Epoch()

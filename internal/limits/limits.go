@@ -12,6 +12,9 @@ type Limits struct {
 	// Renderings limits concurrent requests that render templates or read many objects. Each organization gets one at a
 	// time.
 	Renderings int
+	// Writes limits an organization's changes that are being computed or committed. The node allows twice as many in
+	// total.
+	Writes int
 	// Transfers limits an organization's concurrent large or compressed bodies, and responses above 1 MiB.
 	Transfers int
 	// RequestBytes limits the memory for unpacked bodies and responses. It is shared among organizations.
@@ -86,6 +89,7 @@ type Limits struct {
 func Default() Limits {
 	return Limits{
 		Renderings:          2,
+		Writes:              16,
 		Transfers:           8,
 		Requests:            500,
 		Watches:             20_000,
