@@ -64,7 +64,7 @@ type Index struct {
 	r          state.Reader
 	orgID      string
 	numbers    map[string]int // by ID
-	unread     state.LogRange
+	unread     uint64         // the records before this one
 	isComplete bool
 }
 
@@ -97,16 +97,21 @@ func (x *Index) Numbers(ids ...string) (numbers []int) {
 // readMore reads older records. Each read decodes a whole chunk of the log, so it takes more records every time.
 func (x *Index) readMore() {
 	const minRecords = 16
-	remaining := max(minRecords, len(x.numbers))
-	state.ReadLogBack(x.r, model.RevisionLogOf(x.orgID), x.unread, func(record state.LogRecord) bool {
+	log := model.RevisionLogOf(x.orgID)
+	known := len(x.numbers)
+	if known == 0 {
+		x.unread = state.LogEnd(x.r, log)
+	}
+
+	before := x.unread
+	x.unread -= min(before, uint64(max(minRecords, known)))
+	state.ReadLog(x.r, log, state.LogRange{From: x.unread, Before: before}, func(record state.LogRecord) bool {
 		x.numbers[string(record.Data)] = int(record.Seq) + 1
-		x.unread.Before = record.Seq
-		remaining--
-		return remaining > 0
+		return true
 	})
 
-	// A range that ends before record 0 would stand for the whole log.
-	x.isComplete = remaining > 0 || x.unread.Before == 0
+	// A read without new records has reached the part of the log that has expired.
+	x.isComplete = x.unread == 0 || len(x.numbers) == known
 }
 
 // Newest yields the revisions with a number below the given one, or all for 0, with their numbers, the newest first.
