@@ -67,9 +67,11 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 	}
 }
 
-// writers is the number of clients that write one value after the other. The busy processes leave each about 50 writes
-// a second.
-const writers = 4
+// Each writer sends a request every writeInterval, whether or not the earlier ones have been answered.
+const (
+	writers       = 4
+	writeInterval = writers * time.Second / 100
+)
 
 // keepLeader fails the test if there is an election while the machine is busy.
 func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
@@ -84,11 +86,15 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 
 	probes := make([]*probe, writers)
 	for i := range probes {
-		if probes[i], err = startProbe(ctx, load, muster, (leader+i)%len(muster.Addrs())); err != nil {
+		node := (leader + i) % len(muster.Addrs())
+		if probes[i], err = startProbe(ctx, load, muster, node, "-interval", writeInterval.String()); err != nil {
 			t.Fatal(err)
 		}
+	}
 
-		if _, _, err := probes[i].next(ctx); err != nil {
+	// All probes prepare together. One that is ready long before the others would fill its pipe.
+	for _, p := range probes {
+		if _, _, err := p.next(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -120,8 +120,9 @@ type probe struct {
 	out *bufio.Scanner
 }
 
-func startProbe(ctx context.Context, load string, sys Peer, node int) (*probe, error) {
-	cmd := exec.CommandContext(ctx, load, append(sys.Target(), "-nodes", sys.Addrs()[node], "-op", "probe")...)
+func startProbe(ctx context.Context, load string, sys Peer, node int, flags ...string) (*probe, error) {
+	args := slices.Concat(sys.Target(), []string{"-nodes", sys.Addrs()[node], "-op", "probe"}, flags)
+	cmd := exec.CommandContext(ctx, load, args...)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

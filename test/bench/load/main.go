@@ -20,17 +20,18 @@ import (
 
 // config holds the values of the flags.
 type config struct {
-	target  string
-	nodes   []string
-	op      string
-	clients int
-	keys    int
-	size    int
-	warm    time.Duration
-	run     time.Duration
-	org     string
-	keyFile string
-	pids    []string
+	target   string
+	nodes    []string
+	op       string
+	clients  int
+	keys     int
+	size     int
+	interval time.Duration
+	warm     time.Duration
+	run      time.Duration
+	org      string
+	keyFile  string
+	pids     []string
 }
 
 func main() {
@@ -42,6 +43,7 @@ func main() {
 	flag.IntVar(&c.clients, "clients", 64, "number of clients")
 	flag.IntVar(&c.keys, "keys", 16, "number of keys of each client")
 	flag.IntVar(&c.size, "size", 1024, "size of a value in bytes")
+	flag.DurationVar(&c.interval, "interval", 10*time.Millisecond, "time between the puts of a probe")
 	flag.DurationVar(&c.warm, "warm", time.Second, "time to warm up")
 	flag.DurationVar(&c.run, "time", 4*time.Second, "duration of the measurement")
 	flag.StringVar(&c.org, "org", "load", "organization of the settings (rest)")

@@ -10,10 +10,9 @@ import (
 	"time"
 )
 
-// A probe starts a new put every probeStep without waiting for earlier ones, so that puts which hang on a dead leader
-// do not delay others. Each is given up after probeTimeout.
+// A probe starts a new put at a fixed interval without waiting for earlier ones, so that puts which hang on a dead
+// leader do not delay others. Each is given up after probeTimeout.
 const (
-	probeStep    = 10 * time.Millisecond
 	probeTimeout = 5 * time.Second
 	probeKeys    = 512
 )
@@ -46,7 +45,7 @@ func probe(ctx context.Context, c config, open func(string) (store, error)) erro
 	p.idle <- first
 
 	var wg sync.WaitGroup
-	tick := time.NewTicker(probeStep)
+	tick := time.NewTicker(c.interval)
 	defer tick.Stop()
 	for i := 0; ; i++ {
 		select {
@@ -76,6 +75,7 @@ func (p *prober) put(ctx context.Context, key, value string) {
 	if err != nil {
 		return
 	}
+
 	defer p.release(s)
 
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
