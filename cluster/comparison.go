@@ -326,8 +326,6 @@ func (n *Node) compareWithMember(ctx context.Context, id raft.ServerID) bool {
 		return !n.stopIfDuplicate(ctx, response.YourAddr) && !n.stopIfDuplicate(ctx, n.configuredAddr(n.serverID()))
 	}
 
-	// Stopping a member with another history is how the operator chooses this node's history.
-	n.lineage.setForked(id, false)
 	return false
 }
 

@@ -21,6 +21,9 @@ type marks struct {
 	Peers map[raft.ServerID]storage.Mark `json:"peers,omitempty"` // the highest Own that each member has reported
 	// Lost holds entries that this node once had and no longer has, by the member that remembers them.
 	Lost map[raft.ServerID]storage.Mark `json:"lost,omitempty"`
+	// Forks holds the members that have committed other entries than this node. Only a recovery ends a fork, because a
+	// member that stops responding says nothing about which history the operator wants to keep.
+	Forks map[raft.ServerID]bool `json:"forks,omitempty"`
 }
 
 func decodeMarks(text []byte) (marks, error) {
@@ -38,8 +41,7 @@ func decodeMarks(text []byte) (marks, error) {
 type lineage struct {
 	mu       sync.Mutex
 	marks    marks
-	compared bool                   // enough voters have been asked since this node started
-	forks    map[raft.ServerID]bool // running members that have committed other entries than this node
+	compared bool // enough voters have been asked since this node started
 }
 
 // load starts from the stored marks.
@@ -47,8 +49,14 @@ func (l *lineage) load(stored marks) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.forks = map[raft.ServerID]bool{}
-	l.marks = marks{Own: stored.Own, Peers: map[raft.ServerID]storage.Mark{}, Lost: map[raft.ServerID]storage.Mark{}}
+	l.marks = marks{
+		Own:   stored.Own,
+		Peers: map[raft.ServerID]storage.Mark{},
+		Lost:  map[raft.ServerID]storage.Mark{},
+		Forks: map[raft.ServerID]bool{},
+	}
+
+	maps.Copy(l.marks.Forks, stored.Forks)
 	maps.Copy(l.marks.Peers, stored.Peers)
 	maps.Copy(l.marks.Lost, stored.Lost)
 }
@@ -57,7 +65,13 @@ func (l *lineage) load(stored marks) {
 func (l *lineage) current() marks {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return marks{Own: l.marks.Own, Peers: maps.Clone(l.marks.Peers), Lost: maps.Clone(l.marks.Lost)}
+
+	return marks{
+		Own:   l.marks.Own,
+		Peers: maps.Clone(l.marks.Peers),
+		Lost:  maps.Clone(l.marks.Lost),
+		Forks: maps.Clone(l.marks.Forks),
+	}
 }
 
 // setOwn records the last entry that this node has applied.
@@ -96,17 +110,17 @@ func (l *lineage) forgetLost(has func(storage.Mark) bool) bool {
 	return len(l.marks.Lost) == 0
 }
 
-// setForked records whether a member is running with another history, and reports whether that has changed.
+// setForked records whether a member has another history, and reports whether that has changed.
 func (l *lineage) setForked(id raft.ServerID, forked bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	changed := l.forks[id] != forked
+	changed := l.marks.Forks[id] != forked
 	if forked {
-		l.forks[id] = true
+		l.marks.Forks[id] = true
 		delete(l.marks.Lost, id) // an entry of the other history can never arrive
 	} else {
-		delete(l.forks, id)
+		delete(l.marks.Forks, id)
 	}
 
 	return changed
@@ -122,7 +136,7 @@ func (l *lineage) keepPeers(servers []raft.Server) {
 	}
 
 	maps.DeleteFunc(l.marks.Peers, func(id raft.ServerID, _ storage.Mark) bool { return isGone(id) })
-	maps.DeleteFunc(l.forks, func(id raft.ServerID, _ bool) bool { return isGone(id) })
+	maps.DeleteFunc(l.marks.Forks, func(id raft.ServerID, _ bool) bool { return isGone(id) })
 }
 
 func (l *lineage) setCompared() {
@@ -141,7 +155,7 @@ func (l *lineage) isCompared() bool {
 func (l *lineage) isDoubted() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.forks) > 0 || len(l.marks.Lost) > 0
+	return len(l.marks.Forks) > 0 || len(l.marks.Lost) > 0
 }
 
 // abstains reports whether this node must stay out of elections.
@@ -152,17 +166,18 @@ func (l *lineage) checkIntact() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if len(l.forks) > 0 {
+	if len(l.marks.Forks) > 0 {
 		var names []string
-		for id := range l.forks {
+		for id := range l.marks.Forks {
 			names = append(names, nameOf(id))
 		}
 
 		slices.Sort(names)
 		return model.Errorf(model.Unavailable,
 			"this node has acknowledged other writes than %s, because nodes were started on older copies of their "+
-				"data directories: the cluster cannot tell which data is current, so choose the data to keep, "+
-				"as the runbook for MusterNoLeader describes", strings.Join(names, " and "))
+				"data directories: the cluster cannot tell which data is current, so stop all nodes, and run "+
+				"`muster cluster recover` on one with the data to keep (see the runbook for MusterNoLeader)",
+			strings.Join(names, " and "))
 	}
 
 	if len(l.marks.Lost) == 0 {

@@ -1,8 +1,10 @@
 package cluster_test
 
 import (
+	"bytes"
 	"context"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -185,9 +188,30 @@ func TestForkStopsTheClusterAndKeepsBothHistories(t *testing.T) {
 			poll.Until(t, "the leader to step down", func() bool { return !c.Node(1).IsLeader() && !c.Node(2).IsLeader() })
 			expectNoWrite(t, c.Node(1))
 
+			// Neither a crash of the returning node nor a restart of the others is a decision.
+			for i := range 3 {
+				poll.Until(t, "the fork to be stored", func() bool {
+					stored, _ := os.ReadFile(storage.MarksPath(filepath.Join(c.DataDir(i), "raft")))
+					return bytes.Contains(stored, []byte(`"forks"`))
+				})
+			}
+
+			for i := range 3 {
+				c.Kill(i)
+			}
+
+			c.Restart(1)
+			c.Restart(2)
+			expectNoWrite(t, c.Node(1))
+			waitUntilNotReady(t, c.Node(1), "muster cluster recover")
+			c.Kill(1)
+			c.Kill(2)
+
 			// The operator can keep either history.
-			c.Kill(0)
-			mustPut(t, c, "y", 2)
+			_, err := cluster.Recover(t.Context(),
+				cluster.Config{Name: "node-1", DataDir: c.DataDir(1), Tables: clustertest.Tables()})
+			must(t, err)
+			c.Restart(1)
 			expectEverywhere(t, c, "x", 2)
 			waitUntilAllReady(t, c)
 			dir, err := cluster.OpenDataDir(c.DataDir(0), clustertest.Tables())
