@@ -199,4 +199,10 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	if _, errs, code := clusterHealth(t, all); code != exitUnreachable || !strings.Contains(errs, "no node responds") {
 		t.Errorf("with all dead: status %d, %s", code, errs)
 	}
+
+	all[2].run()
+	poll.Until(t, "the restarted node to respond", func() bool { return all[2].probe("/livez") == 200 })
+	if _, errs, code := clusterHealth(t, all); code != exitFailed || !strings.Contains(errs, "no leader") {
+		t.Errorf("with one restarted node: status %d, %s", code, errs)
+	}
 }

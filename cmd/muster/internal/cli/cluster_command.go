@@ -207,7 +207,7 @@ func clusterStatus(s *session) error {
 	}
 
 	if best == nil {
-		return noStatusError(errs)
+		return noStatusError(s, errs)
 	}
 
 	if err := s.printStatus(best, status); err != nil {
@@ -234,11 +234,16 @@ func fetchClusterStatus(ctx context.Context, cl *client.Client) (json.RawMessage
 
 // noStatusError summarizes why no node returned a status. A node that rejected the credentials did respond, so its
 // error takes precedence.
-func noStatusError(errs []error) error {
+func noStatusError(s *session, errs []error) error {
 	for _, err := range errs {
 		if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
 			return err
 		}
+	}
+
+	// A node that has restarted without a leader can't check any login, but its readiness probe needs none.
+	if err := probeNodes(s, "/readyz"); errors.Is(err, errNotReady) {
+		return fmt.Errorf("a node is running, but cannot report the cluster's status because it is %w", err)
 	}
 
 	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}

@@ -47,6 +47,23 @@ func probeHealth(s *session) error {
 		state = "live"
 	}
 
+	if err := probeNodes(s, path); err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printValue(map[string]any{"success": true, "result": state})
+	}
+
+	_, err := fmt.Fprintln(s.w, state)
+	return err
+}
+
+// errNotReady is wrapped by the error for a node that responds to a probe, but does not work.
+var errNotReady = errors.New("not ready")
+
+// probeNodes returns an error unless the first node that responds to the probe at path answers "ok".
+func probeNodes(s *session, path string) error {
 	var errs []error
 	for _, apiRoot := range s.nodes() {
 		apiRoot = cmp.Or(apiRoot, defaultAPI)
@@ -70,17 +87,14 @@ func probeHealth(s *session) error {
 			errs = append(errs, err)
 			continue
 		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
-			return errors.New(oneLine(text))
+			return fmt.Errorf("%w: %s", errNotReady, oneLine(strings.TrimPrefix(text, "not ready: ")))
 		case status != http.StatusOK || text != "ok":
 			return fmt.Errorf("%s responded with status %d and does not look like a Muster node: pass the address of a node "+
 				"with --server",
 				url, status)
-		case s.whole():
-			return s.printValue(map[string]any{"success": true, "result": state})
 		}
 
-		_, err = fmt.Fprintln(s.w, state)
-		return err
+		return nil
 	}
 
 	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
