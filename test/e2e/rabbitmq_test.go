@@ -295,3 +295,40 @@ func (r *killRig) cancelChanges() {
 		}
 	}
 }
+
+func TestLeaderThatCannotReachRabbitMQHandsOver(t *testing.T) {
+	t.Parallel()
+	rabbittest.Need(t)
+	ports, err := freeport.Take("127.0.0.1", 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	r := startSite(t, site.Config{
+		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
+		BusPasswordFile: rabbittest.PasswordFile(t),
+		Place: func(i int) site.Place {
+			if i > 0 {
+				return site.Place{}
+			}
+
+			return site.Place{Args: []string{"--bus", "amqp://orchestrator@127.0.0.1:1"}}
+		},
+	})
+
+	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth"})
+	_, err = r.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root"),
+		Buses:     []string{b.AgentURL},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	r.waitState("web1", model.HostReady)
+	if leader, err := r.site.Leader(t.Context()); err != nil || leader == 0 {
+		t.Errorf("node %d leads: %v", leader, err)
+	}
+}

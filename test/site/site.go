@@ -45,6 +45,7 @@ type Place struct {
 	Bin    string
 	Host   string
 	Prefix []string
+	Args   []string // follow those of Config
 }
 
 // Site is a running installation.
@@ -139,6 +140,7 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	if s.cfg.Place != nil {
 		p := s.cfg.Place(i)
 		place.Bin = cmp.Or(p.Bin, place.Bin)
+		place.Args = p.Args
 		place.Host = cmp.Or(p.Host, place.Host)
 		if p.Prefix != nil {
 			place.Prefix = p.Prefix
@@ -182,6 +184,7 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	}
 
 	argv = append(argv, s.cfg.Args...)
+	argv = append(argv, place.Args...)
 
 	// There is no load balancer that needs time to notice a shutdown. A test can override this with a flag.
 	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...)

@@ -24,11 +24,13 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, or else its spec.LogLevel.
+// memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, whether it can use the
+// external broker, or else its spec.LogLevel.
 type memberQuery struct {
-	File  string        `json:"file,omitempty"`
-	Level string        `json:"level,omitempty"` // to set first
-	For   time.Duration `json:"for,omitempty"`   // of the level, or of a CPU profile
+	File   string        `json:"file,omitempty"`
+	Broker bool          `json:"broker,omitempty"`
+	Level  string        `json:"level,omitempty"` // to set first
+	For    time.Duration `json:"for,omitempty"`   // of the level, or of a CPU profile
 }
 
 const (
@@ -38,13 +40,16 @@ const (
 	cpuProfile       = "cpu.pprof"
 )
 
-// handleMemberQuery implements cluster.Config.HandleMemberQuery. It handles a JSON-encoded memberQuery from another
-// node, which asks either for one compressed file of a debug bundle (an archive of logs, metrics and profiles), or for
-// this node's log level after optionally changing it.
+// handleMemberQuery implements cluster.Config.HandleMemberQuery. It answers a JSON-encoded memberQuery from another
+// node.
 func (m *server) handleMemberQuery(ctx context.Context, query []byte) ([]byte, error) {
 	var q memberQuery
 	if err := json.Unmarshal(query, &q); err != nil {
 		return nil, fmt.Errorf("invalid query: %w", err)
+	}
+
+	if q.Broker {
+		return nil, m.cfg.checkBroker(ctx)
 	}
 
 	if m.cfg.logs == nil {

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
-	"net/url"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -81,6 +80,7 @@ func (d *duties) list() []cluster.NamedDuty {
 	return []cluster.NamedDuty{
 		{Name: "first administrator", Run: d.firstAdministrator},
 		{Name: "dispatch", Run: d.onNode(d.dispatch)},
+		{Name: "broker", Run: d.onNode(d.followBroker)},
 		{Name: "provision", Run: d.onNode(d.provision)},
 		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
 		{Name: "jobs", Run: d.onNode(d.runJobs)},
@@ -374,31 +374,9 @@ const (
 // hub), so the list changes with the membership.
 func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	if d.cfg.Bus != "" {
-		brokerURL, err := url.Parse(d.cfg.Bus)
-		if err != nil {
-			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
-		}
-
-		external := []dispatch.Hub{{
-			Name:   "broker",
-			Title:  "the broker " + brokerURL.Host,
-			Remedy: "see that it runs, and check --bus, its password and the network",
-			Config: bus.Config{
-				URLs:       []string{d.cfg.Bus},
-				TLS:        d.metrics.gauges.broker.tlsConfig(),
-				MinBackoff: hubMinBackoff,
-				MaxBackoff: hubMaxBackoff,
-			},
-		}}
-
-		if password := d.cfg.secrets.bus; password != nil {
-			// Read the password for each login, so that it can be replaced without a restart.
-			external[0].Config.Login = func(context.Context) (string, string, error) {
-				return brokerURL.User.Username(), strings.TrimSpace(password.get()), nil
-			}
-		}
-
-		return func() []dispatch.Hub { return external }, nil
+		external, err := d.cfg.externalBroker()
+		external.Config.TLS = d.metrics.gauges.broker.tlsConfig()
+		return func() []dispatch.Hub { return []dispatch.Hub{external} }, err
 	}
 
 	return func() []dispatch.Hub {
