@@ -201,7 +201,11 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	}
 
 	all[2].run()
-	poll.Until(t, "the restarted node to respond", func() bool { return all[2].probe("/livez") == 200 })
+	poll.Until(t, "the restarted node to look for a leader", func() bool {
+		_, errs, _ := muster(t, "cluster", "health", "--server", all[2].http)
+		return strings.Contains(errs, "no leader")
+	})
+
 	if _, errs, code := clusterHealth(t, all); code != exitFailed || !strings.Contains(errs, "no leader") {
 		t.Errorf("with one restarted node: status %d, %s", code, errs)
 	}
