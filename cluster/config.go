@@ -121,7 +121,7 @@ type Timing struct {
 	TrailingLogs uint64
 	// QueueBytes limits the queued commits. Beyond it, callers get an error with RetryAfter. The default is 16 MiB.
 	QueueBytes int
-	// SlowWrite is the duration of a log write that makes the leader transfer its leadership. The default is 3 s.
+	// SlowWrite is the duration of a log write from which the disk counts as stuck. The default is 3 s.
 	SlowWrite time.Duration
 	// DiskCheck is the interval between disk checks. The default is 1 s.
 	DiskCheck time.Duration

@@ -17,15 +17,15 @@ import (
 )
 
 // diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
-// node leads and its disk is slow or nearly full, the task also transfers the leadership, because every write waits for
-// the leader's disk.
+// node leads and its disk is nearly full, the task also transfers the leadership. A slow disk is left to
+// watchDiskSpeed, because a single slow write also happens on a machine that is merely busy.
 func (n *Node) diskChecker() func(context.Context) {
 	monitor := n.disk.Disk
 	lastLogged := ""
 	return func(ctx context.Context) {
 		n.checkSpace()
 		n.limitGrowth()
-		problem := monitor.Problem()
+		problem := monitor.Blocked()
 		if problem == "" {
 			lastLogged = ""
 			return

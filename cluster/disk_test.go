@@ -181,6 +181,28 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 	stop()
 }
 
+func TestLeaderStaysAfterOneSlowWrite(t *testing.T) {
+	t.Parallel()
+	const diskCheck = 50 * time.Millisecond
+	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.SlowWrite = 250 * time.Millisecond
+		cfg.Timing.DiskCheck = diskCheck
+	}))
+
+	l := c.LeaderIndex()
+	term := c.Node(l).Store().Term()
+	c.SlowDisk(l, 300*time.Millisecond)
+	must(t, c.Node(l).Update(t.Context(), increment("x")))
+	c.SlowDisk(l, 0)
+	for start := time.Now(); time.Since(start) < 10*diskCheck; {
+		must(t, c.Node(l).Update(t.Context(), increment("x")))
+	}
+
+	if c.Leader().Store().Term() != term {
+		t.Error("one slow write caused an election")
+	}
+}
+
 // Each write to the leader's log stays far below Timing.SlowWrite.
 func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
 	t.Parallel()
