@@ -114,7 +114,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "", "Authorization", basicAuth("ann", "ann-password"))
 	w.Settle()
 	open := w.setTemplate("other", "")
-	const setting, rebuild, edit = "Change setting port of environment Dev", "Apply the whole expected state on h00", "Edit file /etc/nginx/site.conf of application web"
+	const setting, rebuild, edit = "Change setting port of environment Dev", "Reapply the desired state on h00", "Edit file /etc/nginx/site.conf of application web"
 	expect := func(query string, want ...string) (cursor string) {
 		t.Helper()
 		var page spec.List[model.Rollout]

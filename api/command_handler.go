@@ -67,6 +67,10 @@ func auditedCommand(r state.Reader, at scope, ro *model.RolloutRow, hosts []*mod
 func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	v := c.rolloutViewer(r, at)
 	ro, err := v.Get(c.params["rollout"])
+	if run, ok := v.PipelineRun(c.params["rollout"]); ok && err != nil { // it only calls webhooks
+		return model.RolloutOutput{State: v.PipelineRollout(run).State, Groups: []model.OutputGroup{}}, nil
+	}
+
 	if err != nil {
 		return nil, err
 	}

@@ -367,18 +367,22 @@ func stateParameter(c *call, allowed ...model.RolloutState) (model.RolloutState,
 }
 
 func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
-	v := c.rolloutViewer(r, at)
-	ro, err := v.Get(c.params["rollout"])
-	if err != nil {
-		return nil, err
-	}
-
 	want, err := stateParameter(c, model.RolloutPending, model.RolloutSkipped)
 	if err != nil {
 		return nil, err
 	}
 
+	v := c.rolloutViewer(r, at)
 	v.WithEffects = c.flag("effects", false)
+	if run, ok := v.PipelineRun(c.params["rollout"]); ok {
+		return list(v.PipelineHosts(run, want)), nil
+	}
+
+	ro, err := v.Get(c.params["rollout"])
+	if err != nil {
+		return nil, err
+	}
+
 	return list(v.Hosts(ro, want)), nil
 }
 

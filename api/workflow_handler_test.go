@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -229,6 +230,22 @@ func TestScheduleDoesNotPassAFailure(t *testing.T) {
 	}
 
 	w.ExpectFiles("h01")
+	w.play([]exchange{{"GET", inAcme + "/notification/", "", 200, "workflow nightly failed: its last run is still stopped"}})
+}
+
+func TestJobThatStartsToRunItsNamesakeBecomesItsSchedule(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed().seedTypes()
+	s.play([]exchange{{"POST", acmeJobs, `{"name": "roll", "action": "STOP_HOST", "cron": "0 22 * * *",
+		"input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
+	all, err := s.admin.ListWorkflows(t.Context(), "acme")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	job := all[slices.IndexFunc(all, func(w model.Workflow) bool { return strings.HasPrefix(w.Name, "roll-") })]
+	patch := `{"comoditJob": {"action": "` + string(model.JobRunOrchestration) + `", "input": "orchestrations/roll"}}`
+	s.play([]exchange{{"PUT", workflows + job.Name, patch, 200, `"name":"roll"`}})
 }
 
 func TestRunWithNothingToDoIsNotAFailure(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/internal/collection"
 )
 
 // maxCompared is the size in bytes of the largest file whose diff is shown.
@@ -80,7 +79,7 @@ func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context
 func (r *run) print(outcome string, s wire.Step, text string) {
 	name := s.Resource
 	if name != s.Collection && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Collection)) {
-		name = collection.Noun(s.Collection) + " " + name
+		name = model.ResourceRef{Type: s.Collection, Key: name}.Label()
 	}
 
 	// An error names its resource.

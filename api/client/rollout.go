@@ -99,7 +99,7 @@ func (f *Rollout) track(org, id string) {
 	}
 }
 
-// Progress adds up the progress of all tracked rollouts, counting only hosts that the caller may read. The result's
+// Progress adds up the progress of all tracked rollouts, where open hidden hosts count as one. The result's
 // Rollout field describes a rollout that has stopped, if there is one, and otherwise the first that has not succeeded.
 // A rollout that a later write has joined counts as the rollout that replaced it. If that one succeeds
 // but has overwritten values of the write, the state is "replaced", and the reason names the later revision. Blocked is
@@ -133,20 +133,7 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		}
 
 		counted[progress.ID] = true
-		if progress.Pending > 0 {
-			total.Blocked = progress.Blocked && (total.Blocked || total.Pending == 0)
-		}
-
-		if total.State == "" || total.State == model.RolloutSucceeded || progress.State == model.RolloutStopped {
-			total.Rollout = progress.Rollout
-		}
-
-		total.Processed += progress.Processed
-		total.Failed += progress.Failed
-		total.Pending += progress.Pending
-		total.Failures = append(total.Failures, progress.Failures...)
-		total.Waiting = append(total.Waiting, progress.Waiting...)
-		total.Conflicts = append(total.Conflicts, progress.Conflicts...)
+		addProgress(&total, progress)
 	}
 
 	if overwritten != "" && total.State == model.RolloutSucceeded {
@@ -155,6 +142,34 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	}
 
 	return total, nil
+}
+
+// addProgress adds the progress of one rollout to total.
+func addProgress(total *model.RolloutProgress, progress model.RolloutProgress) {
+	if progress.Hidden.Open() && progress.Pending == 0 {
+		progress.Pending = 1
+		progress.Blocked = progress.Hidden == model.RolloutPending
+	}
+
+	if total.Hidden != model.RolloutFailed && progress.Hidden != model.RolloutSucceeded {
+		total.Hidden = cmp.Or(progress.Hidden, total.Hidden)
+	}
+
+	if progress.Pending > 0 {
+		total.Blocked = progress.Blocked && (total.Blocked || total.Pending == 0)
+	}
+
+	if total.State == "" || total.State == model.RolloutSucceeded || progress.State == model.RolloutStopped {
+		total.Rollout = progress.Rollout
+	}
+
+	total.Processed += progress.Processed
+	total.Failed += progress.Failed
+	total.Pending += progress.Pending
+	total.Failures = append(total.Failures, progress.Failures...)
+	total.Waiting = append(total.Waiting, progress.Waiting...)
+	total.Conflicts = append(total.Conflicts, progress.Conflicts...)
+	total.Missed = append(total.Missed, progress.Missed...)
 }
 
 // followReplacements returns the progress of the rollout that now delivers a write. If a later write has joined the
@@ -195,7 +210,7 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 	}
 
 	err = f.c.Call(ctx, Op{Name: "rollouts.show", Params: map[string]string{"org": p.org, "rollout": p.id}}, &progress)
-	if err == nil && progress.State == model.RolloutSucceeded {
+	if err == nil && progress.State == model.RolloutSucceeded && progress.Hidden == "" {
 		f.succeeded.Store(p, progress)
 	}
 
@@ -219,7 +234,8 @@ func (f *Rollout) Wait(
 				report(progress)
 			}
 
-			if progress.Pending == 0 || progress.State == model.RolloutStopped {
+			isFinished := progress.Pending == 0 && progress.State != model.RolloutRunning
+			if isFinished || progress.State == model.RolloutStopped {
 				return progress, nil
 			}
 		case ctx.Err() == nil && !isTemporary(err):

@@ -17,6 +17,7 @@ func TestAgentHasEveryDefinedCollection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer closeAll()
 	for _, d := range collection.List() {
 		if !slices.ContainsFunc(all, func(c resource.Collection) bool { return c.Name() == d.Name }) {
@@ -34,7 +35,7 @@ resources:
 `)
 	settings := " --set release=7 --secret pw=" + r.write(t.TempDir(), "pw", "hunter2")
 	r.write(r.root, "etc/shop.ini", "password = hunter1\n")
-	out := r.run("apply --dry-run"+settings, 2, "would change INI key /etc/shop.ini##password: value differs",
+	out := r.run("apply --dry-run"+settings, 2, "would change INI key password in /etc/shop.ini: value differs",
 		"link /srv/current: missing")
 	out += r.run("apply"+settings, 2, "0 failed")
 	r.expect("etc/shop.ini", "password = hunter2\n")

@@ -67,8 +67,8 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	site := "site: s\norganization: " + info.Organization + "\nenvironments: {" + info.Environment + ": {}}\n" +
 		"applications: {web: {packages: [{name: nginx}]}}\nhosts:\n  " + info.Environment + "/win1: {applications: [web]}\n"
 	try(false, "apply "+filepath.Dir(write("site/muster.yaml", site))+" --yes --detach", none)
-	try(true, "app install web -l name:win1 --yes", "skipped", none)
-	try(true, "host reapply -l name:win1 --yes", "skipped", none)
+	try(false, "app install web -l name:win1 --yes", "skipped", none)
+	try(false, "host reapply -l name:win1 --yes", "skipped", none)
 	try(true, "setting set color red --host win1 -")
 	try(true, "machine stop -l name:win1 --yes")
 	try(true, "host list -", "no-agent", "its machine is STOPPED")

@@ -160,7 +160,7 @@ func (m *machineTest) commands(info devInfo) {
 
 	do("host", "create", "h2", "--platform", "cloud")
 	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") ||
-		!strings.Contains(out, "machine would be created: 1\n") {
+		!strings.Contains(out, "1 machine would be created.\n") {
 		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
 

@@ -3,8 +3,6 @@ package model
 import (
 	"encoding/json"
 	"time"
-
-	"github.com/muster-hq/muster/internal/collection"
 )
 
 // TaskStatus is the status of a task (contract section 3.3).
@@ -184,10 +182,8 @@ func (t *Task) Label() string {
 	switch {
 	case t.Origin.Type == TypeFiles: // the collection differs if the file is executed
 		return "file " + t.Resource
-	case IsEntryType(t.Origin.Type): // its ID may be a digest
-		return collection.Noun(t.Origin.Type) + " " + t.Origin.Name
-	case ListOf(t.Origin.Type) != "":
-		return collection.Noun(t.Origin.Type) + " " + t.Resource
+	case IsEntryType(t.Origin.Type) || ListOf(t.Origin.Type) != "":
+		return ResourceRef{t.Origin.Type, t.Resource, t.Origin.Name}.Label()
 	}
 
 	return ""

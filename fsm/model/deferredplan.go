@@ -110,6 +110,11 @@ type RolloutProgress struct {
 	// Conflicts lists the first hosts that ran their change but are not in their desired state, because two applications
 	// declare a resource differently. It is filled in once no host is pending.
 	Conflicts []RolloutFailure `json:"conflicts,omitempty"`
+	// Missed lists the first hosts that were skipped although they needed the change, with the reason as the error.
+	Missed []RolloutFailure `json:"missed,omitempty"`
+	// Hidden is the combined state of the hosts that the caller may not read, if there are any. It is running while they
+	// make progress, failed if one of them won't get the change, pending if they are blocked, and otherwise succeeded.
+	Hidden RolloutState `json:"hidden,omitempty"`
 	Rollout
 }
 

@@ -94,7 +94,7 @@ func (e *Entry) Apply() (string, map[string]any) {
 		verb = "Remove "
 	}
 
-	return verb + collection.Noun(e.Collection) + " " + e.Name, want
+	return verb + e.Ref().Label(), want
 }
 
 func (e *Entry) attributes() map[string]any {
@@ -342,4 +342,34 @@ func (a *Application) validateEntries(c *checker) {
 			c.fail("%s", overlap)
 		}
 	}
+}
+
+// Label names a resource as people know it on the machine, such as "file /etc/motd" or "INI key Port in /etc/app.ini".
+// It omits the parts of the key that only make it unique.
+func (r ResourceRef) Label() string {
+	noun := collection.Noun(r.Type)
+	if !IsEntryType(r.Type) {
+		return noun + " " + r.Key
+	}
+
+	place, detail, _ := strings.Cut(r.Key, "#")
+	switch r.Type {
+	case collection.Commands: // a name that is derived from the script ends with the same digest as the key
+		return noun + " " + strings.TrimSuffix(cmp.Or(r.Name, place), "-"+detail)
+	case "cron":
+		return noun + " " + cmp.Or(r.Name, detail)
+	case "ini":
+		_, key, _ := strings.Cut(detail, "#")
+		return noun + " " + key + " in " + place
+	case "blocks":
+		return noun + " " + detail + " in " + place
+	case "lines", "archives":
+		return noun + " in " + place
+	case "sshkeys":
+		return "SSH keys of " + place
+	case "hostname", "timezone":
+		return noun
+	}
+
+	return noun + " " + r.Key
 }

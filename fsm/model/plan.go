@@ -85,6 +85,8 @@ type PlanHost struct {
 	// Machine lists the files of platform and distribution that would be rendered for a new machine.
 	Machine []PlanTask   `json:"machine,omitempty"`
 	Changes []PlanChange `json:"changes"` // changes that the host would receive
+	// Uninstalls has the names of the applications that the host would lose.
+	Uninstalls []string `json:"uninstalls,omitempty"`
 	// Warning says why the effects of the tasks are unknown or uncertain, for instance because the agent is down.
 	Warning string `json:"warning,omitempty"`
 	// ID is the id of the host.

@@ -215,6 +215,9 @@ type RolloutHostRow struct {
 	// Once has the commands with once that another host was running when this host's turn was tried.
 	Once []OnceCommand `json:"once,omitempty"`
 
+	// Needless is true if the host was skipped because it needs nothing. Any other skipped host lacks the change.
+	Needless bool `json:"needless,omitempty"`
+
 	// Idle is true if the host had nothing to do when it was listed. Percentages of hosts don't include it.
 	Idle     bool   `json:"idle,omitempty"`
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host

@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -250,4 +251,27 @@ type WorkflowStageRun struct {
 	Rollout  string `json:"rollout,omitempty"`  // ID of its rollout
 	Progress
 	Hosts []HostQueue `json:"hosts,omitempty"` // the steps of each host, once the stage has started
+}
+
+// ShownKind translates a table, or a kind of event such as "job.created", to the words that users know. They see
+// ComodIT's orchestrations and pipelines as workflows, and its jobs as the schedules of workflows.
+func ShownKind(kind string) string {
+	table, _, _ := strings.Cut(kind, ".")
+	switch table {
+	case "orchestration", "pipeline":
+		return "workflow" + kind[len(table):]
+	case "job":
+		return "schedule" + kind[len(table):]
+	}
+
+	return kind
+}
+
+// ShownPath returns the path of the workflow to which a row belongs, or else rowPath. kind is as for ShownKind.
+func ShownPath(kind, rowPath string) string {
+	if ShownKind(kind) == kind || rowPath == "" {
+		return rowPath
+	}
+
+	return path.Join(path.Dir(path.Dir(rowPath)), WorkflowType().Path, path.Base(rowPath))
 }

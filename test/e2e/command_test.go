@@ -195,8 +195,8 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	}
 
 	r.expectMuster(0, 0, "host pause h01 --env production --for 1h")
-	r.expectMuster(0, 0, "run h00 h01 -- true", "production/h01: skipped: paused by admin")
-	r.expectMuster(0, 3, "run h01 -- true", "ran on no host")
+	r.expectMuster(0, 3, "run h00 h01 -- true", "production/h01: skipped: paused by admin")
+	r.expectMuster(0, 3, "run h01 -- true", "skipped production/h01")
 }
 
 func TestFirstInterruptCancelsAndSecondKills(t *testing.T) {

@@ -54,7 +54,8 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	r.putFile("root-h01/broken", "disk full\n")
 	out = r.expectMuster(0, 3, "workflow run release", "upgrade: production/h01: 2/3 ", "    disk full\n")
 	t.Log(out)
-	t.Log(r.expectMuster(0, 0, regexp.MustCompile(`rollout retry \w+ --skip`).FindString(out), "upgrade: production/h02: 3/3 "))
+	t.Log(r.expectMuster(0, 3, regexp.MustCompile(`rollout retry \w+ --skip`).FindString(out),
+		"upgrade: production/h02: 3/3 ", "skipped production/h01"))
 	expectSteps("drain h01", "drain h02", "ready h02")
 
 	r.putFile("root-h02/hold", "")

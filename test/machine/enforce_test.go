@@ -19,13 +19,12 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.contains(r.muster("drift", "mode", "--host", host), "applications/daemon/files/conf", "enforce", "organization")
 
 	r.waitMuster([]string{"host", "pause", host, "--for", "2h", "--reason", "new disks"}, "has confirmed")
-	r.waitMuster([]string{"host", "pause", "-l", host + "*", "--detach"}, "all agents have confirmed")
+	r.waitMuster([]string{"host", "pause", "-l", host + "*"}, "has confirmed")
 	r.sh("dpkg -P daemon; rm /run/loaded")
 	r.waitDrift(3)
 	r.sh("systemctl stop muster-agent")
-	r.contains(r.muster("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
-	r.contains(r.muster("host", "pause", "-l", host+"*", "--for", "4h", "--detach"),
-		"1 of the agents have not confirmed the pause")
+	r.contains(r.musterFails("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
+	r.contains(r.musterFails("host", "pause", "-l", host+"*", "--for", "4h"), "has not confirmed")
 	r.sh("muster-agent pause --for 1h --reason 'at the console'; systemctl start muster-agent")
 	r.muster("host", "resume", host)
 	r.waitMuster(show, "paused on the machine", "at the console")

@@ -175,7 +175,7 @@ func TestTidyingASiteRunsNothingOnItsMachines(t *testing.T) {
 	// A typo in the selector is corrected before the window opens.
 	closed := strings.ToLower(time.Now().UTC().AddDate(0, 0, 3).Format("Mon")) + " 02:00-03:00 UTC"
 	w.muster("env", "gates", "Prod", "--window", closed)
-	w.muster("role", "edit", "front", "-l", "label.tier:wbe", "--detach")
+	w.muster("role", "edit", "front", "-l", "label.tier:wbe", "--detach", "--yes")
 	w.muster("role", "edit", "front", "-l", "label.tier:web", "--detach")
 	w.muster("env", "gates", "Prod", "--window", "00:00-24:00", "--emergency", "open the window")
 	w.wait("the rollouts to end", func() error {

@@ -56,7 +56,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 
 	web4 := enroll("web4", "web")
 	r.wait("web4 to be a backend", func() error { return lb.balances("web1", "web2", "web3", "web4") })
-	r.muster("host", "label", "web4", "role-")
+	r.muster("host", "label", "web4", "role-", "--yes")
 	web4.sh("test ! -e /usr/sbin/nginx; id ops")
 	lb.waitSh("if grep web4 /etc/haproxy/haproxy.cfg; then exit 1; fi")
 	r.wait("the other backends", func() error { return lb.balances("web1", "web2", "web3") })

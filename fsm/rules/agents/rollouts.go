@@ -195,7 +195,13 @@ func recordInRollout(tx *state.Tx, c *model.Change) error {
 // changes are done, the host ends with result and reason, unless a change failed or was canceled, which takes
 // precedence.
 func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
-	for _, c := range ChangesOf(tx, row) {
+	changes := ChangesOf(tx, row)
+	if len(changes) < len(row.Changes) { // the missing change may have failed
+		result = model.RolloutCanceled
+		reason = "one of its changes was deleted"
+	}
+
+	for _, c := range changes {
 		switch {
 		case !c.Done:
 			return state.Put(tx, row)
@@ -211,6 +217,8 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 		return state.Put(tx, row)
 	}
 
+	// A change is skipped only if planning it again has left nothing to do.
+	row.Needless = result == model.RolloutSkipped && row.Turn == nil
 	return EndRolloutHost(tx, row, result, reason)
 }
 

@@ -270,7 +270,7 @@ func (p *Proposal) describe(format string, args ...any) {
 
 // addDiff appends a unified diff between the current and the adopted version of name, with known secrets masked.
 func (p *Proposal) addDiff(name, before, after string) {
-	lines := slices.Collect(strings.Lines(udiff.Unified(name+" (described)", name+" (adopted)", before, after)))
+	lines := slices.Collect(strings.Lines(udiff.Unified(name+" (desired)", name+" (adopted)", before, after)))
 	p.Diff += escapeInvisible(strings.Join(plan.MaskTexts(p.tx, p.Host.ID, lines...), ""))
 }
 

@@ -22,8 +22,9 @@ const (
 // search collects the objects that contain all the search words.
 type search struct {
 	*query
-	words []string
-	found []placed[*model.SearchResult]
+	words  []string
+	found  []placed[*model.SearchResult]
+	listed map[string]bool // the paths of the organization's objects in found
 }
 
 // Search finds the organization's hosts, other objects, settings, files and parameters that contain all words of text,
@@ -34,7 +35,7 @@ type search struct {
 func (f *Fleet) Search(
 	text string, access Access, req PageRequest,
 ) (results []*model.SearchResult, total int, next string, err error) {
-	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text))}
+	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text)), listed: map[string]bool{}}
 	if len(s.words) > maxSearchWords {
 		return nil, 0, "", model.Errorf(model.Invalid, "q: specify at most %d words", maxSearchWords)
 	}
@@ -117,8 +118,15 @@ func (s *search) addObject(row state.Row) {
 
 	object := named.Base()
 	path := lookup.URLPath(row, s.shared)
-	if s.matches(object.ID, object.Name) {
-		s.add(model.SearchResult{Type: row.Table(), Name: object.Name, Path: path})
+	result := model.SearchResult{Type: row.Table(), Name: object.Name, Path: model.ShownPath(row.Table(), path)}
+	if result.Path != path {
+		result.Type = model.WorkflowType().Name
+	}
+
+	// A workflow with a schedule has two rows.
+	if !s.listed[result.Path] && s.matches(object.ID, object.Name) {
+		s.listed[result.Path] = true
+		s.add(result)
 	}
 
 	s.addSettings(lookup.SettingRows(s.shared, object.ID), object.Name)

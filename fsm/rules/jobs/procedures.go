@@ -21,12 +21,6 @@ func (w World) runProcedure(
 		return nil, model.Plan{}, err
 	}
 
-	if runState, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
-		return nil, model.Plan{}, model.Errorf(model.Conflict,
-			"its last run is still %s: let it end, or retry or cancel it with muster rollout, using the ID %s",
-			runState, j.PipelineRun)
-	}
-
 	orchestration, pipeline, err := procedureOf(tx, j)
 	switch {
 	case err != nil:
@@ -85,13 +79,19 @@ func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 	return nil
 }
 
-// checkEnded returns a Conflict error if the job's last rollout is still open.
+// checkEnded returns a Conflict error if the job's last run is still open.
 func checkEnded(r state.Reader, j *model.JobRow) error {
-	if current := rollout.StateOf(r, j.OrgID, j.Rollout); current.Open() {
-		return model.Errorf(model.Conflict,
-			"its last run is still %s: let it end, or retry or cancel it with muster rollout, using the ID %s",
-			current, j.Rollout)
+	id := j.Rollout
+	current := rollout.StateOf(r, j.OrgID, id)
+	if runState, open := rollout.PipelineStateOf(r, j.OrgID, j.PipelineRun); open {
+		id = j.PipelineRun
+		current = runState
 	}
 
-	return nil
+	if !current.Open() {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict,
+		"its last run is still %s: let it end, or retry or cancel it with muster rollout, using the ID %s", current, id)
 }

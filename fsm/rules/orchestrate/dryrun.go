@@ -42,7 +42,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 
 	for _, d := range tx.WritesByKind() {
 		if isShownKind(d.Kind) {
-			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
+			out.Objects = append(out.Objects, model.PlanObjects{Kind: model.ShownKind(d.Kind), Count: d.Count})
 		}
 	}
 
@@ -228,11 +228,11 @@ func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
 // their hosts instead, and internal bookkeeping is not shown at all.
 func isShownKind(kind string) bool {
 	switch table, _, _ := strings.Cut(kind, "."); table {
-	case "notapplied", "presence", "membership":
+	case "notapplied", "presence", "membership", "rollout":
 		return false
 	}
 
-	return kind != "change.created" && kind != "change.updated" && kind != "rollout.created"
+	return kind != "change.created" && kind != "change.updated"
 }
 
 // hostPlace is a host and the name of its environment.
@@ -290,11 +290,23 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			doc.Changes = append(doc.Changes, described)
 		}
 
+		doc.Uninstalls = lostApplications(revision.ViewOf(tx.Before(), place.host.ID), hostPlan.After)
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 		out.Hosts = append(out.Hosts, doc)
 	}
 
 	return nil
+}
+
+// lostApplications returns the names of the applications that a host has only in the first of two views.
+func lostApplications(before, after revision.View) (names []string) {
+	for _, installed := range plan.ContextsByPosition(before, before.HostID()) {
+		if _, isKept := state.Find[model.ContextRow](after, model.ContextOf(after.HostID(), installed.AppID)); !isKept {
+			names = append(names, lookup.ApplicationName(before, installed.AppID))
+		}
+	}
+
+	return names
 }
 
 // noteOnceCommands says in the plan of a change whether each of its commands with once will run. shown has one entry

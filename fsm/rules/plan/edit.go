@@ -283,7 +283,7 @@ func firstDropped(prev, cur *planner) string {
 	declared := declaredKeys(&cur.app.Document)
 	for _, res := range prev.app.Document.Resources() {
 		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
-			return noun(ref)
+			return ref.Label()
 		}
 	}
 
@@ -312,7 +312,7 @@ func Reapply(before, after revision.View, ctx *model.ContextRow) Draft {
 func (d *Draft) FirstRelease() (name string) {
 	for _, t := range d.Tasks {
 		if t.Verb == VerbRelease && (name == "" || t.Collection == model.TypePackages) {
-			name = noun(model.ResourceRef{Type: t.Collection, Key: t.Resource})
+			name = model.ResourceRef{Type: t.Collection, Key: t.Resource}.Label()
 		}
 	}
 

@@ -76,7 +76,7 @@ func (p *planner) execute(f *model.File) model.Task {
 
 // runCommand returns the task that runs a command. The agent has its attributes from the task that applied it.
 func (p *planner) runCommand(e *model.Entry) model.Task {
-	t := p.taskFor(e, verbAct, "Execute command "+e.Name)
+	t := p.taskFor(e, verbAct, "Execute "+e.Ref().Label())
 	t.Action = "run"
 	return t
 }

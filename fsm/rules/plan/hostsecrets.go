@@ -111,7 +111,7 @@ func (p *planner) literalSecrets() SecretSet {
 		}
 
 		if isSecret {
-			name := noun(res.Ref()) + " of " + p.app.Name
+			name := res.Ref().Label() + " of " + p.app.Name
 			secrets[fingerprint{kind: "resource", value: name}] = name
 		}
 	}

@@ -15,7 +15,7 @@ const actionRun = "run"
 func WithRun(tasks []model.Task, i int) []model.Task {
 	stored := tasks[i]
 	tasks = slices.Insert(slices.Clone(tasks), i+1, model.Task{
-		Description: "Execute command " + stored.Origin.Name,
+		Description: "Execute " + stored.Label(),
 		Status:      model.TaskPending,
 		Collection:  stored.Collection,
 		Resource:    stored.Resource,

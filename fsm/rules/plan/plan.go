@@ -219,7 +219,7 @@ func Rebuild(r revision.View, hostID string) Draft {
 		p.add(t)
 	}
 
-	p.draft.Description = "Apply the whole expected state"
+	p.draft.Description = "Reapply the desired state"
 	return p.draft
 }
 

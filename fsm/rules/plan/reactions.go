@@ -277,7 +277,7 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 			p.action(reaction.handler, reaction.do, func(t *model.Task) {
 				t.Handles = reaction.Handles
 				t.IfNotified = true
-				t.Description += ", if a resource of its handler has changed"
+				t.Description += ", if a resource that notifies it has changed"
 			})
 		}
 	}

@@ -335,7 +335,7 @@ func (m *removal) applyOther(other declaration, shared bool) {
 	}
 
 	if shared {
-		p.draft.Tasks[num].Description = "Keep " + noun(other.Ref()) + " as application " + p.app.Name + " describes it"
+		p.draft.Tasks[num].Description = "Keep " + other.Ref().Label() + " as application " + p.app.Name + " describes it"
 	}
 
 	if RestartsServices(other.Resource) {
@@ -350,7 +350,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 		title = "Purge "
 	}
 
-	t := m.p.task(ref, VerbRelease, title+noun(ref))
+	t := m.p.task(ref, VerbRelease, title+ref.Label())
 	t.Monitor = new(bool)
 	t.Purge = m.reasons[ref] == purged
 	t.Dropped = m.reasons[ref] == edited
@@ -361,7 +361,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 
 // forget plans to stop watching a resource that is now declared under another spelling.
 func (p *planner) forget(ref model.ResourceRef) {
-	t := p.task(ref, verbForget, "Stop watching "+noun(ref))
+	t := p.task(ref, verbForget, "Stop watching "+ref.Label())
 	t.Monitor = new(bool)
 	p.add(t)
 }
@@ -409,6 +409,3 @@ func (p *planner) dropped(prev []model.Resource) (out []model.Resource) {
 
 	return out
 }
-
-// noun names a resource with its kind: "file /etc/hosts".
-func noun(ref model.ResourceRef) string { return collection.Noun(ref.Type) + " " + ref.Key }

@@ -39,7 +39,7 @@ type World struct {
 // creates it.
 const actionRevert = "revert"
 
-// skip is the error of an action that has nothing to do on a host.
+// skip is the error of an action that passes over a host. The host then lacks the change.
 type skip string
 
 // Error returns the reason.
@@ -47,7 +47,22 @@ func (s skip) Error() string { return string(s) }
 
 const errNoMachine = skip("it has no machine with an agent")
 
+// needless is the skip of a host that is already as the action would leave it.
+type needless string
+
+// Error returns the reason.
+func (n needless) Error() string { return string(n) }
+
+// Unwrap returns the reason as a skip.
+func (n needless) Unwrap() error { return skip(n) }
+
 func isSkip(err error) bool { return errors.As(err, new(skip)) }
+
+// skipHost ends a host's turn for a reason that is a skip.
+func skipHost(tx *state.Tx, row *model.RolloutHostRow, reason error) error {
+	row.Needless = errors.As(reason, new(needless))
+	return agents.EndRolloutHost(tx, row, model.RolloutSkipped, reason.Error())
+}
 
 // target is an action that is being run on one host, with everything that its implementation needs.
 type target struct {
@@ -115,8 +130,8 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 	}
 
 	def := actionsByName()[t.Action]
-	if why := t.skipReason(def); why != "" {
-		return nil, skip(why)
+	if err := t.checkApplies(def); err != nil {
+		return nil, err
 	}
 
 	if err := tx.Atomic(func() error { return t.runInRollout(def) }); err != nil {
@@ -131,7 +146,7 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 func (t *target) loadUndo(rolloutKey string) error {
 	row, ok := state.Get[model.RolloutHostRow](t.tx, model.RolloutHostKey(rolloutKey, t.host.ID))
 	if !ok || row.Undo == nil {
-		return skip("there is nothing to revert")
+		return needless("there is nothing to revert")
 	}
 
 	t.HostAction = *row.Undo
@@ -142,20 +157,24 @@ func (t *target) loadUndo(rolloutKey string) error {
 	return nil
 }
 
-// skipReason returns why the action def does not apply to the target's host, or "" if it does.
-func (t *target) skipReason(def Action) string {
+// checkApplies returns a skip if the action def does not apply to the target's host.
+func (t *target) checkApplies(def Action) error {
+	const notInstalled = "the application is not installed"
+	lacksApplication := t.Application != "" && t.Action != "install" && !t.hasApplication(t.Application)
 	switch {
 	case (def.needsAgent() || t.Action == "install") && instances.IsAgentless(t.tx, t.host):
-		return model.NoAgent
+		return skip(model.NoAgent)
 	case def.machine && !orchestrate.HasMachine(t.tx, t.host.ID):
-		return string(errNoMachine)
-	case t.Application != "" && t.Action != "install" && !t.hasApplication(t.Application):
-		return "the application is not installed"
+		return errNoMachine
+	case lacksApplication && (t.Action == "remove" || t.Action == "unset"):
+		return needless(notInstalled)
+	case lacksApplication:
+		return skip(notInstalled)
 	case def.skip != nil:
 		return def.skip(t)
 	}
 
-	return ""
+	return nil
 }
 
 // run runs the action def. An action on the machine looks its application up in the host's view, where a rename may not
@@ -183,7 +202,7 @@ func (t *target) run(def Action) error {
 func (t *target) runInRollout(def Action) error {
 	err := t.run(def)
 	if def.absent != "" && model.CodeOf(err) == model.NotFound {
-		return skip(def.absent)
+		return needless(def.absent)
 	}
 
 	if err != nil || def.executes() {
@@ -252,7 +271,7 @@ func (t *target) context() *model.ContextRow {
 
 func (t *target) install() error {
 	if t.hasApplication(t.Application) {
-		return skip("the application is installed already")
+		return needless("the application is installed already")
 	}
 
 	t.undo = &model.HostAction{Action: "remove", Application: t.Application}
@@ -299,7 +318,7 @@ func (t *target) set() error {
 
 	switch {
 	case t.Action == "unset" && !exists:
-		return skip("the host has no such setting of its own")
+		return needless("the host has no such setting of its own")
 	case t.Action == "unset":
 		return orchestrate.DeleteSetting(t.tx, owner, t.Key, trigger)
 	case len(t.Value) == 0:
@@ -313,7 +332,7 @@ func (t *target) set() error {
 func (t *target) move() error {
 	from := environmentName(t.tx, t.host.EnvID())
 	if from == t.Environment {
-		return skip("it is in that environment already")
+		return needless("it is in that environment already")
 	}
 
 	t.undo = &model.HostAction{Action: "move", Environment: from}
@@ -337,7 +356,7 @@ func (t *target) label() error {
 	}
 
 	if maps.Equal(labels, t.host.Labels) {
-		return skip("it has these labels already")
+		return needless("it has these labels already")
 	}
 
 	return t.update("labels", labels)
@@ -358,7 +377,7 @@ func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) er
 func (t *target) queued(c *model.Change, err error) error {
 	t.result = c
 	if err == nil && c == nil && !t.singleHost {
-		return skip("there is nothing to do")
+		return needless("there is nothing to do")
 	}
 
 	return err
@@ -470,7 +489,7 @@ func (t *target) power() error {
 	return machines.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
 }
 
-func (t *target) powerSkipReason() string {
+func (t *target) skipIfPowered() error {
 	done := map[model.InstanceState][]string{
 		model.InstanceRunning: {"start", "resume"},
 		model.InstanceStopped: {"stop", "off"},
@@ -478,45 +497,45 @@ func (t *target) powerSkipReason() string {
 	}
 
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
-		return "its machine is " + strings.ToLower(string(i.State)) + " already"
+		return needless("its machine is " + strings.ToLower(string(i.State)) + " already")
 	}
 
-	return ""
+	return nil
 }
 
 func (t *target) provision() error {
 	return machines.Provision(t.tx, t.host.OrgID, t.host.ID, t.world.Driver)
 }
 
-func (t *target) provisionSkipReason() string {
+func (t *target) skipIfProvisioned() error {
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
-		return "it has a machine already"
+		return needless("it has a machine already")
 	}
 
-	return ""
+	return nil
 }
 
-func (t *target) noMachineReason() string {
+func (t *target) skipWithoutMachine() error {
 	if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
-		return string(errNoMachine)
+		return needless(errNoMachine)
 	}
 
-	return ""
+	return nil
 }
 
 func (t *target) pause() error {
 	err := orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
 	if model.CodeOf(err) == model.Conflict && !t.singleHost {
-		return skip("it is paused for longer already")
+		return needless("it is paused for longer already")
 	}
 
 	return err
 }
 
-func (t *target) notPausedReason() string {
+func (t *target) skipUnlessPaused() error {
 	if t.host.Pause == nil {
-		return "it is not paused"
+		return needless("it is not paused")
 	}
 
-	return ""
+	return nil
 }

@@ -40,7 +40,7 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		{`"action": "set", "application": "web", "key": "port", "value": "71"`, "port changed", ownPort},
 		{`"action": "move", "environment": "Prod"`, `"environment":"Prod"`, `"environment":"Default"`},
 		{`"action": "label", "labels": {"tier": "web"}`, `"tier":"web"`, `null,"applications"`},
-		{fields: `"action": "reapply"`, done: "whole expected state"},
+		{fields: `"action": "reapply"`, done: "Reapply the desired state"},
 		{fields: `"action": "handler", "application": "web", "handler": "reload"`, done: "Run handler reload"},
 		{
 			fields: `"action": "service", "application": "web", "name": "nginx", "verb": "restart"`,

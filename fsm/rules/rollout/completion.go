@@ -193,3 +193,47 @@ func isOfSite(r state.Reader, ro *model.RolloutRow, site string) bool {
 		return ok && row.Source.Site == site
 	})
 }
+
+// missed returns the first hosts that were skipped although they needed the rollout's change.
+func (v Viewer) missed(s status) (found []model.RolloutFailure) {
+	rows := s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutSkipped && !row.Needless && !hadNothingToDo(s.RolloutRow, row)
+	})
+
+	for _, row := range rows[:min(len(rows), maxFailures)] {
+		envID, name := v.placeOf(row)
+		found = append(found, model.RolloutFailure{
+			Environment: environmentName(v.State, envID),
+			Host:        name,
+			OrderNum:    -1,
+			Error:       row.Reason,
+		})
+	}
+
+	return found
+}
+
+// hiddenState returns RolloutProgress.Hidden. It reveals neither the hosts, nor their number, nor their errors.
+func (v Viewer) hiddenState(all, visible status) model.RolloutState {
+	if len(visible.rows) == len(all.rows) {
+		return ""
+	}
+
+	hidden := all
+	hidden.rows = v.permitted(all, func(envID, hostID string) bool { return !v.mayRead(envID, hostID) })
+	isOpen := hidden.has(model.RolloutPending) || hidden.has(model.RolloutRunning)
+	switch {
+	case isOpen && all.state() == model.RolloutStopped:
+		return model.RolloutFailed
+	case isOpen && !v.isBlocked(all, all.holdingUp(v.State)):
+		return model.RolloutRunning
+	case hidden.has(model.RolloutFailed), hidden.has(model.RolloutCanceled):
+		return model.RolloutFailed
+	case len(v.missed(hidden))+len(v.conflicts(hidden)) > 0:
+		return model.RolloutFailed
+	case isOpen:
+		return model.RolloutPending
+	}
+
+	return model.RolloutSucceeded
+}

@@ -19,10 +19,10 @@ type Action struct {
 	model.ActionDefinition
 	Routes []Route
 
-	title  string                 // title of its rollout, with argument names in braces
-	run    func(t *target) error  // runs the action on one host
-	skip   func(t *target) string // returns why a selected host needs nothing, or ""
-	absent string                 // why a selected host is skipped if run returns NotFound
+	title  string                // title of its rollout, with argument names in braces
+	run    func(t *target) error // runs the action on one host
+	skip   func(t *target) error // returns why a selected host is skipped, or nil
+	absent string                // why a selected host is skipped if run returns NotFound
 
 	// execution is set for an action, such as a command, that the agent runs independently of its changes. It returns
 	// what the agent has to do. For such an action, run only checks the host.
@@ -312,7 +312,7 @@ func hostActions() []Action {
 		Routes:           []Route{{Name: "hosts.resume"}},
 		title:            "End the pause",
 		run:              onHost(orchestrate.ResumeHost),
-		skip:             (*target).notPausedReason,
+		skip:             (*target).skipUnlessPaused,
 		noAgent:          true,
 		harmless:         true,
 	}, {
@@ -334,7 +334,7 @@ func machineActions() []Action {
 			Routes:           []Route{route},
 			title:            title,
 			run:              onHost(f),
-			skip:             (*target).noMachineReason,
+			skip:             (*target).skipWithoutMachine,
 			noAgent:          true,
 		}
 	}
@@ -357,7 +357,7 @@ func machineActions() []Action {
 			Routes:           []Route{{Name: routePrefix + "set", Job: model.JobProvisionHost}},
 			title:            "Provision",
 			run:              (*target).provision,
-			skip:             (*target).provisionSkipReason,
+			skip:             (*target).skipIfProvisioned,
 			noAgent:          true,
 			driver:           true,
 		},
@@ -372,7 +372,7 @@ func machineActions() []Action {
 			},
 			title:   "Power: {verb}",
 			run:     (*target).power,
-			skip:    (*target).powerSkipReason,
+			skip:    (*target).skipIfPowered,
 			machine: true,
 			noAgent: true,
 			driver:  true,

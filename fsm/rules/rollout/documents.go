@@ -632,8 +632,8 @@ const (
 )
 
 // Progress returns the document of a rollout with a summary for someone who is waiting for it: the first failed hosts,
-// the distinct errors with the most common first, and a few hosts that the rollout is waiting for. It covers only the
-// hosts that the caller may read.
+// the distinct errors with the most common first, and a few hosts that the rollout is waiting for. Apart from
+// Hidden, it covers only the hosts that the caller may read.
 func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
 	visible, _ := v.visible(all)
@@ -673,6 +673,8 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 
 	waiting := visible.holdingUp(v.State)
 	out.Blocked = v.isBlocked(visible, waiting)
+	out.Missed = v.missed(visible)
+	out.Hidden = v.hiddenState(all, visible)
 	if out.Pending == 0 {
 		out.Conflicts = v.conflicts(visible)
 	}

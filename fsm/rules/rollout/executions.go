@@ -27,18 +27,18 @@ func commandActions() []Action {
 		Routes:           []Route{{Name: "hosts.run", Edit: true}},
 		title:            "Run {program}",
 		run:              (*target).mayRunCommand,
-		skip:             (*target).pausedReason,
+		skip:             (*target).skipIfPaused,
 		execution:        commandExecution,
 		machine:          true,
 	}}
 }
 
-func (t *target) pausedReason() string {
+func (t *target) skipIfPaused() error {
 	if t.host.Pause != nil {
-		return t.host.Pause.String()
+		return skip(t.host.Pause.String())
 	}
 
-	return ""
+	return nil
 }
 
 // mayRunCommand predicts, in a dry run, whether the agent would refuse to run commands. Outside a dry run it returns
@@ -96,7 +96,7 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	// For an execution, runAction only checks whether the host has to be skipped. There is no undo.
 	_, err := w.runAction(tx, ro, row.HostID)
 	if isSkip(err) {
-		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
+		return skipHost(tx, row, err)
 	}
 
 	if host, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil &&

@@ -102,7 +102,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	}
 
 	if isSkip(err) && len(held) == 0 {
-		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
+		return skipHost(tx, row, err)
 	}
 
 	markRunning(row, ro)
@@ -256,7 +256,7 @@ func (w World) withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 	case slices.ContainsFunc(agents.ChangesOf(tx, row), isUnsent):
 		return w.withdrawChanges(tx, ro, row)
 	case row.State == model.RolloutPending && ro.Outcome == model.RolloutReplaced:
-		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, "rollout "+ro.ReplacedBy+" took over")
+		return skipHost(tx, row, needless("rollout "+ro.ReplacedBy+" took over"))
 	case row.State == model.RolloutPending:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 	}

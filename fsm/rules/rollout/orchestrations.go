@@ -433,7 +433,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 		}
 
 		row.State = model.RolloutSkipped
-		row.Reason = "left out by " + tx.Actor() + ", since " + why
+		row.Reason = "skipped by " + tx.Actor() + ", because " + why
 		row.Changes = nil
 		row.Ended = tx.Now()
 		if err := state.Put(tx, row); err != nil {

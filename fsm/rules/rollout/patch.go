@@ -93,7 +93,7 @@ func (t *target) patch() error {
 		Reboot:   reboot,
 	})
 	if err == nil && c == nil && !t.singleHost {
-		return skip("it has no such updates, or they are held")
+		return needless("it has no such updates, or they are held")
 	}
 
 	return t.queued(c, err)

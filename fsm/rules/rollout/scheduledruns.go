@@ -58,8 +58,8 @@ func (w World) nextScheduled(r state.Reader, s status) step {
 		return step{at: ro.Expires}
 	}
 
-	skipHost := func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-		if err := agents.EndRolloutHost(tx, row, model.RolloutSkipped, s.waitReason(r, row)); err != nil {
+	skipAndReport := func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+		if err := skipHost(tx, row, skip(s.waitReason(r, row))); err != nil {
 			return err
 		}
 
@@ -72,7 +72,7 @@ func (w World) nextScheduled(r state.Reader, s status) step {
 			ro.Title+" has skipped hosts that are offline or paused: see muster rollout show "+ro.ID)
 	}
 
-	return step{rollout: &ro, rows: pending, each: skipHost}
+	return step{rollout: &ro, rows: pending, each: skipAndReport}
 }
 
 // failLostHosts returns the step that withdraws the unsent changes of the hosts that have been unreachable in their

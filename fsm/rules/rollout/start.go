@@ -9,6 +9,7 @@ package rollout
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -132,14 +133,17 @@ func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.H
 		name := environmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		t := &target{HostAction: *action, tx: tx, world: w, host: host}
-		if why := t.skipReason(def); why != "" {
-			out.Skipped = addToGroup(out.Skipped, why, name)
-			continue
+		err := t.checkApplies(def)
+		if err == nil {
+			err = def.run(t)
 		}
 
-		switch err := def.run(t); {
-		case isSkip(err):
+		switch {
+		case errors.As(err, new(needless)):
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
+		case isSkip(err): // the host would be in no rollout, so nothing else would report it
+			return out, model.Errorf(model.Conflict, "nothing was done, because %s can't be changed: %s. "+
+				"Remove it from the selection", name, err)
 		case err != nil:
 			return out, err
 		default:

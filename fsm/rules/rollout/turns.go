@@ -155,7 +155,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	turn := row.Turn
 	if row.State == model.RolloutPending {
 		if _, err := enrolledHost(tx, ro.OrgID, row.HostID); err != nil {
-			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
+			return skipHost(tx, row, err)
 		}
 
 		if hasMoved(tx, row) {

@@ -122,7 +122,7 @@ func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 	}
 
 	if !orchestrate.HasMachine(tx, row.HostID) {
-		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, string(errNoMachine))
+		return skipHost(tx, row, needless(errNoMachine)) // a new machine starts from the released state
 	}
 
 	if row.Failing != model.FailingThis && orchestrate.FailingIn(tx, ro, row.HostID) == model.FailingOther {
@@ -163,7 +163,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 		return errors.New("it still has failed tasks, and nothing in this rollout repairs them: see muster host show")
 	case !mustRecover && !isRepeated:
 		row.Changes = nil
-		if err := agents.EndRolloutHost(tx, &row, model.RolloutSkipped, "nothing changes there"); err != nil {
+		if err := skipHost(tx, &row, needless("nothing changes there")); err != nil {
 			return err
 		}
 

@@ -144,12 +144,7 @@ func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
 		Actions:     rolloutVerbs(context.Actions),
 	}
 
-	for _, step := range run.Steps {
-		ro, err := v.Get(step.Rollout)
-		if err != nil {
-			continue // it is a webhook, or its hosts are hidden
-		}
-
+	for _, ro := range v.stageRollouts(run) {
 		stage := v.Describe(ro)
 		doc.Hosts += stage.Hosts
 		doc.Counts.Pending += stage.Counts.Pending
@@ -163,12 +158,38 @@ func (v Viewer) PipelineRollout(run *model.PipelineRunRow) model.Rollout {
 	return doc
 }
 
+// PipelineHosts is like Hosts for a run of a pipeline. A host is listed once for each of its stages.
+func (v Viewer) PipelineHosts(run *model.PipelineRunRow, want model.RolloutState) (hosts []model.RolloutHost) {
+	for _, ro := range v.stageRollouts(run) {
+		hosts = append(hosts, v.Hosts(ro, want)...)
+	}
+
+	return hosts
+}
+
+// stageRollouts returns the rollouts of a pipeline's run. It omits webhooks, and stages whose hosts are hidden.
+func (v Viewer) stageRollouts(run *model.PipelineRunRow) (rollouts []*model.RolloutRow) {
+	for _, step := range run.Steps {
+		if ro, err := v.Get(step.Rollout); err == nil {
+			rollouts = append(rollouts, ro)
+		}
+	}
+
+	return rollouts
+}
+
 // PipelineProgress is like Progress for a run of a pipeline. Its failures and waiting hosts belong to the current
 // stage.
 func (v Viewer) PipelineProgress(run *model.PipelineRunRow) model.RolloutProgress {
 	out := model.RolloutProgress{Failures: []model.RolloutFailure{}}
 	if ro, err := v.Get(currentRollout(run)); err == nil {
 		out = v.Progress(ro)
+	}
+
+	out.Missed = nil
+	for _, ro := range v.stageRollouts(run) {
+		visible, _ := v.visible(v.load(ro))
+		out.Missed = append(out.Missed, v.missed(visible)...)
 	}
 
 	out.Rollout = v.PipelineRollout(run)

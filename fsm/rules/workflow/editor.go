@@ -119,8 +119,11 @@ func (e Editor) Update(tx *state.Tx, w Rows, patch []byte) (Rows, error) {
 		return w, err
 	}
 
+	// A job that now runs the orchestration or pipeline with its name has become the schedule of that workflow.
+	id := w.Object().ID
+	isUpdated := func(rows Rows) bool { return rows.Object().ID == id || (rows.Job != nil && rows.Job.ID == id) }
 	all := storedAs(tx, orgID, doc.Name)
-	return all[slices.IndexFunc(all, func(updated Rows) bool { return updated.Object().ID == w.Object().ID })], nil
+	return all[slices.IndexFunc(all, isUpdated)], nil
 }
 
 // checkKind returns an Invalid error if an update would turn a workflow into another kind of row, which would lose its

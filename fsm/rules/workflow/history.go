@@ -17,10 +17,12 @@ func History(v rollout.Viewer, w Rows, limit int) []model.WorkflowRun {
 	}
 
 	// A job remembers only the run that it has started last.
-	if run, err := v.WorkflowRun(cmp.Or(w.Job.PipelineRun, w.Job.Rollout)); err == nil && w.isOnlyJob() {
-		run.Hosts = nil
-		run.Stages = nil
-		runs = append(runs, run)
+	if w.isOnlyJob() {
+		if run, err := v.WorkflowRun(cmp.Or(w.Job.PipelineRun, w.Job.Rollout)); err == nil {
+			run.Hosts = nil
+			run.Stages = nil
+			runs = append(runs, run)
+		}
 	}
 
 	for _, unstarted := range slices.Backward(w.Job.Unstarted) {

@@ -167,7 +167,7 @@ function LastRun({ organization, name, lastRun }) {
 const nextRunOf = (doc) => (doc.paused ? "Paused" : (doc.nextRuns?.[0] ?? ""));
 
 const kindIn = (org) => ({
-  on: ["orchestration", "pipeline", "job", "rollout", "change"],
+  on: ["workflow", "schedule", "rollout", "change"],
   noun: "workflow",
   type: "workflow",
   purpose: "A workflow runs steps on one host after another, such as patch, reboot and check. It can run on a schedule.",

@@ -137,7 +137,7 @@ func settingAction(s *session, a *model.HostAction) error {
 
 // onSelection runs an action, such as install or reboot, on the hosts that --selector selects. It first requests and
 // prints a plan (the result of a dry run). It then starts a rollout that is tied to the plan's hosts and ID, so that
-// the server does what was shown or nothing. After "pause", it also waits for the agents to confirm.
+// the server does what was shown or nothing.
 func (s *session) onSelection(action string, complete actionFunc) error {
 	s.review.isManual = true // the request has its own kind of dry run
 	op, req, err := s.selectionRequest(action, complete)
@@ -162,7 +162,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		return err
 	}
 
-	if err := s.confirmAction(&plan, selection); err != nil {
+	if err := s.confirmAction(action, &plan, selection); err != nil {
 		return err
 	}
 
@@ -175,11 +175,14 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		op.Query.Set(spec.ParamPlan, plan.ID)
 	}
 
-	if err := s.callRollout(op); err != nil || action != "pause" {
-		return err
+	if action == "pause" {
+		for _, name := range plan.Selected {
+			env, host, _ := strings.Cut(name, "/")
+			s.paused = append(s.paused, map[string]string{"org": op.Params["org"], "env": env, "host": host})
+		}
 	}
 
-	return s.confirmPauses(op.Params["org"], plan.Selected)
+	return s.callRollout(op)
 }
 
 // selectionRequest builds the operation that starts an action on the hosts of --selector, and also returns its body.
@@ -211,8 +214,9 @@ func (s *session) selectionRequest(action string, complete actionFunc) (client.O
 }
 
 // confirmAction shows the plan of an action on a selection. It asks for confirmation if the command always does, if
-// the hosts are in several environments, or if the selector matches loosely.
-func (s *session) confirmAction(plan *model.Plan, selection spec.HostList) error {
+// the hosts are in several environments, if the selector matches loosely, or if it uninstalls applications as a side
+// effect.
+func (s *session) confirmAction(action string, plan *model.Plan, selection spec.HostList) error {
 	var b strings.Builder
 	writePlanHosts(&b, plan)
 
@@ -222,7 +226,12 @@ func (s *session) confirmAction(plan *model.Plan, selection spec.HostList) error
 	}
 
 	environments = slices.Compact(slices.Sorted(slices.Values(environments)))
-	needsAnswer := s.review.alwaysAsks || len(environments) > 1 || selection.BareWords
+	sideEffect := ""
+	if action != "remove" {
+		sideEffect = uninstallText(plan)
+	}
+
+	needsAnswer := s.review.alwaysAsks || len(environments) > 1 || selection.BareWords || sideEffect != ""
 	if !needsAnswer || s.on("yes") {
 		s.showPlan(b.String())
 		return nil
@@ -236,6 +245,7 @@ func (s *session) confirmAction(plan *model.Plan, selection spec.HostList) error
 			someHosts(environments))
 	}
 
+	question = strings.TrimSpace(question + " " + sideEffect)
 	if selection.BareWords {
 		question += " " + capitalize(looseSelectorReason(selection)) + "."
 	}

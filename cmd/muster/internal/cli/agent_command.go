@@ -314,8 +314,8 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 		return codes, nil
 	}
 
-	return codes, s.confirm("yes", fmt.Sprintf("This will %s %d machine(s). Check their codes, because a machine can "+
-		"claim any name.", verb, count))
+	return codes, s.confirm("yes", fmt.Sprintf("This will %s %s. Check their codes, because a machine can "+
+		"claim any name.", verb, quantity(count, "machine")))
 }
 
 // decide accepts or rejects machines that asked to join without a token by calling route, and prints the outcome for
@@ -351,7 +351,7 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	}
 
 	if s.form == formTable {
-		s.note("%d machine(s) will be notified within a minute", len(all))
+		s.note("%s will be notified within a minute", quantity(len(all), "machine"))
 		return nil
 	}
 

@@ -89,5 +89,9 @@ func completeKey(s *session, doc map[string]any, verb string) (err error) {
 	}
 
 	group, _ := doc["group"].(string)
+	if group == "" && verb == "create" {
+		return usagef("an API key needs a group: pass --group, as in --group deployers; see muster help permissions")
+	}
+
 	return checkGroupName(group)
 }

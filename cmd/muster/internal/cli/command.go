@@ -279,7 +279,7 @@ func (c command) shouldWaitForHosts(s *session, hasSelector bool) bool {
 	case hasSelector:
 		return true
 	case c.waits == waitsNot:
-		return s.rollout.HasChanges()
+		return s.rollout.HasChanges() || len(s.paused) > 0
 	}
 
 	return c.waits != waitsItself && c.waits != waitsOnRequest

@@ -253,7 +253,9 @@ func (s *session) printEnforcement(host map[string]string) error {
 	err = s.printList(rows, cols)
 	if enforcement.Pause != nil {
 		s.note("%s", oneLine(enforcement.Pause.String()))
-		s.noteConfirmation(enforcement)
+		if !enforcement.PauseConfirmed && enforcement.Agent != "none" {
+			s.note("warning: the agent has not confirmed the pause, and may still correct drift")
+		}
 	} else if enforcement.Agent == "disconnected" {
 		s.note("the agent is disconnected, so it uses the modes that it last received")
 	}

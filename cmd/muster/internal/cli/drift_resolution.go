@@ -286,6 +286,9 @@ func adoptDrift(s *session, op client.Op) error {
 func (s *session) proposeAdoption(op client.Op) (string, error) {
 	op.Query.Set("dry_run", "true")
 
+	// A proposal changes no host, so there is nothing to wait for or to report.
+	s.isWaiting = s.isWaiting && s.on("yes")
+
 	// The caller shares op.Query, and reuses it to accept the proposal.
 	defer op.Query.Del("dry_run")
 

@@ -39,13 +39,18 @@ func usageError(err error) error { return &statusError{status: exitUsage, err: e
 
 func usagef(format string, args ...any) error { return usageError(fmt.Errorf(format, args...)) }
 
+// failedf returns the error of a command whose work has failed on hosts, or won't reach them.
+func failedf(format string, args ...any) error {
+	return &statusError{status: exitTasksFailed, err: fmt.Errorf(format, args...)}
+}
+
 // failedError reports the number of failed tasks or changes after a wait.
 func failedError(failed int, what string) error {
 	if failed == 1 {
-		return &statusError{status: exitTasksFailed, err: fmt.Errorf("a %s failed", what)}
+		return failedf("a %s failed", what)
 	}
 
-	return &statusError{status: exitTasksFailed, err: fmt.Errorf("%d %ss failed", failed, what)}
+	return failedf("%d %ss failed", failed, what)
 }
 
 // unfinishedf returns the error of a command whose work continues without it.

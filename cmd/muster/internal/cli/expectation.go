@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -150,7 +149,7 @@ func (s *session) waitForSite(ctx context.Context, r *report) error {
 	}
 
 	if ahead != "" {
-		return &statusError{status: exitTasksFailed, err: errors.New(ahead)}
+		return failedf("%s", ahead)
 	}
 
 	for _, ro := range unfinished {
@@ -220,16 +219,7 @@ func (s *session) waitForExpected(ctx context.Context, r *report) error {
 
 	inRoles := map[string]bool{}
 	var watch blockedWatch
-	for {
-		done, err := s.checkExpected(ctx, r, inRoles, &watch)
-		if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
-			return err
-		}
-
-		if !sleep(ctx, pollInterval) {
-			return context.Cause(ctx)
-		}
-	}
+	return pollUntil(ctx, func() (bool, error) { return s.checkExpected(ctx, r, inRoles, &watch) })
 }
 
 // expectedHosts returns the hosts of a selector.
@@ -336,10 +326,7 @@ func (s *session) checkExpected(
 
 	r.offline = hosts.offline
 	if hosts.behind != nil {
-		return true, &statusError{
-			status: exitTasksFailed,
-			err:    fmt.Errorf("not all hosts are in their desired state: %s; see muster host show", someHosts(hosts.behind)),
-		}
+		return true, failedf("not all hosts are in their desired state: %s; see muster host show", someHosts(hosts.behind))
 	}
 
 	return true, blocked
@@ -380,10 +367,7 @@ func (s *session) blockingRollout(ctx context.Context, hosts map[string]string) 
 		if progress.State == model.RolloutStopped && slices.ContainsFunc(waiting, isPending) {
 			s.statusLine().clear()
 			s.noteNextSteps(ro)
-			return none, &statusError{
-				status: exitTasksFailed,
-				err:    fmt.Errorf("hosts wait for rollout %s: %s", ro.ID, progressText(ro)),
-			}
+			return none, failedf("hosts wait for rollout %s: %s", ro.ID, progressText(ro))
 		}
 
 		for _, h := range waiting {

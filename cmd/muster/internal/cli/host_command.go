@@ -96,8 +96,8 @@ and see muster role --help.`,
 run muster host resume. A change that has already started finishes first. Drift is still reported,
 but not corrected.
 
-The command waits for the agent to confirm the pause, and warns you if it doesn't. To suspend a
-virtual machine instead, use muster machine pause.`,
+The command waits for the agent to confirm the pause, and exits with status 4 if it doesn't. To
+suspend a virtual machine instead, use muster machine pause.`,
 				example: `  muster host pause web1 --for 2h --reason 'Replacing a disk'
   muster host pause -l rack=7 --for 30m`,
 				send: pauseHost,

@@ -55,25 +55,20 @@ func (s *session) waitForHostLists(ctx context.Context, r *report) error {
 	}
 
 	var watch blockedWatch
-	for {
+	return pollUntil(ctx, func() (bool, error) {
 		gaps, err := s.ownListGaps(ctx)
-		isOnItsWay := func(g listGap) bool { return g.State == model.RolloutRunning }
-		switch {
-		case err != nil && ctx.Err() == nil && !isTransient(err):
-			return err
-		case err != nil:
-		case len(gaps) == 0:
-			return nil
-		case watch.givesUp(!slices.ContainsFunc(gaps, isOnItsWay)):
-			return listGapError(gaps)
-		default:
-			r.showProgress(gaps[0].String())
+		if err != nil || len(gaps) == 0 {
+			return err == nil, err
 		}
 
-		if !sleep(ctx, pollInterval) {
-			return context.Cause(ctx)
+		isOnItsWay := func(g listGap) bool { return g.State == model.RolloutRunning }
+		if watch.givesUp(!slices.ContainsFunc(gaps, isOnItsWay)) {
+			return true, listGapError(gaps)
 		}
-	}
+
+		r.showProgress(gaps[0].String())
+		return false, nil
+	})
 }
 
 // ownListGaps returns the gaps in the host lists of the expected hosts, and of the environments that the command's
@@ -100,10 +95,10 @@ func (s *session) ownListGaps(ctx context.Context) ([]listGap, error) {
 // listGapError ends the wait for hosts that have failed to apply a host list, or cannot receive it for now.
 func listGapError(gaps []listGap) error {
 	if i := slices.IndexFunc(gaps, func(g listGap) bool { return g.State == model.RolloutFailed }); i >= 0 {
-		return &statusError{status: exitTasksFailed, err: fmt.Errorf("%s; see muster host show", gaps[i])}
+		return failedf("%s; see muster host show", gaps[i])
 	}
 
-	return &statusError{status: exitWaitOver, err: fmt.Errorf("%s; the work continues later", someListGaps(gaps))}
+	return unfinishedf("%s; the work continues later", someListGaps(gaps))
 }
 
 func someListGaps(gaps []listGap) string {

@@ -46,7 +46,7 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 		"inventory packages openssl<3":            "--older-than",
 		"inventory packages opensl":               "no host has reported",
 		"rollout dismiss 3":                       "pass --host",
-		"host pause Dev/web1 --for 2d":            "Paused host",
+		"host pause Dev/web1 --for 2d --detach":   "Paused host",
 		"host pause Dev/web1 --for 2x":            "30m, 2h or 7d",
 		"host reapply Dev/web1 web --detach":      "the file of application web is missing",
 		"drift list --diff":                       "specify HOST",

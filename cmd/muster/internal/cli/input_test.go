@@ -164,7 +164,7 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 
 func TestTimesArePrintedWithTheirZone(t *testing.T) {
 	t.Parallel()
-	if got := newShell(t).seed().ok("host pause Dev/web1"); !strings.Contains(got, " UTC\n") {
+	if got := newShell(t).seed().ok("host pause Dev/web1 --detach"); !strings.Contains(got, " UTC\n") {
 		t.Error(got)
 	}
 

@@ -128,11 +128,11 @@ func startRun(s *session) (err error) {
 	}
 
 	if s.tabular() {
-		s.note("run %s: asking %d host(s) for %s", run.ID, run.Hosts, run.Command)
+		s.note("run %s: asking %s for %s", run.ID, hostCount(run.Hosts), run.Command)
 	}
 
 	if run.WithoutAgent > 0 {
-		s.note("%d selected host(s) have no agent and are skipped", run.WithoutAgent)
+		s.note("skipped %s without an agent", hostCount(run.WithoutAgent))
 	}
 
 	return s.followRun(op.Params["org"], run.ID)
@@ -318,7 +318,7 @@ func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer)
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
 		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
 	if s.tabular() {
-		s.note("%d of %d host(s) answered, %d failed", progress.Answered, progress.Hosts, progress.Failed)
+		s.note("%d of %s answered, %d failed", progress.Answered, hostCount(progress.Hosts), progress.Failed)
 	} else if err := printStructs(s, answers, cols); err != nil {
 		return err
 	}

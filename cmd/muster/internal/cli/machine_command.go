@@ -267,7 +267,13 @@ func (m machine) failure() error {
 	return nil
 }
 
-func isIdle(m machine) (bool, error) { return !m.isBusy(), m.failure() }
+func isIdle(m machine) (bool, error) {
+	if !m.exists {
+		return false, failedf("the machine was removed from its host in the meantime")
+	}
+
+	return !m.isBusy(), m.failure()
+}
 
 // isReady reports whether a host has finished provisioning, or returns an error if that failed. It also waits for the
 // platform's driver: the agent can enroll before the driver's last call returns, and other work is refused until then.
@@ -326,34 +332,22 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 	}
 }
 
-// pollMachine reads a host's machine until done returns true or an error, or ctx ends. It keeps polling through
-// transient errors, such as a leader election. It prints each new state.
+// pollMachine reads a host's machine until done returns true or an error, or ctx ends. It prints each new state.
 func (s *session) pollMachine(ctx context.Context, host map[string]string, done func(machine) (bool, error)) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-
 	lastState := ""
-	for {
+	return pollUntil(ctx, func() (bool, error) {
 		m, err := s.machine(ctx, host)
-		if err == nil {
-			if text := m.String(); text != lastState {
-				s.note("%s", text)
-				lastState = text
-			}
-
-			if finished, err := done(m); err != nil || finished {
-				return err
-			}
-		} else if ctx.Err() == nil && !isTransient(err) {
-			return err
+		if err != nil {
+			return false, err
 		}
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if text := m.String(); text != lastState {
+			s.note("%s", text)
+			lastState = text
 		}
-	}
+
+		return done(m)
+	})
 }
 
 // destroyMachine requests the destruction of a host's machine. Unless --detach is set, it then waits until the
@@ -367,28 +361,21 @@ func destroyMachine(s *session, op client.Op) error {
 	isOwn := func(work model.Machine) bool { return work.Host == op.Params["env"]+"/"+op.Params["host"] }
 	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
 		var watch blockedWatch
-		for {
+		return pollUntil(ctx, func() (bool, error) {
 			all, err := s.cl.ListMachineWork(ctx, op.Params["org"])
-			i := slices.IndexFunc(all, isOwn)
-			switch {
-			case err != nil && ctx.Err() == nil && !isTransient(err):
-				return err
-			case err != nil:
-			case i < 0:
-				return nil
+			switch i := slices.IndexFunc(all, isOwn); {
+			case err != nil || i < 0:
+				return err == nil, err
 			case all[i].Failed:
-				err := fmt.Errorf("the machine was not destroyed: %s; to try again: muster machine retry %s",
+				return true, failedf("the machine was not destroyed: %s; to try again: muster machine retry %s",
 					all[i].Error, all[i].ID)
-				return &statusError{status: exitTasksFailed, err: err}
 			case watch.givesUp(all[i].Error != ""):
-				return unfinishedf("the machine is not destroyed yet: %s; Muster keeps trying: see "+
+				return true, unfinishedf("the machine is not destroyed yet: %s; Muster keeps trying: see "+
 					"muster machine list --operations", all[i].Error)
 			}
 
-			if !sleep(ctx, pollInterval) {
-				return context.Cause(ctx)
-			}
-		}
+			return false, nil
+		})
 	})
 }
 

@@ -64,11 +64,6 @@ func stepLine(e model.MachineEntry) string {
 		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, duration, strings.Join(lines, "\n    ")))
 }
 
-// isTransient reports whether an error may end with the election of a leader or the restart of a node.
-func isTransient(err error) bool {
-	return client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable
-}
-
 // provisionAndFollow starts provisioning a host's machine. Unless --detach is set, it prints the steps until the host
 // is ready. If the server refuses for several reasons, it prints each on its own line.
 func provisionAndFollow(s *session, op client.Op) error {

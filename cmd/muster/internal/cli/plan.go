@@ -72,7 +72,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 
 	// These types have internal names that users would not recognize.
 	nouns := map[string]string{
-		"applicationkey":      "key",
+		"applicationkey":      "API key",
 		"drift":               "drifted resource",
 		"context":             "installation",
 		"distributioncontext": "distribution assignment",
@@ -88,7 +88,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 	for _, o := range p.Objects {
 		// A kind looks like "host.created".
 		noun, verb, _ := strings.Cut(o.Kind, ".")
-		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), verb, o.Count)
+		fmt.Fprintf(b, "%s would be %s.\n", quantity(o.Count, cmp.Or(nouns[noun], noun)), verb)
 	}
 
 	writePlanHosts(b, p)
@@ -132,7 +132,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
 	}
 
-	fmt.Fprintf(b, "hosts that would get changes: %d\n", p.Count)
+	fmt.Fprintf(b, "%s would receive changes.\n", hostCount(p.Count))
 	if p.Waves != (model.Waves{}) {
 		fmt.Fprintf(b, "waves: %s\n",
 			oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
@@ -220,12 +220,12 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 
 	// All groups have the same steps, so the first one represents them.
 	for i, change := range groups[0].Changes {
-		label := fmt.Sprintf("change %d", change.OrderNum)
+		title := oneLine(change.Description)
 		if len(names) > 1 {
-			label = fmt.Sprintf("the same on %d hosts", len(names))
+			title += fmt.Sprintf(" (the same on %d hosts)", len(names))
 		}
 
-		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(names), label, oneLine(change.Description))
+		fmt.Fprintf(b, "\n%s: %s\n", someHosts(names), title)
 		if change.Risk != "" {
 			fmt.Fprintf(b, "  %s\n", oneLine(change.Risk))
 		}
@@ -280,7 +280,7 @@ func changeWarnings(g model.PlanGroup) (lines string) {
 }
 
 func taskTitle(t *model.PlanTask) string {
-	return fmt.Sprintf("  %d. %s\n", t.OrderNum, oneLine(withApplication(t.Description, t.Application)))
+	return fmt.Sprintf("  %d. %s\n", t.OrderNum+1, oneLine(withApplication(t.Description, t.Application)))
 }
 
 // withApplication returns the description of a task followed by its application, if it has one.

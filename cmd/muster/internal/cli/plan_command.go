@@ -67,6 +67,10 @@ func planDirectory(s *session) error {
 	}
 
 	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
+	if !differs && s.tabular() {
+		s.note("The site and the server have no differences.")
+	}
+
 	plan, refusal := s.trySite(c)
 	if refusal != nil {
 		s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))

@@ -16,8 +16,8 @@ func TestDryRun(t *testing.T) {
 	before := sh.ok("setting list --env Dev -o json") + sh.ok("host list --env Dev -o json")
 	for _, c := range []struct{ line, want string }{
 		{"setting set port 8080 --env Dev --dry-run",
-			"Nothing was done.\nsetting would be created: 1\nhosts that would get changes: "},
-		{"host create web9 --env Dev --dry-run", "host would be created: 1\n"},
+			"Nothing was done.\n1 setting would be created.\n"},
+		{"host create web9 --env Dev --dry-run", "1 host would be created.\n"},
 		{"host delete web1 --env Dev --dry-run", ""},
 		{"cluster key rotate --gossip --dry-run", "Nothing was done.\n"},
 	} {
@@ -69,10 +69,10 @@ func TestWritePlan(t *testing.T) {
 	p.Groups = []model.PlanGroup{{Hosts: []string{"Dev/web1"}, Changes: p.Hosts[0].Changes}}
 	var b strings.Builder
 	writePlan(&b, &p)
-	want := "Nothing was done.\nsetting would be updated: 1\nhosts that would get changes: 3\n\nDev/web1: " +
-		"for its machine, before there is one\n  0. Render file ks\n     --- /dev/null\n\nDev/web1: change 4, Run [2J\n" +
-		"  0. Update file a\n" +
-		"     --- a/x\n     +++ b/x\n  1. Restart\n     would fail: no\n     binary\n\nand 2 more hosts\n\n" +
+	want := "Nothing was done.\n1 setting would be updated.\n3 hosts would receive changes.\n\nDev/web1: " +
+		"for its machine, before there is one\n  1. Render file ks\n     --- /dev/null\n\nDev/web1: Run [2J\n" +
+		"  1. Update file a\n" +
+		"     --- a/x\n     +++ b/x\n  2. Restart\n     would fail: no\n     binary\n\nand 2 more hosts\n\n" +
 		"and hosts that you may not read\n"
 	if b.String() != want {
 		t.Errorf("%q\nwant\n%q", b.String(), want)
@@ -95,7 +95,7 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 
 	var b strings.Builder
 	writePlanHosts(&b, &p)
-	want := "\na, b: the same on 2 hosts, Install\n  0. Update motd\n     +hello\n  1. Update site\n    on a:\n" +
+	want := "\na, b: Install (the same on 2 hosts)\n  1. Update motd\n     +hello\n  2. Update site\n    on a:\n" +
 		"     +a\n    on b:\n     +b\n"
 	if !strings.HasSuffix(b.String(), want) {
 		t.Errorf("%s\nwant%s", &b, want)
@@ -105,7 +105,7 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 func TestPlanNamesNoTables(t *testing.T) {
 	var b strings.Builder
 	writePlan(&b, &model.Plan{Objects: []model.PlanObjects{{Kind: "machinework.created", Count: 1}}})
-	if !strings.Contains(b.String(), "machine operation would be created: 1") {
+	if !strings.Contains(b.String(), "1 machine operation would be created.") {
 		t.Error(b.String())
 	}
 }

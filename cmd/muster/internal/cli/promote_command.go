@@ -49,11 +49,12 @@ changes that are waiting.`,
 
 // promote implements "muster promote".
 func promote(s *session) error {
-	if len(s.args) == 0 {
+	switch {
+	case len(s.args) == 0:
+		s.isWaiting = false
 		return listTracks(s)
-	}
-
-	if s.on("diff") {
+	case s.on("diff"):
+		s.isWaiting = false
 		return showPromotionDiff(s)
 	}
 

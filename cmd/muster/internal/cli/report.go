@@ -260,7 +260,7 @@ func (r *report) finish(outcome error) {
 	case r.progress.ID != "":
 		r.note("%s", r.summary(outcome))
 		r.noteNextSteps()
-	case outcome != nil, r.s.rollout.HasChanges():
+	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused) > 0:
 	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
 		r.note("No host needed a change.")
 	}

@@ -151,14 +151,15 @@ func TestEditPrintsOldAndNewValues(t *testing.T) {
 		"Deleted port from environment Dev: 80 -> (none)")
 }
 
-// interrupter is a standard error that presses Ctrl-C once a rollout has been announced.
+// interrupter is a standard error that calls interrupt before a line with a prefix.
 type interrupter struct {
 	strings.Builder
-	interrupt context.CancelFunc
+	prefix    string
+	interrupt func()
 }
 
 func (w *interrupter) Write(p []byte) (int, error) {
-	if strings.HasPrefix(string(p), "Rollout ") {
+	if strings.HasPrefix(string(p), w.prefix) {
 		w.interrupt()
 	}
 
@@ -171,7 +172,7 @@ func TestInterruptSaysHowToFollowTheRollout(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
-	stderr := &interrupter{interrupt: cancel}
+	stderr := &interrupter{prefix: "Rollout ", interrupt: cancel}
 	root := Root("dev", func(k string) string { return e.env[k] })
 	root.SetErr(stderr)
 	status := Execute(ctx, root, strings.Fields("setting set greeting=hi --host h00"))
@@ -268,6 +269,30 @@ func TestEveryListHasAHintForWhenItIsEmpty(t *testing.T) {
 		for _, c := range section.commands {
 			if err := check("", c); err != nil && !c.hidden {
 				t.Error(err)
+			}
+		}
+	}
+}
+
+func TestOutputNamesResourcesAsTheyAreOnTheMachine(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/base.yaml", `
+files: [{path: /etc/a, content: a, notify: run touch /tmp/a}]
+commands: [{name: reload, run: "true", check: "false"}]
+cron: [{name: backup, schedule: "0 3 * * *", command: /bin/true}]
+ini: [{path: /etc/app.ini, section: main, key: Port, value: 80}]
+lines: [{path: /etc/issue, line: hello}]
+`)
+	install := e.ok("app install base h00 --dry-run") + e.expectWhile(site.Settle, "app install base h00", exitDone, "")
+	for _, output := range []string{install, e.ok("app uninstall base h00 --dry-run")} {
+		output = regexp.MustCompile(`(?m)^     .*\n`).ReplaceAllString(output, "") // the diffs
+		if regexp.MustCompile(`#|etc-|-[0-9a-f]{8}`).MatchString(output) {
+			t.Errorf("an internal name is printed:\n%s", output)
+		}
+
+		for _, want := range []string{"command reload (", "cron entry backup", "key Port in /etc/app.ini", "line in /etc/issue"} {
+			if !strings.Contains(output, want) {
+				t.Errorf("%q is missing in\n%s", want, output)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // review decides which of a command's requests the user must confirm.
 type review struct {
-	alwaysAsks bool   // otherwise it asks only before changing hosts in several environments
+	alwaysAsks bool   // otherwise it asks only before a surprise: see reviewRequest
 	showsPlan  bool   // the plan is shown even with --yes
 	question   string // replaces the question that is derived from the request
 	isManual   bool   // the command calls confirmPlan itself
@@ -42,12 +42,15 @@ func (s *session) needsNoReview() bool {
 	return s.review.isDone || s.peek("dry-run") == "true" || s.peek("plan") != ""
 }
 
-// reviewRequest implements client.Reviewer.
+// reviewRequest implements client.Reviewer. Any command asks before it changes hosts in several environments, or
+// uninstalls applications as a side effect.
 func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (planID string, err error) {
+	// Labels, environments and selectors decide which roles a host has.
+	mayUninstall := op.Name == "hosts.update" || op.Name == "roles.update"
 	switch {
 	case s.review.isManual, s.needsNoReview(), s.on("yes") && !s.review.showsPlan:
 		return "", nil
-	case !s.review.alwaysAsks && !s.mayReachSeveralEnvironments(op):
+	case !s.review.alwaysAsks && !mayUninstall && !s.mayReachSeveralEnvironments(op):
 		return "", nil
 	}
 
@@ -65,6 +68,8 @@ func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (
 	switch {
 	case s.review.alwaysAsks:
 		question = "This will " + s.verb + " " + objectOf(routeNamed(op.Name, op.Level), op.Params, "") + "."
+	case uninstallText(plan) != "":
+		question = uninstallText(plan)
 	case len(plan.Environments) < 2:
 		return "", nil
 	}
@@ -75,6 +80,28 @@ func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (
 	}
 
 	return s.confirmPlan(strings.TrimPrefix(b.String(), nothingDone), cmp.Or(s.review.question, question), plan.ID)
+}
+
+// uninstallText says which applications a plan uninstalls from which hosts, or returns "" if there are none.
+func uninstallText(plan *model.Plan) string {
+	var applications, hosts []string
+	for _, host := range plan.Hosts {
+		if len(host.Uninstalls) > 0 {
+			applications = model.Union(applications, host.Uninstalls)
+			hosts = append(hosts, host.Environment+"/"+host.Host)
+		}
+	}
+
+	if len(hosts) == 0 {
+		return ""
+	}
+
+	text := "This uninstalls " + someHosts(applications) + " from " + someHosts(hosts)
+	if plan.LeftOut > 0 {
+		text += ", and possibly from hosts that the plan doesn't show"
+	}
+
+	return text + "."
 }
 
 // mayReachSeveralEnvironments reports whether a request needs a dry run to find out where it changes hosts.

@@ -115,3 +115,27 @@ func TestConfirmationAppliesOnlyThePlanThatWasShown(t *testing.T) {
 		site.Settle()
 	}
 }
+
+func TestRemovingARoleFromAHostAsksFirst(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/nginx.yaml", nginxFile)
+	e.ok("role create front -l tier=web --app nginx --detach")
+	for _, line := range []string{"host label h00 tier-", "host label -l name:h00 tier=db", "role edit front -l tier=x"} {
+		if got, status := e.runWithInput(pipeWithYes(t), "host label h00 tier=web --detach"); status != exitDone {
+			t.Fatalf("adding a role: exit status %d, %s", status, got)
+		}
+
+		site.Settle()
+		got, status := e.runWithInput(pipeWithYes(t), line+" --detach")
+		hasPlan := strings.Contains(got, "Remove or restore file /etc/nginx/nginx.conf")
+		if status != exitUsage || !hasPlan || !strings.Contains(got, "This uninstalls nginx from Dev/h00.") {
+			t.Errorf("muster %s: exit status %d:\n%s", line, status, got)
+		}
+
+		if got, status := e.runWithInput(strings.NewReader("yes\n"), line+" --detach"); status != exitDone {
+			t.Errorf("muster %s after yes: exit status %d, %s", line, status, got)
+		}
+
+		site.Settle()
+	}
+}

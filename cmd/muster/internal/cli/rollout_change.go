@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -303,6 +304,7 @@ func waitForChanges(s *session) error {
 	}
 
 	var after int
+	isFirstKnown := true
 	if len(s.args) > 0 || s.peek("change") != "" {
 		var number string
 		number, err = s.changeNumber("", nil)
@@ -314,6 +316,7 @@ func waitForChanges(s *session) error {
 		if len(pending) > 0 {
 			after = pending[0].OrderNum - 1
 		} else if err == nil {
+			isFirstKnown = false
 			after, err = s.cl.LastChange(s.ctx, op.Params)
 		}
 	}
@@ -323,12 +326,16 @@ func waitForChanges(s *session) error {
 	}
 
 	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])
-	return s.waitShownBy(progress, func(ctx context.Context) error { return s.followChanges(ctx, op.Params, after) })
+	return s.waitShownBy(progress, func(ctx context.Context) error {
+		return s.followChanges(ctx, op.Params, after, isFirstKnown)
+	})
 }
 
 // followChanges waits until a host's changes with numbers above after have finished, and returns an error if a task
-// failed. It prints each task that succeeds, and each new reason for waiting. host has the host's path parameters.
-func (s *session) followChanges(ctx context.Context, host map[string]string, after int) error {
+// failed or a change was deleted before it had succeeded. It prints each task that succeeds, and each new reason for
+// waiting. host has the host's path parameters. isFirstKnown says that the change right after that number must exist.
+func (s *session) followChanges(ctx context.Context, host map[string]string, after int, isFirstKnown bool) error {
+	isAwaited := map[int]bool{after + 1: isFirstKnown}
 	printed := map[string]bool{}
 	noteOnce := func(text string) {
 		if !printed[text] {
@@ -339,6 +346,7 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 
 	changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, func(changes []model.ChangeView) {
 		for _, change := range changes {
+			isAwaited[change.OrderNum] = change.Pending() || change.Failed()
 			for _, task := range change.Tasks {
 				if task.Status == model.TaskOK {
 					noteOnce(taskText(change, task) + ": done")
@@ -354,6 +362,12 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 		return err
 	}
 
+	return s.changesError(changes, isAwaited)
+}
+
+// changesError returns the outcome of a host's finished changes. isAwaited says, by number, whether a change was
+// pending or had failed when it was last seen.
+func (s *session) changesError(changes []model.ChangeView, isAwaited map[int]bool) error {
 	failed := 0
 	for _, change := range changes {
 		failed += s.noteFailures(change)
@@ -361,6 +375,12 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 
 	if failed > 0 {
 		return failedError(failed, "task")
+	}
+
+	for _, number := range slices.Sorted(maps.Keys(isAwaited)) {
+		if isAwaited[number] {
+			return failedf("change %d was dismissed or withdrawn, so the host may not have it: see muster host show", number)
+		}
 	}
 
 	return nil

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -157,10 +156,7 @@ func (f *outputFollower) follow(ctx context.Context) error {
 			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		sleep(ctx, pause)
 	}
 }
 
@@ -408,7 +404,7 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 }
 
 // finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
-// prints the whole output now. It returns nil only if the rollout succeeded and the command ran on at least one host.
+// prints the whole output now. It returns the rollout's outcome.
 func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGroup) error {
 	var progress model.RolloutProgress
 	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &progress); err != nil {
@@ -439,22 +435,12 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 		f.s.noteNextSteps(progress.Rollout)
 	}
 
-	switch {
-	case progress.Counts.Failed > 0:
-		return failedError(progress.Counts.Failed, "host")
-		// Nothing has failed, but we stopped waiting for hosts that are offline.
-	case len(unfinished) > 0 && (progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded):
-		return &statusError{
-			status: exitWaitOver,
-			err: fmt.Errorf("some hosts are offline, and will run the command if they reconnect in time: see "+
-				"muster rollout output %s", progress.ID),
-		}
-	case progress.State != model.RolloutSucceeded:
-		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
-	case progress.Counts.Succeeded == 0:
-		return &statusError{status: exitTasksFailed, err: errors.New("the command ran on no host: see " +
-			"muster rollout hosts for the reasons")}
+	// Nothing has failed, but we stopped waiting for hosts that are offline.
+	isHealthy := progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded
+	if len(unfinished) > 0 && isHealthy && progress.Failed == 0 {
+		return unfinishedf("some hosts are offline, and will run the command if they reconnect in time: see "+
+			"muster rollout output %s", progress.ID)
 	}
 
-	return nil
+	return f.s.rolloutError(progress, nil)
 }

@@ -33,8 +33,8 @@ use muster rollout retry.
 Press Ctrl-C once to cancel the hosts that haven't started, and again to kill the running commands.
 The output remains available for 7 days with muster rollout output.
 
-The exit status is 3 if the command failed, was canceled or ran on no host. It is 4 if offline hosts
-may still run it.`
+The exit status is 3 if the command failed on a host, or a host was skipped or canceled. It is 4 if
+offline hosts may still run it.`
 
 func runCommand() command {
 	return command{

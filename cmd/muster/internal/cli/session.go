@@ -32,8 +32,9 @@ type session struct {
 	org     string                       // caches the result of organization
 	hosts   map[string]model.HostSummary // caches the results of lookUpHost
 
-	isWaiting bool         // the command waits for the work that it starts or shows
-	expected  *expectation // what the wait checks besides these changes; may be nil
+	isWaiting bool                // the command waits for the work that it starts or shows
+	expected  *expectation        // what the wait checks besides these changes; may be nil
+	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 

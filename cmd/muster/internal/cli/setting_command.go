@@ -412,7 +412,7 @@ func (s *session) shownSetting(bulk client.Op) string {
 	}
 
 	if json.Unmarshal(doc, &list) == nil && list.Hosts != "" {
-		return fmt.Sprintf("%d host(s) of %s", len(list.Value), list.Hosts)
+		return hostCount(len(list.Value)) + " of " + list.Hosts
 	}
 
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")

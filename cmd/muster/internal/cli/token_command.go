@@ -201,7 +201,7 @@ func printInstallLine(s *session, op client.Op) error {
 	text := t.Token
 	machines := "any number of machines"
 	if t.Uses > 0 {
-		machines = fmt.Sprintf("%d machine(s)", t.Uses)
+		machines = quantity(t.Uses, "machine")
 	}
 
 	if t.Line != "" {

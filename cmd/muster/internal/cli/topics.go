@@ -96,11 +96,11 @@ func helpTopics() []*cobra.Command {
 			Short: "Handle exit statuses in scripts",
 			Long: `Every command exits with one of these statuses:
 
-   0   done
+   0   done; unless you pass --detach, every host has the change or needed none
    1   failed: the server refused the request, or the object does not exist
    2   done, and there are differences (only with --detailed-exitcode)
-   3   some hosts failed: a task failed or the rollout stopped while the command was waiting, or part of the
-       cluster is unhealthy
+   3   some hosts lack the change: a host failed or had to be skipped, even one that you may not see, or the
+       rollout was stopped or canceled; for cluster commands, part of the cluster is unhealthy
    4   not done yet: the change is waiting for offline or paused hosts, a maintenance window, an approval or its
        scheduled time, or --timeout or Ctrl-C ended the wait, or you may not see the hosts; the work continues on
        the server

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -77,6 +76,10 @@ func (s *session) waitForHosts() error {
 			return err
 		}
 
+		if err := s.waitForPauses(ctx); err != nil {
+			return err
+		}
+
 		// This comes last, because a known failure says more.
 		return r.uncheckedError()
 	}, r.continuation)
@@ -85,8 +88,7 @@ func (s *session) waitForHosts() error {
 	return err
 }
 
-// waitForRollout waits for the command's rollouts, on all hosts that the user may read. It returns an error if a host
-// has failed, or if the rollouts have not reached all their hosts.
+// waitForRollout waits for the command's rollouts, and returns their outcome.
 func (s *session) waitForRollout(ctx context.Context, r *report) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -102,53 +104,47 @@ func (s *session) waitForRollout(ctx context.Context, r *report) error {
 	r.readHosts()
 
 	// A failure takes precedence over the hosts that will catch up later.
-	if err != nil && (!end.Blocked || end.Failed == 0) {
+	if err != nil && (!end.Blocked || (end.Failed == 0 && end.Hidden != model.RolloutFailed)) {
 		return err
 	}
 
-	return rolloutError(end, r.hosts, s.cmd.Name())
+	return s.rolloutError(end, r.hosts)
 }
 
-// rolloutError returns the outcome of a rollout as the error of the command with the given name. The command cancel
-// always succeeds.
-func rolloutError(end model.RolloutProgress, hosts []model.RolloutHost, commandName string) error {
-	unfinished := []model.RolloutState{
-		model.RolloutStopped, model.RolloutReplaced, model.RolloutCanceled, model.RolloutFailed,
-	}
-	incomplete := end.Counts.Canceled > 0 || slices.Contains(unfinished, end.State)
-
-	// A retry may repair the last hosts of a stopped rollout, or finish a run without the hosts that --skip gives up.
-	isRepaired := end.State == model.RolloutStopped && end.Pending+end.Counts.Canceled == 0
-	if commandName == "retry" && (isRepaired || end.State == model.RolloutSucceeded) {
-		incomplete = false
-	}
+// rolloutError decides the exit status of every command that waits for a rollout or for a run of a workflow. It returns
+// nil only if no host lacks the change, or if the command has canceled the rollout. hosts supplies the causes of
+// failures, and may be nil.
+func (s *session) rolloutError(end model.RolloutProgress, hosts []model.RolloutHost) error {
+	// A retry may repair the last hosts of a stopped rollout.
+	isRepaired := s.cmd.Name() == "retry" && end.State == model.RolloutStopped && end.Pending == 0
+	isComplete := end.State == "" || end.State == model.RolloutSucceeded || isRepaired
+	name := rolloutName(end.Rollout)
 
 	switch {
-	case commandName == "cancel":
+	case s.cmd.Name() == "cancel":
 		return nil
 	case end.Failed > 0:
 		return hostsFailedError(end.Failed, hosts)
 	case (end.State == model.RolloutFailed || end.State == model.RolloutReplaced) && end.Reason != "":
-		return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
+		return failedf("%s", oneLine(end.Reason))
 	case end.State == model.RolloutReverted:
-		return &statusError{status: exitTasksFailed, err: fmt.Errorf("rollout %s was reverted", rolloutName(end.Rollout))}
-	case incomplete:
-		return incompleteError(end.Rollout)
+		return failedf("rollout %s was reverted", name)
+	case end.Hidden == model.RolloutFailed:
+		return failedf("the change has failed on a host that you may not see, or has not reached it: "+
+			"ask an administrator to run muster rollout show %s", name)
+	case end.State == model.RolloutStopped && !isRepaired:
+		return failedf("the rollout has not reached all its hosts: to continue it, run muster rollout resume %s", name)
+	case (end.State.Open() && !isRepaired) || end.Hidden.Open():
+		return unfinishedf("rollout %s has not finished: see muster rollout show %[1]s", name)
+	case !isComplete || end.Counts.Canceled > 0:
+		return failedf("the rollout has not reached all its hosts")
 	case len(end.Conflicts) > 0:
-		return conflictError(end.Conflicts)
+		return failedf("not in the desired state: %s", hostsWithReason(end.Conflicts))
+	case len(end.Missed) > 0:
+		return failedf("skipped %s", hostsWithReason(end.Missed))
 	}
 
 	return nil
-}
-
-// incompleteError returns the error for a rollout that has no failed hosts, but won't continue automatically.
-func incompleteError(ro model.Rollout) error {
-	text := "the rollout has not reached all its hosts"
-	if ro.State == model.RolloutStopped {
-		text += ": to continue it, run muster rollout resume " + rolloutName(ro)
-	}
-
-	return &statusError{status: exitTasksFailed, err: errors.New(text)}
 }
 
 // hostsFailedError names the most frequent cause among the failed hosts. failed is their number, in case hosts could
@@ -164,7 +160,7 @@ func hostsFailedError(failed int, hosts []model.RolloutHost) error {
 		text += fmt.Sprintf(" (and %s for other reasons)", hostCount(others))
 	}
 
-	return &statusError{status: exitTasksFailed, err: errors.New(oneLine(text))}
+	return failedf("%s", oneLine(text))
 }
 
 // sleep waits for a duration, and returns false if ctx ends first.
@@ -177,16 +173,34 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func conflictError(conflicts []model.RolloutFailure) error {
+// isTransient reports whether the error of a read may end with the election of a leader or the restart of a node.
+func isTransient(err error) bool {
+	return exitStatus(err) == exitUnreachable || model.CodeOf(err) == model.Unknown
+}
+
+// pollUntil calls check every pollInterval until it is done or fails, or ctx ends. It keeps polling through transient
+// errors, such as the ones during an election.
+func pollUntil(ctx context.Context, check func() (done bool, err error)) error {
+	for {
+		done, err := check()
+		if done || (err != nil && ctx.Err() == nil && !isTransient(err)) {
+			return err
+		}
+
+		if !sleep(ctx, pollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// hostsWithReason names some hosts, followed by the error of the first.
+func hostsWithReason(failures []model.RolloutFailure) string {
 	var hosts []string
-	for _, c := range conflicts {
-		hosts = append(hosts, c.Environment+"/"+c.Host)
+	for _, failure := range failures {
+		hosts = append(hosts, failure.Environment+"/"+failure.Host)
 	}
 
-	return &statusError{
-		status: exitTasksFailed,
-		err:    fmt.Errorf("not in the desired state: %s: %s", someHosts(hosts), oneLine(conflicts[0].Error)),
-	}
+	return someHosts(hosts) + ": " + oneLine(failures[0].Error)
 }
 
 // blockedGrace is how long a rollout must stay blocked before a wait ends. Agents disconnect for a moment when they
@@ -222,9 +236,12 @@ func blockedError(p model.RolloutProgress) error {
 	}
 
 	text := "not released yet: " + cmp.Or(p.Reason, "the rollout is "+string(p.State))
-	if len(hosts) > 0 {
+	switch {
+	case len(hosts) > 0:
 		text = fmt.Sprintf("not applied yet on %s (%s: %s)", strings.Join(hosts, ", "), p.Waiting[0].Host,
 			p.Waiting[0].Waiting)
+	case p.Hidden.Open():
+		text = "not applied yet on a host that you may not see"
 	}
 
 	return unfinishedf("%s; rollout %s continues later: see muster rollout show %[2]s", oneLine(text),

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -50,17 +51,21 @@ func withChecks(site *rulestest.Site, failing ...string) func() {
 	return func() {
 		site.Settle()
 		for _, check := range state.List[model.ExecutionRow](site.DB.Local(), model.OpenExecutions) {
-			outcome := agents.ExecutionOutcome{AgentID: check.AgentID, ID: check.ID}
+			failure := ""
 			if slices.Contains(failing, check.AgentID) {
-				outcome.Failure = "exit status 1"
+				failure = "exit status 1"
 			}
 
-			site.Do(func(tx *state.Tx) error {
-				return rulestest.Err(agents.ClaimExecution(tx, check.AgentID, check.ID, "t"))
-			})
-			site.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
+			endExecution(site, check, failure)
 		}
 	}
+}
+
+// endExecution plays the agent that runs a command. failure is "" for a success.
+func endExecution(site *rulestest.Site, e *model.ExecutionRow, failure string) {
+	outcome := agents.ExecutionOutcome{AgentID: e.AgentID, ID: e.ID, Failure: failure}
+	site.Do(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "t")) })
+	site.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
 }
 
 func TestWaitNamesOfflineAndPausedHosts(t *testing.T) {
@@ -70,7 +75,7 @@ func TestWaitNamesOfflineAndPausedHosts(t *testing.T) {
 			t.Parallel()
 			e, site := shop(t, 3)
 			site.SetOnline("h01", false)
-			e.ok("host pause Dev/h02")
+			e.ok("host pause Dev/h02 --detach")
 			e.edit("muster.yaml", "hello", "hi")
 			const says = "not applied yet on Dev/h01, Dev/h02"
 			e.expectWhile(site.Settle, "apply "+e.folder+flags, exitWaitOver, says)
@@ -345,4 +350,95 @@ func TestResultOnHiddenHostsIsUnknown(t *testing.T) {
 	sh.env["MUSTER_SERVER"] = server.URL + "/api"
 	sh.expect("setting set port 81 --env e", exitWaitOver, "the result is unknown")
 	sh.expect("setting set port 81 --env e --detach", exitDone, "")
+}
+
+func TestHiddenHostsDecideTheExitStatus(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.ok("env create Prod")
+	e.ok("host move Dev/h01 Prod --detach")
+	site.Settle()
+	password := e.file("ray", "ray's password")
+	e.ok("user create ray --new-password-file " + password)
+	e.ok("group add readonly ray --env Dev")
+	ray := *e.shell
+	ray.env = maps.Clone(e.env)
+	ray.env["MUSTER_USER"] = "ray"
+	ray.env["MUSTER_PASSWORD_FILE"] = password
+
+	site.SetOnline("h01", false)
+	e.ok("setting set greeting hi --detach")
+	id := strings.Fields(e.ok("rollout list -o name"))[0]
+	follow := "rollout show --follow " + id
+	output := ray.expectWhile(site.Settle, follow, exitWaitOver, "not applied yet on a host that you may not see")
+
+	site.SetOnline("h01", true)
+	site.Failing = []string{"h01"}
+	output += ray.expectWhile(site.Settle, follow, exitTasksFailed, "a host that you may not see")
+	output += ray.ok("rollout show -o json " + id)
+	if strings.Contains(output, "h01") || strings.Contains(output, "Prod") || strings.Contains(output, "does not start") {
+		t.Errorf("the hidden host is revealed:\n%s", output)
+	}
+
+	site.Failing = nil
+	e.ok("rollout retry --detach " + id)
+	ray.expectWhile(site.Settle, follow, exitDone, "")
+}
+
+func TestSkippedHostFailsTheCommandUnlessItNeedsNothing(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2, "applications/nginx.yaml", nginxFile)
+	e.ok("host create planned --env Dev --detach")
+	e.ok("app install nginx h00 --detach")
+	e.ok("workflow create again -l * --step reapply")
+	site.Settle()
+
+	const noMachine = "skipped Dev/planned: it has no machine"
+	e.expectWhile(site.Settle, "host reapply -l *", exitTasksFailed, noMachine)
+	e.expect("rollout show --follow", exitTasksFailed, noMachine)
+	e.expectWhile(site.Settle, "workflow run again", exitTasksFailed, noMachine)
+	e.expectWhile(withChecks(site), "run -l * -- true", exitTasksFailed, noMachine)
+	e.expectWhile(site.Settle, "host service restart -l name:h* nginx nginx", exitTasksFailed,
+		"skipped Dev/h01: the application is not installed")
+
+	e.expectWhile(site.Settle, "app uninstall nginx -l name:h*", exitDone, "1 skipped")
+	e.expectWhile(site.Settle, "app install web -l name:h*", exitDone, "2 skipped")
+	e.expectWhile(site.Settle, "setting set greeting hi --batch 1", exitDone, "")
+}
+
+func TestFollowingAChangeFailsIfItIsDismissed(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	site.SetOnline("h00", false)
+	e.ok("host reapply h00 --detach")
+	e.ok("host reapply h00 --detach")
+
+	// The command has seen the changes once it says why they wait.
+	stderr := &interrupter{prefix: "change 2 waits", interrupt: func() {
+		e.ok("rollout dismiss --host h00 --change 2")
+		site.SetOnline("h00", true)
+		site.Settle()
+	}}
+	root := Root("dev", func(k string) string { return e.env[k] })
+	root.SetErr(stderr)
+	status := Execute(t.Context(), root, strings.Fields("rollout show --host h00 --follow --timeout 1m"))
+	if status != exitTasksFailed || !strings.Contains(stderr.String(), "change 2 was dismissed") {
+		t.Errorf("exit status %d:\n%s", status, stderr)
+	}
+
+	e.expect("rollout show --host h00 --follow --change 2", exitTasksFailed, "change 2 was dismissed")
+	e.expect("rollout show --host h00 --follow", exitDone, "")
+}
+
+func TestUnconfirmedPauseIsNotDone(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	site.SetOnline("h00", false)
+	const says = "the agent on Dev/h00 has not confirmed the pause"
+	e.expect("host pause h00 --for 1h", exitWaitOver, says)
+	e.expectWhile(site.Settle, "host pause -l * --for 2h", exitWaitOver, says)
+	e.expect("host pause h00 --for 3h --detach", exitDone, "")
+
+	e.ok("host create planned --env Dev --detach")
+	e.expect("host pause planned", exitDone, "")
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -102,33 +101,26 @@ func (f *runFollower) follow() error {
 		defer line.clear()
 
 		var watch blockedWatch
-		for tick := time.Tick(pollInterval); ; {
-			// The error code Unknown means that the server could not determine the request's outcome (HTTP 504), so it is
-			// retried too.
+		return pollUntil(ctx, func() (bool, error) {
 			run, err := f.fetch(ctx)
-			if err == nil {
-				line.clear()
-				statusText := f.printProgress(ctx, run)
-				if run.State != model.RolloutRunning && run.State != model.RolloutPaused {
-					return f.finish(run)
-				}
-
-				// A window may be days away, so only --follow waits for it.
-				if watch.givesUp(f.s.peek("follow") != "true" && strings.Contains(f.waits, "window opens")) {
-					return unfinishedf("%s; the run continues later: see %s", f.waits, f.historyCommand())
-				}
-
-				line.set(statusText)
-			} else if ctx.Err() == nil && exitStatus(err) != exitUnreachable && model.CodeOf(err) != model.Unknown {
-				return err
+			if err != nil {
+				return false, err
 			}
 
-			select {
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			case <-tick:
+			line.clear()
+			statusText := f.printProgress(ctx, run)
+			if run.State != model.RolloutRunning && run.State != model.RolloutPaused {
+				return true, f.finish(ctx, run)
 			}
-		}
+
+			// A window may be days away, so only --follow waits for it.
+			if watch.givesUp(f.s.peek("follow") != "true" && strings.Contains(f.waits, "window opens")) {
+				return true, unfinishedf("%s; the run continues later: see %s", f.waits, f.historyCommand())
+			}
+
+			line.set(statusText)
+			return false, nil
+		})
 	})
 }
 
@@ -223,7 +215,7 @@ func (f *runFollower) noteEnd(run model.WorkflowRun) {
 }
 
 // finish prints the end of a run, and returns its outcome as an error.
-func (f *runFollower) finish(run model.WorkflowRun) error {
+func (f *runFollower) finish(ctx context.Context, run model.WorkflowRun) error {
 	f.noteEnd(run)
 	if !f.s.tabular() {
 		if err := f.s.printOne(model.ToJSON(run), runColumns()); err != nil {
@@ -231,9 +223,12 @@ func (f *runFollower) finish(run model.WorkflowRun) error {
 		}
 	}
 
-	if run.State != model.RolloutSucceeded {
-		return &statusError{status: exitTasksFailed, err: errors.New("the run has not completed")}
+	progress, err := f.s.cl.GetRollout(ctx, f.org, f.id)
+	if err != nil {
+		return err
 	}
 
-	return nil
+	// A canceled run ends here, although its rollout lets the steps finish that have started.
+	progress.State = run.State
+	return f.s.rolloutError(progress, nil)
 }

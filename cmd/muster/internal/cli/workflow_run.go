@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runExitHelp = `The exit status is 3 if the run fails or is canceled, and 4 after --timeout.
+const runExitHelp = `The exit status is 3 if the run fails, is canceled or has to skip a host, and 4 after --timeout.
 The run continues without this command, even if the leader is lost.`
 
 // runTimeout is the default of --timeout for a run, which may wait for reboots and windows.
@@ -87,7 +87,7 @@ func runWorkflow(s *session) error {
 	s.namedRollout = true
 	follower := &runFollower{s: s, org: op.Params["org"], name: name, id: run.ID}
 	if s.tabular() {
-		s.note("%s", oneLine(follower.org+": "+follower.summary(run)))
+		s.note("%s", oneLine(strings.TrimSuffix("Started workflow "+name+": run "+run.ID, ": run ")))
 	}
 
 	switch {

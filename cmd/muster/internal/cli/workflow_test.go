@@ -1,9 +1,20 @@
 package cli
 
 import (
+	"context"
+	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 const workflowsFile = `hostgroups:
@@ -134,4 +145,132 @@ func TestOneCommandSchedulesAMonthlyPatchRun(t *testing.T) {
 	sh.prints("workflow create other -l app:web", exitUsage, "needs steps")
 	sh.prints("workflow create other -l app:web --reboot always", exitUsage, "require --patch")
 	sh.prints("workflow edit monthly --env Dev", exitUsage, "pass both")
+}
+
+// upgradeAndRelease has a workflow of each kind, with everything that they refer to.
+const upgradeAndRelease = `site: shop
+organization: acme
+environments: {Dev: {}, Test: {}, Prod: {}}
+roles:
+  web: {hosts: "name:h*"}
+webhooks:
+  smoke-tests: {method: POST, protocol: HTTPS, serverName: ci.example.org, authenticationMethod: NO_AUTH}
+workflows:
+  upgrade:
+    hosts: role:web
+    schedule: 0 3 * * sat Europe/Brussels
+    steps:
+      - {run: "lbctl drain ${_host.name}", host: lb}
+      - patch: {reboot: if-needed}
+      - check: curl -fsS localhost:8080
+      - {run: "lbctl ready ${_host.name}", host: lb}
+  release:
+    stages:
+      - {workflow: upgrade, hosts: role:web env:Test}
+      - {webhook: smoke-tests}
+      - {workflow: upgrade, hosts: role:web env:Prod}
+`
+
+// playWorkflows returns a function that plays the agents, the webhooks and the leader. It appends their work to done.
+func playWorkflows(site *rulestest.Site, done *[]string) func() {
+	call := func(_ context.Context, hook *model.Webhook, _ string) model.DeliveryRecord {
+		*done = append(*done, "webhook "+hook.Name)
+		return model.DeliveryRecord{}
+	}
+
+	stages := rollout.PipelineRunner{Store: site.DB, World: site.Runner().World, Call: call}
+	return func() {
+		_, err := stages.Step(site.T.Context(), state.NewWatchSet())
+		site.Must(err)
+		site.Lead()
+		for _, name := range site.Names {
+			if change := agents.FirstOpen(site.DB.Local(), site.IDs[name]); change != nil {
+				*done = append(*done, name+": "+change.Description)
+			}
+		}
+
+		site.Work()
+		for _, execution := range state.List[model.ExecutionRow](site.DB.Local(), model.OpenExecutions) {
+			command, err := model.Decode[model.CommandPayload](execution.Payload)
+			site.Must(err)
+			*done = append(*done, execution.AgentID+": "+command.Argv[len(command.Argv)-1])
+			endExecution(site, execution, "")
+		}
+	}
+}
+
+func TestUpgradeAndReleaseWorkflowsRun(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 3)
+	e.ok("host edit h02 --detach -f " + e.file("host.yaml", "name: lb"))
+	e.writeSite("muster.yaml", upgradeAndRelease)
+	e.ok("apply " + e.folder + " --detach")
+	e.ok("host move h00 Test --detach")
+	e.ok("host move h01 Prod --detach")
+	site.Settle()
+	for _, name := range site.Names {
+		site.Do(func(tx *state.Tx) error {
+			const updates = `{"refreshed": %q, "packages": [{"name": "tls", "installed": "1", "offered": "2"}]}`
+			report := fmt.Appendf(nil, updates, tx.Now().Format(time.RFC3339))
+			return inventory.Put(tx, site.HostRow(site.IDs[name]), model.DocumentUpdates, report)
+		})
+	}
+
+	turn := func(host string) string {
+		return fmt.Sprintf("h02: lbctl drain %s\n%[1]s: Install updates\n%[1]s: curl -fsS localhost:8080\nh02: lbctl ready %[1]s\n", host)
+	}
+
+	for name, want := range map[string]string{
+		"upgrade": turn("h00") + turn("h01"),
+		"release": turn("h00") + "webhook smoke-tests\n" + turn("h01"),
+	} {
+		// muster workflow run would first wait for these agents to refresh their package index.
+		e.ok("api PUT organizations/acme/workflows/" + name + "/_run")
+		var done []string
+		e.expectWhile(playWorkflows(site, &done), "workflow history --follow --timeout 30s "+name, exitDone, "2 of 2 hosts succeeded")
+		if got := strings.Join(done, "\n") + "\n"; got != want {
+			t.Errorf("workflow %s has done\n%s\nwant\n%s", name, got, want)
+		}
+	}
+
+	release := strings.Fields(e.ok("workflow history release -o name"))[0]
+	expectPrinted(e.shell, "rollout hosts "+release, "h00", "h01")
+	expectPrinted(e.shell, "workflow show upgrade", "Sat ", " 03:00 CE")
+}
+
+func TestRunOfOnlyAWebhookHasNoHosts(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 0)
+	hook := `{"name": "tests", "method": "POST", "protocol": "HTTPS", "serverName": "ci.example.org",
+		"authenticationMethod": "NO_AUTH"}`
+	e.ok("api POST /organizations/acme/webhooks/ -f " + e.file("hook.json", hook))
+	e.ok("workflow create ping -f " + e.file("ping.yaml", "stages: [{webhook: tests}]"))
+	e.expectWhile(playWorkflows(site, new([]string)), "workflow run ping", exitDone, "webhook tests: succeeded")
+	id := strings.TrimSpace(e.ok("workflow history ping -o name"))
+	for _, verb := range []string{"hosts", "show", "show --follow", "output"} {
+		e.expect("rollout "+verb+" "+id, exitDone, "")
+	}
+}
+
+func TestOutputCallsThemWorkflows(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	const create = "workflow create night -l app:web --step reboot --schedule daily"
+	stages := "workflow create night2 -f " + sh.file("stages.yaml", "stages: [{workflow: night}]")
+	for _, c := range [][2]string{
+		{create + " --dry-run", "1 schedule would be created.\n1 workflow would be created.\n"},
+		{create, ""},
+		{stages, ""},
+		{"workflow delete night2 --dry-run", "1 workflow would be deleted."},
+		{"search night -o csv", "\nnight,workflow,,/organizations/acme/workflows/night\nnight2,workflow,"},
+		{"events", "workflow.created"},
+		{"audit list --kind workflow", "created workflows/night2"},
+		{"audit list --kind schedule -o json", `"object": "workflows/night"`},
+	} {
+		// The value of an audited field is quoted as it is stored.
+		got := regexp.MustCompile(`"after": .*|"(path|field)": .*`).ReplaceAllString(sh.ok(c[0]), "")
+		if !strings.Contains(got, c[1]) || regexp.MustCompile(`orchestration|pipeline|\bjob`).MatchString(got) {
+			t.Errorf("muster %s prints\n%s\nwant %q", c[0], got, c[1])
+		}
+	}
 }
