@@ -114,7 +114,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "", "Authorization", basicAuth("ann", "ann-password"))
 	w.Settle()
 	open := w.setTemplate("other", "")
-	const setting, rebuild, edit = "Change setting port of environment Dev", "Apply the whole expected state on h00", "Edit file /etc/nginx/site.conf of application web"
+	const setting, rebuild, edit = "Change setting port of environment Dev", "Reapply the desired state on h00", "Edit file /etc/nginx/site.conf of application web"
 	expect := func(query string, want ...string) (cursor string) {
 		t.Helper()
 		var page spec.List[model.Rollout]
@@ -199,4 +199,14 @@ func TestRevertRevealsNoSecret(t *testing.T) {
 	if strings.Contains(shown, "s3cret") {
 		t.Errorf("the revert reveals the secret: %s", shown)
 	}
+}
+
+func TestRetiredHostIsDeletedAfterItsRollout(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	w.expect(w.write("PUT", waveEnv+"/hosts/h00/_retire", `{}`), "succeeded", model.RolloutCounts{Succeeded: 1})
+	w.play([]exchange{
+		{"GET", waveEnv + "/hosts/h00", "", 404, "h00"},
+		{"GET", waveEnv + "/hosts/h01", "", 200, "h01"},
+	})
 }

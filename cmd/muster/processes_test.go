@@ -199,4 +199,14 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	if _, errs, code := clusterHealth(t, all); code != exitUnreachable || !strings.Contains(errs, "no node responds") {
 		t.Errorf("with all dead: status %d, %s", code, errs)
 	}
+
+	all[2].run()
+	poll.Until(t, "the restarted node to look for a leader", func() bool {
+		_, errs, _ := muster(t, "cluster", "health", "--server", all[2].http)
+		return strings.Contains(errs, "no leader")
+	})
+
+	if _, errs, code := clusterHealth(t, all); code != exitFailed || !strings.Contains(errs, "no leader") {
+		t.Errorf("with one restarted node: status %d, %s", code, errs)
+	}
 }
