@@ -26,7 +26,7 @@ const probeFile = "probe-login"
 const (
 	leaderAdvice     = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
 	permissionAdvice = "The broker accepts the login but denies the agent permission. " +
-		"Check that it asks the nodes for permissions, as docs/how-to/rabbitmq.md describes."
+		"Check that it asks the nodes for permissions, as docs/integrations/rabbitmq.md describes."
 )
 
 // DiagnoseOptions configures Diagnose.

@@ -80,9 +80,9 @@ func TestDocumentationIsChecked(t *testing.T) {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
 
-		case "ini", "haproxy": // test/e2e TestPrintedConfigurationsStart, which needs to know each file
-			if b.File == "" {
-				t.Errorf("%s: the first line does not name the file, like # /etc/muster/server.yaml", b)
+		case "ini":
+			if b.File != "/etc/rabbitmq/rabbitmq.conf" { // test/e2e TestPrintedRabbitMQConfigurationStarts
+				t.Errorf("%s: no test starts this configuration", b)
 			}
 		default:
 			t.Errorf("%s: no test checks blocks of the kind %q", b, b.Kind)

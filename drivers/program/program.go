@@ -2,7 +2,7 @@
 // platform.
 //
 // Each call starts the program with a verb as its argument, writes one JSON request to its standard input, and reads
-// one JSON response from its standard output. The protocol is documented in docs/how-to/drivers.md.
+// one JSON response from its standard output. The protocol is documented in docs/reference/provisioning.md.
 package program
 
 import (

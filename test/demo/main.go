@@ -92,7 +92,7 @@ What to try next:
   make demo KEEP=1            the same, and leave it running for your own commands and the browser
   bin/muster library list the applications that come with Muster
   bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
-  docs/tutorial/cluster.md    three nodes with TLS, and a real host
+  docs/guides/install-cluster.md    three nodes with TLS
 `
 
 // step is a part of the demonstration.

@@ -82,7 +82,7 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 	}.Write(t.Context(), l.dir+"/debian.img"))
 
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
-	r.sh(r.documented("drivers.md", "platform create") +
+	r.sh(r.documented("integrations/plugins.md", "platform create") +
 		"muster setting set provision.agent none --host web1 --detach; muster machine provision web1 --detach")
 	r.wantReadyWithoutAgent()
 }

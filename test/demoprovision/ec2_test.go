@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,17 +40,17 @@ func newEC2Rig(t *testing.T, nodes int) ec2Rig {
 	return r
 }
 
-// documented returns the code block of a page that contains the given string.
+// documented returns the code block of a page below docs that contains the given string.
 func (r *rig) documented(page, text string) string {
 	all := pages.Written(r.t, repository)
 	return all[slices.IndexFunc(all, func(b pages.Block) bool {
-		return path.Base(b.Page) == page && strings.Contains(b.Text, text)
+		return b.Page == "docs/"+page && strings.Contains(b.Text, text)
 	})].Text
 }
 
 // addHost creates the documented platform and distribution, and the host web1.
 func (r ec2Rig) addHost() {
-	r.sh(r.documented("ec2.md", "platform create") + "muster setting set ec2.endpoint " + r.cloud.URL + ` --platform aws
+	r.sh(r.documented("integrations/ec2.md", "platform create") + "muster setting set ec2.endpoint " + r.cloud.URL + ` --platform aws
 		muster host create web1 --platform aws --distribution cloud` + " --detach")
 }
 
@@ -184,7 +183,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.until("muster host show web1 -o wide", "READY")
 	r.until("muster machine console web1", "Linux version")
 	r.sh("muster machine pause web1 --detach 2>&1 || :", "does not have the action pause")
-	r.sh(r.documented("ec2.md", "machine image") + "muster machine forget web1 --detach")
+	r.sh(r.documented("integrations/ec2.md", "machine image") + "muster machine forget web1 --detach")
 	r.sh("muster platform machines aws; muster platform clean aws --yes", "orphan")
 	r.wantNothingLeft(1)
 	first := r.inContainer("cat /etc/machine-id; sync")

@@ -13,11 +13,11 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
-	"github.com/muster-hq/muster/test/pages"
 	"github.com/muster-hq/muster/test/site"
 )
 
-// The pool and the network exist already, and the image has no agent.
+// test/guides runs the whole provisioning guide with a container. This test runs the guide's distribution on a virtual
+// machine, whose image has no agent.
 func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	t.Parallel()
 	testenv.RequireLong(t)
@@ -25,21 +25,12 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	r := newRig(t, 1)
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
 	r.must(hypervisor.Image{Packages: checkers()}.Write(t.Context(), r.Pool+"/debian.qcow2"))
-	var blocks []string
-	for _, b := range pages.Written(t, repository) {
-		if strings.Contains(b.String(), "provisioning.md") {
-			blocks = append(blocks, b.Text)
-		}
-	}
-
-	server := r.shell(t.Context(), "unset ${!MUSTER_*}; exec "+blocks[1])
-	r.must(server.Start())
-	t.Cleanup(func() { _ = server.Wait() })
-	r.until("curl -f http://127.0.0.1:8000/readyz; ls muster-data/admin-password")
-	r.sh("mkdir .ssh; echo ssh-ed25519 AAAA me >.ssh/id.pub")
-	commands := strings.Replace(strings.Join(blocks[2:5], "\n"), " --test", " --test --setting libvirt.type=qemu", 1)
-	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+
-		"\nmuster host show web1 -o wide; muster host inspect web1 /root/.ssh/authorized_keys",
+	r.sh("muster platform create hv1 --driver libvirt --setting libvirt.type=qemu --test")
+	r.sh(r.documented("guides/provisioning.md", "distribution create"))
+	t.Log(r.sh(`muster setting set root_ssh_keys='ssh-ed25519 AAAA me' --distribution debian
+		muster host create web1 --platform hv1 --distribution debian
+		muster machine provision web1
+		muster host show web1 -o wide; muster host inspect web1 /root/.ssh/authorized_keys`,
 		"reports: started", "READY", "AAAA me"))
 }
 

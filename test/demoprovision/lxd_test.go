@@ -105,7 +105,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	}.Write(t.Context(), l.dir+"/debian.img"))
 
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
-	r.sh(r.documented("drivers.md", "platform create") + "muster machine provision web1 --detach")
+	r.sh(r.documented("integrations/plugins.md", "platform create") + "muster machine provision web1 --detach")
 	containers := func() []string { return strings.Fields(l.sh("lxc list -f csv -c n")) }
 	leader, err := r.site.Leader(t.Context())
 	r.must(err)

@@ -96,7 +96,7 @@ func (o chartObjects) expect(t *testing.T, values map[string]string) {
 func chartBlock(t *testing.T, text string) string {
 	t.Helper()
 	for _, b := range pages.Written(t, chartRepository) {
-		if strings.HasSuffix(b.Page, "how-to/kubernetes.md") && strings.Contains(b.Text, text) {
+		if strings.HasSuffix(b.Page, "integrations/kubernetes.md") && strings.Contains(b.Text, text) {
 			return b.Text
 		}
 	}

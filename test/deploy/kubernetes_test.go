@@ -27,7 +27,7 @@ type kubeSite struct {
 	written       []string // keys of the settings whose writes were acknowledged
 }
 
-// TestKubernetes runs the commands of docs/how-to/kubernetes.md, and causes failures between them.
+// TestKubernetes runs the commands of docs/integrations/kubernetes.md, and causes failures between them.
 func TestKubernetes(t *testing.T) {
 	testenv.RequireLong(t)
 

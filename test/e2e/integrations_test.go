@@ -26,7 +26,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// toolRig is a node with the organizations acme and rival, for the files and commands of docs/how-to/integrations.md.
+// toolRig is a node with the organizations acme and rival, for the files and commands of
+// docs/integrations/api.md.
 type toolRig struct {
 	*rig
 	token string // of a key of acme
@@ -87,7 +88,7 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 func (r *toolRig) printed(start string) string {
 	r.t.Helper()
 	for _, b := range pages.Written(r.t, repository) {
-		if b.Page == "docs/how-to/integrations.md" && strings.HasPrefix(b.Text, start) {
+		if b.Page == "docs/integrations/api.md" && strings.HasPrefix(b.Text, start) {
 			return b.Text
 		}
 	}
@@ -166,7 +167,7 @@ func (r *toolRig) startPrometheus(port int) (url string) {
 	}
 
 	address := fmt.Sprint("127.0.0.1:", ports[0])
-	config := strings.NewReplacer("https://muster.example.org/api", r.site.Nodes[0].API(), "9100",
+	config := strings.NewReplacer("https://muster.example.com/api", r.site.Nodes[0].API(), "9100",
 		fmt.Sprint(port), "/etc/prometheus", r.dir).
 		Replace(r.printed("# /etc/prometheus/prometheus.yml"))
 	_, job, _ := strings.Cut(config, "scrape_configs:\n")

@@ -7,10 +7,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -31,22 +29,19 @@ var repository = filepath.Join("..", "..")
 
 // printedRig is a machine that somebody sets up as the documentation says.
 type printedRig struct {
-	t      *testing.T
-	guest  *guest.Guest
-	blocks []pages.Block
+	t     *testing.T
+	guest *guest.Guest
 }
 
-// TestPrintedConfigurationsStart sets up a Debian machine with the configuration files and commands of the
-// documentation, without any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and
-// addresses that the pages use.
-func TestPrintedConfigurationsStart(t *testing.T) {
+// TestHAProxyConfigurationStartsOnDebian sets up a Debian machine with a node, HAProxy with the unchanged file that the
+// documentation links to, and an agent that enrolls through HAProxy.
+func TestHAProxyConfigurationStartsOnDebian(t *testing.T) {
 	t.Parallel()
 	guest.Require(t)
 	bin := testenv.Programs(t)
-	at := time.Now()
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "haproxy", "curl")
-	r := &printedRig{t: t, guest: guest.Boot(t, guest.Options{Hostname: "n1"}), blocks: pages.Written(t, repository)}
+	r := &printedRig{t: t, guest: guest.Boot(t, guest.Options{Hostname: "n1"})}
 	t.Cleanup(r.logs)
 	debs.Use(t, r.guest)
 	if err := site.Pack(t.Context(), repository, "1.0.0", r.guest.Root+"/root/dist",
@@ -60,31 +55,7 @@ printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d; chmod 755 /usr/sbin/poli
 apt-get -q update && apt-get install -y -q -o Dpkg::Options::=--force-unsafe-io --no-install-recommends haproxy curl
 rm /usr/sbin/policy-rc.d`)
 	r.startNode()
-	start := map[string]func(pages.Block){"/etc/haproxy/haproxy.cfg": r.startHAProxy}
-	t.Logf("%-50s %6.2f s", "installed", time.Since(at).Seconds())
-	started := 0
-	for _, b := range r.blocks {
-		if (b.Kind != "ini" && b.Kind != "haproxy") || b.File == rabbitConfig {
-			continue
-		}
-
-		do, ok := start[b.File]
-		if !ok {
-			t.Errorf("%s: nothing here starts the configuration %q: add how to", b, b.File)
-			continue
-		}
-
-		r.write(b.File, b.Text)
-		at = time.Now()
-		do(b)
-		t.Logf("%-50s %6.2f s", b.File, time.Since(at).Seconds())
-		started++
-	}
-
-	if started != len(start) {
-		t.Errorf("%d configurations were started, expected %d", started, len(start))
-	}
-
+	r.startHAProxy()
 	r.startAgent()
 }
 
@@ -100,19 +71,6 @@ func (r *printedRig) sh(script string) string {
 	}
 
 	return string(out)
-}
-
-// page runs the block of commands of a page that begins with a string.
-func (r *printedRig) page(begin string) {
-	r.t.Helper()
-	for _, b := range r.blocks {
-		if b.Kind == "sh" && strings.HasPrefix(b.Text, begin) {
-			r.sh(strings.ReplaceAll(b.Text, "journalctl", "journalctl --no-pager"))
-			return
-		}
-	}
-
-	r.t.Fatalf("no page has commands that begin with %q", begin)
 }
 
 func (r *printedRig) write(name, text string) {
@@ -150,32 +108,37 @@ func (r *printedRig) logs() {
 }
 
 func (r *printedRig) startNode() {
-	r.page("apt-get install -y ./dist/muster_")
-	config := pages.File(r.t, repository, "/etc/muster/server.yaml")
-	r.write(config.File, config.Text)
-	r.page("systemctl enable --now muster\n")
+	r.sh(`apt-get install -y ./dist/muster_*.deb
+echo 'advertise: n1.example.com' >> /etc/muster/server.yaml
+systemctl enable --now muster`)
 	r.wait("the node", "muster org create acme")
 	if user := strings.TrimSpace(r.sh("stat -c %U /var/lib/muster/admin-password")); user != "muster" {
 		r.t.Errorf("the node runs as %q", user)
 	}
 }
 
-func (r *printedRig) startHAProxy(config pages.Block) {
-	r.sh("haproxy -c -f " + config.File)
+func (r *printedRig) startHAProxy() {
+	config, err := os.ReadFile(filepath.Join(repository, "deploy/haproxy/haproxy.cfg"))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+
+	r.write("/etc/haproxy/haproxy.cfg", string(config))
+	r.sh("haproxy -c -f /etc/haproxy/haproxy.cfg")
 	r.sh("echo BUS_BIND=:5673 >> /etc/default/haproxy; systemctl restart haproxy") // the node has the usual port
 	r.wait("HAProxy", "muster org edit acme --description 'all of it' --server http://localhost")
 
 	const plain, mark = "bind :80 ", "# with TLS: "
-	_, rest, _ := strings.Cut(config.Text, plain)
+	_, rest, _ := strings.Cut(string(config), plain)
 	line, _, found := strings.Cut(plain+rest, "\n")
 	_, tls, hasTLS := strings.Cut(line, mark)
 	if !found || !hasTLS {
-		r.t.Fatalf("%s: no line has %q and %q", config, plain, mark)
+		r.t.Fatalf("no line of haproxy.cfg has %q and %q", plain, mark)
 	}
 
 	r.sh("openssl req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=n1.example.com -out c.pem -keyout k.pem 2>&1; " +
 		"cat c.pem k.pem > /etc/haproxy/muster.pem")
-	r.write("/root/tls.cfg", strings.Replace(config.Text, line, tls, 1))
+	r.write("/root/tls.cfg", strings.Replace(string(config), line, tls, 1))
 	r.sh("haproxy -c -f tls.cfg")
 }
 
@@ -200,12 +163,12 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 		dir+"/cert.pem", "/etc/rabbitmq/rabbit.key", dir+"/key.pem",
 		"rabbit.example.com", n.Address, "/etc/muster/bus-password", rabbittest.PasswordFile(t))
 	var settings map[string]string
-	var users, agent []string
+	var users []string
 	config := ""
 	for _, b := range pages.Written(t, repository) {
 		text := replace.Replace(b.Text)
 		switch {
-		case b.Page != "docs/how-to/rabbitmq.md":
+		case b.Page != "docs/integrations/rabbitmq.md":
 		case b.Kind == "yaml":
 			if err := yaml.Unmarshal([]byte(text), &settings); err != nil {
 				t.Fatalf("%s: %v", b, err)
@@ -214,8 +177,6 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 			config += text
 		case strings.HasPrefix(text, "rabbitmqctl "):
 			users = append(users, text)
-		case strings.HasPrefix(text, "muster-agent run "):
-			agent = strings.Fields(text)
 		}
 	}
 
@@ -234,16 +195,16 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 		b.Shell(t, script)
 	}
 
-	i := slices.Index(agent, "--bus")
-	if len(users) == 0 || i < 0 || !strings.HasPrefix(agent[i+1], "amqps://") {
-		t.Fatalf("the page lacks the broker's users, or an agent that uses TLS: %q, %q", users, agent)
+	agentBus := settings["public-bus-url"]
+	if len(users) == 0 || !strings.HasPrefix(agentBus, "amqps://") {
+		t.Fatalf("the page lacks the broker's users, or an address with TLS for agents: %q, %q", users, agentBus)
 	}
 
 	_, err := r.site.StartAgent(site.AgentConfig{
 		Host:      "web1",
 		TokenFile: r.enrollToken(1),
 		Root:      filepath.Join(r.dir, "root"),
-		Buses:     []string{agent[i+1]},
+		Buses:     []string{agentBus},
 		Prefix:    append(inNetwork, "env", "SSL_CERT_FILE="+filepath.Join(dir, "cert.pem")),
 	})
 	if err != nil {

@@ -79,7 +79,7 @@ func fullParts() []part {
 		},
 		{
 			name:    "guides",
-			summary: "the guides that need guests",
+			summary: "the guides that need guests or a hypervisor",
 			setup:   []string{setupLab},
 			tests:   []selector{lab("./test/guides")},
 		},

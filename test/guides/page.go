@@ -20,7 +20,12 @@ type page struct {
 	messages []message
 	guests   []string // names of the guests to boot
 	packages []string // Debian packages that the guests can install
+
+	needsHypervisor bool // the shell runs on a machine with libvirt
 }
+
+// needsLab reports whether the page needs root and more than the built programs.
+func (p page) needsLab() bool { return len(p.guests) > 0 || p.needsHypervisor }
 
 type stepKind int
 
@@ -103,6 +108,8 @@ func parsePage(text string) (page, error) {
 			p.steps = append(p.steps, step{kind: hiddenScript, line: e.line, text: e.comment})
 		case word == "guests":
 			p.guests = append(p.guests, strings.Fields(rest)...)
+		case word == "hypervisor":
+			p.needsHypervisor = true
 		case word == "packages":
 			p.packages = append(p.packages, strings.Fields(rest)...)
 		default:

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestPagesShowWhatTheirCommandsPrint(t *testing.T) {
-	testPages(t, func(p page) bool { return len(p.guests) == 0 }, localMachine)
+	testPages(t, func(p page) bool { return !p.needsLab() }, localMachine)
 }
 
 func repository(t *testing.T) string {

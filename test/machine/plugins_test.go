@@ -21,7 +21,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	var printed string
 	for _, b := range pages.Written(t, "../..") {
 		switch {
-		case b.Page != "docs/how-to/plugins.md":
+		case b.Page != "docs/integrations/plugins.md":
 		case b.Kind == "text":
 			r.contains(printed, strings.TrimSpace(b.Text))
 		case strings.Contains(b.Text, "\nmuster "):
@@ -36,6 +36,14 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	}
 
 	r.contains(r.muster("host", "list", "fact.plugin.reboot.required:false"), host)
+
+	// The page links to this example.
+	r.guest.Put(t, "../../examples/plugins/jsonkey", "/etc/muster-agent/collections/jsonkey", 0o755)
+	r.sh("muster-agent plugin test jsonkey --name currency --set value=EUR --apply")
+	r.contains(r.sh("muster-agent plugin list"), "Feature flags", "Keys of JSON files", "reboot")
+	r.install(`{"name":"currency",
+		"resources":[{"collection":"plugin.jsonkey","name":"currency","attributes":{"value":"EUR"}}]}`)
+
 	r.sh("muster-agent plugin test flag --name checkout --set percent=1; muster-agent plugin test jsonkey")
 	r.contains(r.sh("cat /etc/shop/flags/checkout /etc/shop.json"), "25", "EUR")
 	r.sh("systemctl restart muster-agent; echo nonsense > /etc/shop/flags/checkout")
@@ -43,6 +51,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	r.sh("sed -i s/EUR/CHF/ /etc/shop.json")
 	r.contains(r.waitDrift(2), "plugin.flag", "CHF")
 	r.muster("app", "uninstall", "shop", host)
+	r.muster("app", "uninstall", "currency", host)
 	r.sh("test ! -e /etc/shop/flags/checkout; grep USD /etc/shop.json")
 
 	// An application that ships its plugin, with and without an orchestrator.

@@ -105,20 +105,6 @@ func writtenFiles(t testing.TB, root string) []string {
 	return append(files, "README.md", "examples/README.md")
 }
 
-// File returns the first block that shows a whole file, such as /etc/muster/server.yaml, and not a part that is "in"
-// it.
-func File(t testing.TB, root, path string) Block {
-	t.Helper()
-	for _, b := range Written(t, root) {
-		if strings.HasPrefix(b.Text, "# "+path+"\n") {
-			return b
-		}
-	}
-
-	t.Fatalf("no page has a code block for %s", path)
-	return Block{}
-}
-
 // Parse returns the fenced code blocks of a Markdown page. The error lists the blocks that have no language, and the
 // blocks that are indented instead of fenced.
 func Parse(page string) (all []Block, err error) {

@@ -1,4 +1,4 @@
-# docs/how-to/kubernetes.md explains these values.
+# docs/integrations/kubernetes.md explains these values.
 
 # Required: a Secret with the keys join-secret and admin-password. Each of its keys is a file in /etc/muster/secrets.
 existingSecret: ""

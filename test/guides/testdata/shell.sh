@@ -101,7 +101,9 @@ add_host() {
 	if is_guest "$name"; then
 		copy_to "$name" "$(type -P muster-agent)" /usr/bin/muster-agent
 		copy_to "$name" "$dir/token" /etc/muster-agent/token
-		on_host "$name" 'chmod 755 /usr/bin/muster-agent; chmod 600 /etc/muster-agent/token'
+		copy_to "$name" "$REPOSITORY/deploy/systemd/muster-agent.service" /etc/systemd/system/muster-agent.service
+		on_host "$name" "chmod 755 /usr/bin/muster-agent; chmod 600 /etc/muster-agent/token
+			echo 'bus: $BUS' >/etc/muster-agent/agent.yaml; systemctl --quiet enable muster-agent"
 	fi
 
 	start_host "$name"
@@ -110,15 +112,17 @@ add_host() {
 
 # start_host NAME starts the agent of a host from add_host.
 start_host() {
-	local dir=$TEST_DIR/hosts/$1 simulate=(--simulate)
+	local dir=$TEST_DIR/hosts/$1 simulate=(--simulate) config=()
+	local config_file=$dir/root/etc/muster-agent/agent.yaml
 	if is_guest "$1"; then
-		on_host "$1" "systemd-run --quiet --collect --unit muster-agent muster-agent run --bus $BUS"
+		on_host "$1" 'systemctl start muster-agent'
 		return
 	fi
 
 	if [ -e "$dir/real-commands" ]; then simulate=(); fi
+	if [ -e "$config_file" ]; then config=(--config "$config_file"); fi
 	muster-agent run --bus "$BUS" --token-file "$dir/token" --state "$dir/state" --root "$dir/root" --name "$1" \
-		"${simulate[@]}" >>"$dir/log" 2>&1 &
+		"${simulate[@]}" "${config[@]}" >>"$dir/log" 2>&1 &
 	echo $! >"$dir/pid"
 }
 
@@ -135,15 +139,91 @@ stop_host() {
 	wait "$pid"
 }
 
-# build_packages builds the deb and rpm packages in $TEST_DIR/dist, like make packages. Only pages with guests can.
+# build_packages [VERSION] builds the deb and rpm packages in $TEST_DIR/dist, like make packages. It needs guests.
 build_packages() (
 	set -a
 	# shellcheck source=/dev/null
 	. "$TEST_DIR/go.env"
-	mkdir "$TEST_DIR/programs"
+	version=${1:-1.0.0}
+	mkdir -p "$TEST_DIR/programs"
 	for program in muster muster-agent; do
 		cp "$(type -P $program)" "$TEST_DIR/programs/$program-linux-$GOARCH"
 	done
 
-	FAST=1 "$REPOSITORY/deploy/build-packages" 1.0.0 "$TEST_DIR/programs" "$TEST_DIR/dist"
+	# An agent only upgrades to a binary that differs from its own.
+	echo "$version" >>"$TEST_DIR/programs/muster-agent-linux-$GOARCH"
+	FAST=1 "$REPOSITORY/deploy/build-packages" "$version" "$TEST_DIR/programs" "$TEST_DIR/dist"
 )
+
+# install_nodes forms a cluster with TLS on the guests n1, n2 and n3, like the guide to installing one, and logs in. It
+# needs build_packages.
+install_nodes() {
+	local node file
+	ADMIN_PASSWORD_FILE=$TEST_DIR/admin-password
+	BUS=amqps://n1.example.com:5671
+	export SSL_CERT_FILE=$TEST_DIR/api.crt
+	openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=muster -days 365 -keyout "$TEST_DIR/api.key" -out "$SSL_CERT_FILE" \
+		-addext subjectAltName=DNS:n1.example.com,DNS:n2.example.com,DNS:n3.example.com 2>/dev/null
+	openssl rand -hex 32 >"$TEST_DIR/join-secret"
+	openssl rand -hex 16 >"$ADMIN_PASSWORD_FILE"
+	for node in n1 n2 n3; do
+		copy_to $node "$TEST_DIR"/dist/muster_1.0.0_*.deb muster.deb
+		on_host $node 'dpkg -i muster.deb >/dev/null 2>&1'
+		for file in api.crt api.key join-secret admin-password; do
+			copy_to $node "$TEST_DIR/$file" /etc/muster/$file
+		done
+
+		on_host $node 'cat >/etc/muster/server.yaml; systemctl --quiet enable --now muster' <<END
+name: $node
+data: /var/lib/muster
+advertise: $node.example.com
+http-cert: /etc/muster/api.crt
+http-key: /etc/muster/api.key
+bootstrap-expect: 3
+join: n1.example.com:8001,n2.example.com:8001,n3.example.com:8001
+token-file: /etc/muster/join-secret
+admin-password-file: /etc/muster/admin-password
+END
+	done
+
+	wait_until muster login --server https://n1.example.com:8000 --user admin --password-file "$ADMIN_PASSWORD_FILE"
+	muster org create acme >/dev/null
+	muster env create Prod >/dev/null
+}
+
+# lead_with NODE waits for a healthy cluster, and makes the node its leader so that the status is the same in every run.
+lead_with() {
+	wait_until prints '^MAY LOSE +1' muster cluster status
+	until prints "^LEADER +$1" muster cluster status; do
+		muster cluster transfer-leadership "$1" >/dev/null 2>&1 || sleep 0.1
+	done
+}
+
+# publish_package SUITE NAME VERSION [PATH CONTENT]... adds a small package to a suite of the mirror in $TEST_DIR.
+# The path DEBIAN/postinst is the script that runs after its installation.
+publish_package() (
+	suite=$1 tree=$(mktemp -d -p "$TEST_DIR")
+	mkdir -p "$tree/DEBIAN" "$TEST_DIR/mirror/$suite"
+	printf 'Package: %s\nVersion: %s\nArchitecture: all\nMaintainer: Test\nDescription: Test\n' "$2" "$3" \
+		>"$tree/DEBIAN/control"
+	shift 3
+	while [ $# -gt 0 ]; do
+		printf '%b\n' "$2" | install -D /dev/stdin "$tree/$1"
+		shift 2
+	done
+
+	chmod 755 "$tree"
+	cd "$TEST_DIR/mirror/$suite" || exit
+	dpkg-deb --build "$tree" . >/dev/null
+	apt-ftparchive packages . >Packages
+	rm -f Release
+	release=$(apt-ftparchive -o "APT::FTPArchive::Release::Suite=$suite" release .)
+	echo "$release" >Release
+)
+
+# use_mirror GUEST copies the mirror of publish_package to a guest, and makes it the only package source there.
+use_mirror() {
+	# shellcheck disable=SC2016 # the guest expands it
+	tar -C "$TEST_DIR" -c mirror | on_host "$1" 'tar -C /srv -x; rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
+		for suite in /srv/mirror/*; do echo "deb [trusted=yes] file:$suite ./"; done >/etc/apt/sources.list'
+}

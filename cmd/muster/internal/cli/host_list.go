@@ -22,7 +22,7 @@ specify a selector: see muster help selectors.
 yaml print each host's full definition.
 
 -o ansible prints an Ansible inventory, and -o prometheus prints targets for Prometheus's file_sd.
-For details, see docs/how-to/integrations.md.`,
+For details, see docs/integrations/api.md.`,
 		example: `  muster host list
   muster host list 'role:web env:Prod -state:in-sync'
   muster host list 'package.openssl<3.0.15' -o csv
