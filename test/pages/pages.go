@@ -110,26 +110,27 @@ func writtenFiles(t testing.TB, root string) []string {
 func Parse(page string) (all []Block, err error) {
 	comment := regexp.MustCompile(`^# (?:in )?(/\S+)\n`)
 	var errs []error
-	open := false
+	opening := "" // the fence of the current block, which is longer than any fence inside the block
 	blank := true
 	for i, line := range strings.SplitAfter(page, "\n") {
-		kind, fence := strings.CutPrefix(strings.TrimSpace(line), "```")
+		kind := strings.TrimLeft(strings.TrimSpace(line), "`")
+		fence := strings.TrimSuffix(strings.TrimSpace(line), kind)
 		switch {
-		case fence && !open:
+		case opening == "" && len(fence) >= len("```"):
 			if kind == "" {
 				errs = append(errs, fmt.Errorf("line %d: a code block needs a kind, like ```sh", i+1))
 			}
 
 			all = append(all, Block{Line: i + 1, Kind: kind})
-			open = true
-		case fence:
+			opening = fence
+		case opening != "" && len(fence) >= len(opening):
 			b := &all[len(all)-1]
 			if m := comment.FindStringSubmatch(b.Text); m != nil {
 				b.File = m[1]
 			}
 
-			open = false
-		case open:
+			opening = ""
+		case opening != "":
 			all[len(all)-1].Text += line
 		case blank && strings.HasPrefix(line, "    ") && strings.TrimSpace(line) != "":
 			errs = append(errs, fmt.Errorf("line %d: put a code block between fences, like ```sh", i+1))

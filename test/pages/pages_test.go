@@ -27,3 +27,10 @@ func TestParseRefusesBlocksWithoutKind(t *testing.T) {
 		}
 	}
 }
+
+func TestLongerFenceEnclosesShorterFences(t *testing.T) {
+	blocks, err := Parse("````console\n```diff\n+a\n```\n````\n")
+	if err != nil || len(blocks) != 1 || blocks[0].Text != "```diff\n+a\n```\n" {
+		t.Errorf("%+v, %v", blocks, err)
+	}
+}
