@@ -1,6 +1,7 @@
 package main
 
 import (
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli"
+	"github.com/muster-hq/muster/drivers/libvirt"
 )
 
 func TestEveryCommandHasAnExample(t *testing.T) {
@@ -153,4 +155,13 @@ func words(line string) []string {
 	}
 
 	return out
+}
+
+// The lab tests create machines from the driver's templates, so they cover the example only while it has the same.
+func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
+	for name, want := range libvirt.New().Defaults().Files {
+		if mustRead(t, filepath.Join(repository, "examples", "platforms", "kvm", "files", name)) != string(want) {
+			t.Errorf("copy drivers/libvirt/%s to examples/platforms/kvm/files", name)
+		}
+	}
 }

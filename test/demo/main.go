@@ -89,10 +89,10 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 
 const nextSteps = `
 What to try next:
-  make demo KEEP=1            the same, and leave it running for your own commands and the browser
-  bin/muster library list the applications that come with Muster
-  bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
-  docs/guides/install-cluster.md    three nodes with TLS
+  make demo KEEP=1                 the same, and leave it running for your own commands and the browser
+  bin/muster library list          the applications that come with Muster
+  docs/get-started/quickstart.md   your own server and a simulated host, without root
+  docs/guides/install-cluster.md   three nodes with TLS
 `
 
 // step is a part of the demonstration.

@@ -6,18 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/muster-hq/muster/drivers/libvirt"
 )
-
-// The lab tests create machines from the driver's templates, so they cover the example only while it has the same.
-func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
-	for name, want := range libvirt.New().Defaults().Files {
-		if mustRead(t, filepath.Join(repository, "examples", "platforms", "kvm", "files", name)) != string(want) {
-			t.Errorf("copy drivers/libvirt/%s to examples/platforms/kvm/files", name)
-		}
-	}
-}
 
 // devShell starts muster dev --simulate. It returns a function that runs commands beside it and a copy of examples, and
 // returns their output.
