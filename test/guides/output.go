@@ -84,6 +84,49 @@ func linePattern(line string) (expression string, ids []string) {
 	return expression + regexp.QuoteMeta(line[end:]), ids
 }
 
+// shortenLike returns a new output with the wildcards of the old output. It keeps a wildcard line only if the lines
+// around it are still there, because it could otherwise hide the very line that has changed.
+func shortenLike(old, output []string) []string {
+	output = slices.Clone(output)
+	find := func(shown string, from int) int {
+		for i := from; i < len(output); i++ {
+			if _, ok := match([]string{shown}, output[i:i+1], false); ok {
+				return i
+			}
+		}
+
+		return -1
+	}
+
+	position := 0
+	for i, line := range old {
+		if line != wildcard {
+			if at := find(line, position); at >= 0 && strings.Contains(line, wildcard) {
+				output[at] = line
+			}
+
+			continue
+		}
+
+		start := 0
+		if i > 0 {
+			start = find(old[i-1], position) + 1
+		}
+
+		end := len(output)
+		if i < len(old)-1 {
+			end = find(old[i+1], start)
+		}
+
+		if hasLineBefore := i == 0 || start > 0; hasLineBefore && end >= 0 {
+			output = slices.Replace(output, start, end, wildcard)
+			position = start + 1
+		}
+	}
+
+	return output
+}
+
 // findIDs returns the IDs of an output in their order.
 func findIDs(lines []string) []string {
 	return regexp.MustCompile(`\b(?:`+idPattern+`)\b`).FindAllString(strings.Join(lines, "\n"), -1)

@@ -178,6 +178,7 @@ func (r *runner) check(c command, o options, host string) {
 
 // correct records a new output. It keeps the IDs of the old output if it can, because later commands may use them.
 func (r *runner) correct(c command, output []string) {
+	output = shortenLike(c.output, output)
 	shown := findIDs(c.output)
 	if printed := findIDs(output); len(printed) == len(shown) {
 		for i, id := range shown {

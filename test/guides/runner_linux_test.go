@@ -84,6 +84,21 @@ func TestUpdateReplacesOnlyOutputThatDiffers(t *testing.T) {
 	}
 }
 
+func TestUpdateKeepsWildcardsWhoseNeighborsRemain(t *testing.T) {
+	for _, c := range []struct{ old, printed, want string }{
+		{"a ... d old", "a b c d new", "a ... d new"},
+		{"... c old", "a b c new", "... c new"},
+		{"old b ...", "new b c d", "new b ..."},
+		{"a... old", "abc new", "a... new"},
+		{"old ... d", "new b c d", "new b c d"},
+		{"a ... old", "a b c new", "a b c new"},
+	} {
+		if got := strings.Join(shortenLike(strings.Fields(c.old), strings.Fields(c.printed)), " "); got != c.want {
+			t.Errorf("%q with the new output %q becomes %q, want %q", c.old, c.printed, got, c.want)
+		}
+	}
+}
+
 func TestOutputMayDifferOnlyInWhatVaries(t *testing.T) {
 	for _, c := range []struct {
 		shown, printed string
