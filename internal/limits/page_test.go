@@ -42,7 +42,7 @@ func fieldComments(t *testing.T) map[string]string {
 		if field, ok := node.(*ast.Field); ok && len(field.Names) > 0 {
 			name := field.Names[0].Name
 			if text, ok := strings.CutPrefix(field.Doc.Text(), name+" limits "); ok {
-				all[name] = strings.ToUpper(text[:1]) + strings.Join(strings.Fields(text[1:]), " ")
+				all[name] = strings.Join(strings.Fields(strings.ToUpper(text[:1])+text[1:]), " ")
 			}
 		}
 	}
