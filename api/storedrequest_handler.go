@@ -403,7 +403,7 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 
 // runStored runs a stored request, a change that had to wait and is now due, with its author's current permissions. If
 // a gate (a required approval or a maintenance window) holds it again, it is postponed, and any other failure is
-// recorded in the request. It returns only errors that leave the request pending: those of the store, of ctx and of the
+// recorded in the request. It returns only errors that leave the request pending: errors from the store, ctx and the
 // node's limits.
 //
 // Several nodes may call runStored concurrently, because the transaction that makes the change also ends the request.
@@ -424,7 +424,7 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 		return ctx.Err()
 	}
 
-	// A busy node is no reason to fail a change that nobody is there to repeat.
+	// Nobody is there to repeat the change, so it must not fail just because the node is busy.
 	if _, isLimited := errors.AsType[*limitError](runErr); isLimited {
 		return runErr
 	}

@@ -176,6 +176,11 @@ func (p resourcePages) all() map[string]string {
 		}
 	}
 
+	// The example of the API has no content, because ComodIT's format uploads it separately.
+	files := types["files"]
+	files.Example = []byte(`{"path": "/etc/motd", "mode": "0644", "content": "Welcome to ${_host.name}."}`)
+	types["files"] = files
+
 	pages := map[string]string{"application.md": p.applicationPage(types)}
 	index := "# Resource types\n\nEach resource type is a key of an [application](../applications.md), next to its other " +
 		"[top-level keys](application.md).\nAttributes marked *id* identify the resource on the host.\n\n" +

@@ -24,7 +24,7 @@
 #
 # * A module is found among Python's packages, or in `/usr/share/ansible/collections`. Short names refer to `ansible.builtin`.
 # * A module without check mode fails, and so does one whose check always reports a change, like `pip` with `extra_args`. Use the
-#   collection [`commands`](../collections/commands.md) there.
+#   resource type [`commands`](../resources/commands.md) there.
 # * Modules that need Ansible's controller fail: use Muster's `files` for `template` and `copy`, and `packages` for `package`.
 # * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, set `state: absent`.
 # * Who may set `ansible_tasks` can do anything on the machine.

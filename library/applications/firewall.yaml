@@ -9,7 +9,7 @@
 # Without settings, only SSH and ping reach the machine. Outgoing and established connections, the loopback interface, DHCP and IPv6
 # neighbor discovery pass. Then the first match decides: blocked sources, SSH, `firewall_rules`, and the other parameters.
 #
-# * The rules are one set of the [collection `firewall`](../collections/firewall.md), so other applications can open their own ports.
+# * The rules are one [`firewall` resource](../resources/firewall.md), so other applications can open their own ports.
 #   The tables of Docker and fail2ban stay. Do not enable `nftables.service`: Debian's configuration for it deletes all tables.
 # * **Ports that Docker publishes are not closed by this application.** Publish them on one address, or see `docker_publish_address`.
 # * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports of sshd is refused.

@@ -45,7 +45,7 @@ type Place struct {
 	Bin    string
 	Host   string
 	Prefix []string
-	Args   []string // follow those of Config
+	Args   []string // appended to Config.Args
 }
 
 // Site is a running installation.
