@@ -277,7 +277,7 @@ func describeWrite(c *call, at scope) string {
 		return c.req.Method + " " + trimOrganization(strings.Join(c.segments, "/"))
 	}
 
-	if at.host != nil {
+	if at.host != nil && !strings.HasSuffix(what, " of host "+at.host.Name+" of environment "+at.env.Name) {
 		return what + " on " + at.env.Name + "/" + at.host.Name
 	}
 

@@ -131,14 +131,14 @@ func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
 		{"Run handler", "Application", "web", "Handler", "restart"},
 		{"Install application", "Application", "it's new"},
 		{"Change setting", "Key", "port", "Value", "81"},
-		{"Apply configuration"},
+		{"Reapply configuration"},
 		{"Uninstall application", "Application", "web"},
 		{"Label", "Label", "tier"},
 		{"Move", "To environment", "Staging area"},
 		{"Pause changes", "Duration", "1h"},
 		{"Resume changes"},
 		{"Power", "Action", "Shut down"},
-		{"Delete machines", "Type", "web1"},
+		{"Destroy machines", "Type", "web1"},
 	} {
 		if i > 3 {
 			p.Click("More actions")
@@ -151,7 +151,7 @@ func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
 
 		p.See("Plan: ")
 		runShownCommand(p, " --dry-run")
-		if action[0] != "Delete machines" {
+		if action[0] != "Destroy machines" {
 			p.Click("Cancel")
 		}
 	}

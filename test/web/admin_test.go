@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chromedp/chromedp/kb"
+
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -153,17 +155,26 @@ func TestWorkflowShowsItsNextRunsAndKeepsTheEditOfAnotherUser(t *testing.T) {
 	p.Fill("Name", "monthly")
 	p.Fill("Hosts", "env:Production")
 	p.Fill("Steps", "- patch\n- check: systemctl is-system-running")
+
+	// The error stays in view even if the form is taller than the window.
+	p.Resize(1440, 600)
+	p.Fill("Schedule", "someday")
+	p.Wait(`document.querySelector("dialog .write > [role=alert]")?.getBoundingClientRect().bottom <=
+		document.querySelector("dialog .form-footer").getBoundingClientRect().top`)
+	p.Screenshot("workflow-error")
+	p.Resize(1440, 900)
+
 	p.Fill("Schedule", "0 3 29 2 *")
-	p.See("29 February")
+	p.See("29 February", "1 workflow will be created", "1 schedule will be created")
 	inspect(p, "workflow")
 	submit(p)
-	p.See("systemctl is-system-running", "It has not run yet.")
+	p.See("systemctl is-system-running", "This workflow has not run yet.")
 
 	p.Click("Edit")
 	p.See("Plan:")
 	s.Do("PUT", "{O}/workflows/monthly", `{"description": "theirs"}`)
 	p.Fill("Schedule", "second tue 22:00 Europe/Berlin")
-	p.See("Somebody else has changed this.")
+	p.See("Someone else has changed this.")
 	submit(p)
 	p.See("theirs", "second tue 22:00 Europe/Berlin")
 	p.Visit("{O}/workflows")
@@ -197,7 +208,7 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.Click("Add user")
 	p.Fill("User name", "second")
 	p.Fill("Password", "a long password")
-	p.Fill("Mail address", "second@example.org")
+	p.Fill("Email address", "second@example.org")
 	submit(p)
 	p.See("second@example.org")
 
@@ -211,10 +222,10 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.See("muster server --join")
 	p.Click("Done")
 	p.Allow("was loaded over an insecure connection") // said of each download without TLS
-	p.Click("Save snapshot")
+	p.Click("Save backup")
 	p.See("can only be restored with the cluster's keys")
 	submit(p)
-	p.See("Snapshots on n", "Backups in S3", "No backup yet",
+	p.See("Local backups on n", "Backups in S3", "No backup yet",
 		"The backup to S3 failed at", "connection refused", "n2: info")
 	p.Click("Change level")
 	submit(p)
@@ -229,7 +240,7 @@ func register(s *Server, nodes *site.Site) {
 	p := s.Browser()
 	p.Go("/")
 	p.Click("Create an account")
-	p.Fill("Mail address", "visitor@example.org")
+	p.Fill("Email address", "visitor@example.org")
 	p.Fill("User name", "visitor")
 	p.Fill("Password", "a long password")
 	inspect(p, "register")
@@ -248,7 +259,7 @@ func register(s *Server, nodes *site.Site) {
 	p.See("You can now sign in as visitor.")
 }
 
-// deliverTests adds a webhook and a channel, and sends a test by each.
+// deliverTests adds a webhook and a notification, and tests both.
 func deliverTests(p *Page) {
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/chat" {
@@ -268,20 +279,35 @@ func deliverTests(p *Page) {
 	submit(p)
 	p.See("status 418", "Failed")
 	inspect(p, "webhook")
+	p.Click("Show as command")
+	runShownCommand(p, "")
+	p.Press(kb.Escape)
 
 	p.Visit("{O}/notifications")
 	p.Click("Add notification")
 	p.Fill("Name", "operators")
-	p.Fill("Or the URL", receiver.URL+"/chat")
+	p.Fill("URL", receiver.URL+"/chat")
+	p.See("1 notification will be created")
+	inspect(p, "notification-form")
 	submit(p)
 	p.Click("Edit") // keeps the destination, which the page cannot read
 	p.Click("Repaired drift")
 	submit(p)
 	p.Click("Send test")
 	submit(p)
-	p.See("Repaired drift", "Succeeded")
+	p.See("offline, drift, failed, repaired, approval, question", "Succeeded")
+	p.Screenshots("notification")
 	p.Visit("{O}/notifications")
-	inspect(p, "channels")
+	inspect(p, "notifications")
+
+	p.Click("Add notification")
+	p.Fill("Name", "mailed")
+	p.Click("Email")
+	p.Fill("Email addresses", "ops@example.org")
+	p.See("Plan:")
+	runShownCommand(p, " --dry-run")
+	submit(p)
+	p.server.WaitFor("{O}/notifications/mailed", "ops@example.org")
 }
 
 // copyOrganization imports the file that the page has exported.

@@ -51,7 +51,7 @@ func TestSecondEditorSeesBothVersionsAndLosesNothing(t *testing.T) {
 	second.Click("Save and apply")
 	second.See("has changed since you read it")
 	hide("false")
-	second.See("Somebody else changed this", "Yours", "Theirs", "Base", "# by the first", "# by the second")
+	second.See("Someone else changed this", "Yours", "Theirs", "Base", "# by the first", "# by the second")
 	second.Axe()
 	second.Screenshot("application-conflict")
 	second.Click("Merge both")

@@ -18,7 +18,7 @@ func TestWaitingApprovalIsFoundFromTheOverviewAndNamesItsFile(t *testing.T) {
 	author.Fill("Value", "8443")
 	author.See("This will wait")
 	author.Click("Save and apply")
-	author.See("Waits for approval", "Cancel request")
+	author.See("Waiting for approval", "Cancel request")
 	p.See("Needs attention 1 approval", "Approvals 1")
 	p.Axe()
 	p.Screenshots("overview-approval")
@@ -28,9 +28,9 @@ func TestWaitingApprovalIsFoundFromTheOverviewAndNamesItsFile(t *testing.T) {
 	p.Screenshots("approval")
 	p.Click("Approve")
 	submit(p)
-	p.See("Carried out", "Approvals Configure")
+	p.See("Approved by reviewer", "Approvals Configure")
 	p.Click("Approvals")
-	p.See("Carried out")
+	waitText(p, "tbody td:nth-child(-n+2)", "Done|Change setting port of host web1 of environment Production")
 	p.Screenshots("approvals")
 }
 

@@ -101,6 +101,11 @@ func newHostile(t *testing.T) *Server {
 	create("jobs/",
 		`{NAMED, "action": "REBUILD_HOST", "cron": "0 0 29 2 *", "input": "organizations/NAME/environments/NAME/hosts/NAME"}`)
 	s.WaitFor("{O}/hosts/?q=state:in-sync", `"total":1`)
+	create("workflows/", `{"name": "NAME steps", "hosts": "*", "steps": [{"handler": {"app": "NAME", "name": "NAME"}}]}`)
+	create("workflows/", `{"name": "NAME stages", "stages": [{"name": "NAME", "workflow": "NAME steps"}]}`)
+	create("workflows/", `{"name": "NAME command", "description": "TEXT", "hosts": "*", "steps": [{"run": "TEXT"}]}`)
+	s.Do("PUT", at("workflows/*%20stages/_run"), nil)
+	s.WaitFor(at("workflows/*%20stages/runs/"), `"state":"succeeded"`)
 	must(t, filepath.WalkDir(filepath.Join(s.Dir, "machines"), func(path string, _ fs.DirEntry, _ error) error {
 		if strings.HasSuffix(path, "/etc/"+hostileName) {
 			return os.WriteFile(path, []byte("drift "+hostileText), 0o644)
@@ -110,6 +115,8 @@ func newHostile(t *testing.T) *Server {
 	}))
 
 	s.WaitFor("{O}/hosts/?q=state:drifted", `"total":1`)
+	s.Do("PUT", at("environments/*"), `{"gates": {"approvalAbove": 0}}`)
+	s.RequestApproval("PUT", at("workflows/*%20command/_run"), nil)
 	user := s.NewUser("target", "{O}/groups/admin")
 	s.Do("PUT", "/users/target", map[string]string{"fullname": hostileText})
 	user.Do("POST", "/account/sessions/", map[string]string{"description": hostileText})
@@ -134,11 +141,19 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 	}
 
 	crawl(p, true, check)
-	for _, end := range []string{"/applications", "/settings", "/drift"} {
+	for _, screen := range []string{`/library$`, `/notifications/.`, `%20stages/\w+$`, `%20steps/\w+$`} {
+		if !slices.ContainsFunc(visited, regexp.MustCompile(screen).MatchString) {
+			t.Errorf("the crawl visited no screen that matches %s", screen)
+		}
+	}
+
+	for _, screen := range []string{
+		`/applications$`, `/settings$`, `/drift$`, `/roles$`, `/workflows/.*%20command$`, `/approvals/\w+$`,
+	} {
 		// On a busy machine a screen can seem settled before it is complete, so it is visited again.
-		matches := func(address string) bool { return strings.HasSuffix(address, end) }
+		matches := regexp.MustCompile(screen).MatchString
 		addresses := slices.Clone(visited)
-		poll.Until(t, "the text on a screen "+end, func() bool {
+		poll.Until(t, "the text on a screen that matches "+screen, func() bool {
 			for _, address := range addresses {
 				if matches(address) && !slices.ContainsFunc(withText, matches) {
 					p.Visit(address)

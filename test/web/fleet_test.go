@@ -75,7 +75,7 @@ func followGuide(t *testing.T, org, user string, simulated bool) {
 		submit(p)
 	}
 
-	waitText(p, ".diff .add b", "Somebody added this line.")
+	waitText(p, ".diff .add b", "Someone added this line.")
 	inspect(p, "guide")
 	p.Click("Reapply")
 	submit(p)
@@ -149,7 +149,7 @@ func TestCanceledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	p.Fill("Application", "cache")
 	p.See("web1 is offline. The change waits for the agent.")
 	submit(p)
-	p.See("Waits for the agent of web1")
+	p.See("Waiting for the agent on web1")
 	p.Click("View rollout")
 	p.Click("Cancel remaining hosts")
 	p.See("Running steps finish first")
@@ -281,7 +281,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	p.Wait(`!!document.querySelector("dialog input[type=password]")`)
 	p.Fill("Key", "port")
 	p.Fill("Value", "8443")
-	p.Click("Rollout: all hosts at once")
+	p.Click("Rollout: all hosts together")
 	p.Fill("Batch", "1")
 	p.Fill("Canary", "web2")
 	p.See("web2 first, in batches of 1", "listen 8443;")

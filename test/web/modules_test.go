@@ -37,7 +37,7 @@ func TestWriteWhoseAnswerIsLostIsDoneOnce(t *testing.T) {
 		return options.method === "POST" && !url.includes("dry_run") && losses.length > 0 ? losses.pop()() : answer;
 	}))(fetch, [() => new Response("", { status: 504 }), () => Promise.reject(new TypeError("connection lost"))]).name`)
 
-	p.Click("Apply configuration")
+	p.Click("Reapply configuration")
 	submit(p)
 	m.waitHosts("state:in-sync", 1)
 	checkOneMoreChange(m.Server, before, []string{"web1"})

@@ -77,7 +77,7 @@ func TestPendingMachinesAreAcceptedInBulkAndRejectedInTheBrowser(t *testing.T) {
 	p.See(codes...)
 	p.Click("Select " + codes[0])
 	p.Click("Select all 4")
-	p.See("Machines with a duplicate name are only accepted alone")
+	p.See("Accept machines with duplicate names one at a time")
 	p.Click("Accept 2")
 	p.See("Accept 2 machines in Production", "found1 ("+codes[0]+")")
 	submit(p)

@@ -11,17 +11,20 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Procedures")
 	root := startAgent(s, "web1", "")
-	s.Do("POST", "{O}/workflows/", `{"name": "upgrade", "hosts": "*", "steps": [
+	s.Do("POST", "{O}/workflows/", `{"name": "upgrade", "steps": [
 		{"run": "echo ${_host.name} >>drained"}, {"run": "test -e repaired || ! echo not-$((6*7))"}]}`)
-	s.Do("POST", "{O}/workflows/", `{"name": "release", "stages": [{"name": "roll", "workflow": "upgrade"}]}`)
+	s.Do("POST", "{O}/workflows/",
+		`{"name": "release", "stages": [{"name": "roll", "workflow": "upgrade", "hosts": "*"}]}`)
 
 	p := s.Open("{O}/workflows/upgrade")
-	p.See("It has not run yet.")
+	p.See("This workflow has not run yet.")
 	p.Click("Run")
-	p.See("Turn of web1", "echo web1 >>drained")
+	p.Fill("Hosts", "name:web1")
+	p.See("web1 2 steps", "echo web1 >>drained")
 	runShownCommand(p, " --dry-run")
+	p.Screenshots("run-dialog")
 	submit(p)
-	p.See("Run of upgrade", "not-42", "Skip and continue")
+	p.See("Run of upgrade", "Hosts 1 failed", "not-42", "Skip and continue")
 	inspect(p, "run")
 	checkReflow(p)
 	must(t, os.WriteFile(root+"/repaired", nil, 0o644))
@@ -36,11 +39,11 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	submit(p)
 	p.See("Approval for every change")
 	p.Visit("{O}/workflows/release")
-	p.See("It has not run yet.")
+	p.See("This workflow has not run yet.")
 	p.Click("Run")
 	p.See("This will wait")
 	submit(p)
-	p.See("Waits for approval", "Nothing has changed yet", "Cancel request")
+	p.See("Waiting for approval", "Nothing has changed yet", "Cancel request")
 	if p.Eval(`[...document.querySelectorAll(".head .btn")].some((button) => button.innerText === "Approve")`) != "false" {
 		t.Error("the author can approve")
 	}
@@ -48,15 +51,15 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	second := s.NewUser("run-approver", "{O}/groups/users").Open("{O}/approvals")
 	second.See("Approvals 1")
 	second.Click("css:td a.name")
-	second.See("roll: Turn of web1")
+	second.See("Stage roll: web1 2 steps")
 	inspect(second, "request")
 	second.Click("Approve")
 	submit(second)
-	p.See("Carried out", "run-approver")
+	p.See("Done", "Approved by run-approver")
 	p.Visit("{O}/workflows/release")
 	p.Click("css:td.mono a")
 	p.See("Stages", "roll: workflow upgrade Succeeded")
-	p.Axe()
+	inspect(p, "run-stages")
 	if text, err := os.ReadFile(root + "/drained"); string(text) != "web1\nweb1\n" {
 		t.Errorf("the first operation of two runs wrote %q, %v", text, err)
 	}

@@ -158,7 +158,7 @@ func TestPageShowsStaleDataWithoutLeader(t *testing.T) {
 	}
 
 	p.Go("{O}/hosts?q=web")
-	p.See("Stale: as of", "The cluster does not answer", "web1")
+	p.See("Stale: as of", "The cluster is not responding", "web1")
 	must(t, nodes.Nodes[1].Start())
 	p.See("Live")
 }

@@ -30,8 +30,9 @@ type Server struct {
 	Org            string
 	Dir            string // data of muster dev; simulated machines are below machines
 
-	t   testing.TB
-	lab *Lab
+	t     testing.TB
+	lab   *Lab
+	async bool // lets the server store requests that a gate holds back
 }
 
 // Organization creates an organization with the environment Production on the shared server, which simulates machines.
@@ -162,6 +163,17 @@ func (s *Server) Do(method, path string, body any) string {
 	return answer
 }
 
+// RequestApproval is like Do for a change that requires approval. It returns the ID of the stored request.
+func (s *Server) RequestApproval(method, path string, body any) string {
+	s.t.Helper()
+	client := *s
+	client.async = true
+
+	var request struct{ ID string }
+	must(s.t, json.Unmarshal([]byte(client.Do(method, path, body)), &request))
+	return request.ID
+}
+
 // Upload sets the content of a file, at a path like {O}/applications/a/files/f/content.
 func (s *Server) Upload(path, content string) {
 	s.t.Helper()
@@ -193,6 +205,10 @@ func (s *Server) send(method, path, kind string, body io.Reader) (int, string) {
 	must(s.t, err)
 	req.SetBasicAuth(s.User, s.Password)
 	req.Header.Set("Content-Type", kind)
+	if s.async {
+		req.Header.Set("Prefer", "respond-async")
+	}
+
 	res, err := http.DefaultClient.Do(req)
 	must(s.t, err)
 	defer res.Body.Close()

@@ -141,7 +141,7 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	p.See("Allows inventory, patch")
 	p.Click("More actions")
 	p.See("Terminal The machine does not allow sessions", "Run command The machine does not allow commands",
-		"Apply configuration The machine does not allow changes")
+		"Reapply configuration The machine does not allow changes")
 	p.Screenshot("refused")
 
 	p.Go("{O}/terminal/Production/open")

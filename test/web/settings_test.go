@@ -14,7 +14,7 @@ func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Shop")
 	p := s.Open(shopHost)
-	p.See("Apply configuration")
+	p.See("Reapply configuration")
 	p.Click("Settings")
 	p.Click("port")
 	p.See("Replaces 9443, set on host web-01 by admin", "port 80 8443 9443", "timezone UTC")
@@ -96,7 +96,7 @@ func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
 		wantAbsent(t, host, s.Do("GET", siteOn(host), nil), "10.0.1.99")
 	}
 
-	p.Click("Apply configuration")
+	p.Click("Reapply configuration")
 	submitDialog(p)
 	s.WaitFor(siteOn("web-02"), "10.0.1.99")
 	p.Gone("Not applied")

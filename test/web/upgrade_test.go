@@ -97,13 +97,13 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 		busy.Fill("Template", draft)
 		busy.Wait(call("JSON.stringify(localStorage).includes", draft))
 		busy.Eval("(window.before = setTimeout(() => location.reload(), 100))")
-		busy.Wait(`!window.before && !probe.text().includes("Being updated") && ` + call("probe.text().includes", draft))
+		busy.Wait(`!window.before && !probe.text().includes("Muster is being upgraded") && ` + call("probe.text().includes", draft))
 	}
 
 	idle.Eval(`addEventListener("pagehide", () => (sessionStorage.lastText = probe.text()))`)
 	idle.Click("Handlers")
 	idle.See("When port changes")
-	idle.Wait(`sessionStorage.lastText.includes("Being updated") && !` +
+	idle.Wait(`sessionStorage.lastText.includes("Muster is being upgraded") && !` +
 		call("document.body.dataset.main.includes", oldVersion))
 	idle.Go("{O}/applications/web/files?file=key")
 	idle.See("my draft")

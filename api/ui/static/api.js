@@ -7,11 +7,11 @@ import { signal } from "./vendor/preact.js";
  * @property {string} [method]
  * @property {Record<string, any>} [query]
  * @property {any} [body] sent as JSON, unless it is a string, FormData or a Blob
- * @property {string} [etag] of the version that a write replaces
- * @property {string} [key] the idempotency key of a write; default a new one
+ * @property {string} [etag] of the version that the request replaces
+ * @property {string} [key] the request's idempotency key; by default a new one
  * @property {Record<string, string>} [headers]
  * @property {"text" | "blob" | ((text: string) => any)} [as] how to decode the answer; default by its content type
- * @property {boolean} [reveal] read secrets in clear, which is audited
+ * @property {boolean} [reveal] read secrets in plaintext, which is audited
  * @property {boolean} [anonymous] needs no session: it is sent once, and 401 is an error
  * @property {AbortSignal} [signal]
  * @property {() => void} [onConfirmed] called when the request is repeated because the user has confirmed their login
@@ -30,7 +30,7 @@ export const signInNeeded = signal(false);
 /** confirmation is set while requests wait for the user to confirm their login. settle(true) repeats them. */
 export const confirmation = signal(/** @type {{done: Promise<boolean>, settle: (ok: boolean) => void} | undefined} */ (undefined));
 
-/** writes counts the writes of this tab that the server has confirmed. */
+/** writes counts this tab's changes that the server has confirmed. */
 export const writes = signal(0);
 
 /** ApiError is a refused request. Its status is 0 if no answer came. */
@@ -77,7 +77,7 @@ export const randomKey = () => crypto.getRandomValues(new Uint32Array(6)).join("
 
 /**
  * send performs a request. After a 401 it waits until the user has signed in, and sends it again.
- * It repeats a write under the same idempotency key while the cluster is unavailable.
+ * It repeats a request under the same idempotency key while the cluster is unavailable.
  * @param {Request} request
  * @returns {Promise<Answer>}
  */
@@ -99,7 +99,7 @@ export async function send(request) {
       } else if (error.status === 401 && !anonymous) {
         await waitForSignIn();
       } else if (key && error.status === 400 && error.message.startsWith("Idempotency-Key")) {
-        key = ""; // this route is no transaction, and nothing was done
+        key = ""; // this route is not a transaction, and nothing was done
       } else if (key && error.temporary && attempt < maxAttempts) {
         await new Promise((resolve) => setTimeout(resolve, error.retryAfter * 1000 || attempt * 500));
       } else {
@@ -148,7 +148,7 @@ async function sendOnce({ method = "GET", path, query, body, etag, headers, as, 
   const isJSON = data && /[/+]json/.test(response.headers.get("Content-Type"));
   if (status >= 400) {
     const { error: messages, code } = (isJSON && JSON.parse(data)) || {};
-    throw new ApiError(status, Array.isArray(messages) ? messages : [`the server answered with status ${status}`], response.headers, code);
+    throw new ApiError(status, Array.isArray(messages) ? messages : [`the server responded with status ${status}`], response.headers, code);
   }
   if (typeof as === "function" && data) data = as(data);
   else if (isJSON && !as) data = parseJSON(data);

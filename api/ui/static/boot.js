@@ -10,7 +10,7 @@ async function reloadLater() {
   reloading = true;
   const notice = document.createElement("p");
   notice.role = "status";
-  notice.textContent = "Being updated. This page reloads by itself and keeps your drafts.";
+  notice.textContent = "Muster is being upgraded. This page reloads automatically and keeps your drafts.";
   // The style sheet may be missing, too.
   Object.assign(notice.style, {
     position: "fixed",

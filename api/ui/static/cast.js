@@ -62,7 +62,7 @@ export class Projector {
     const due = () => cast.frames[this.#next]?.time <= this.#time && cast.frames[this.#next];
     for (;;) {
       if (cast.frames[this.#next - 1]?.time > this.#time) {
-        await write("\x18"); // ends an escape sequence that has begun
+        await write("\x18"); // ends an escape sequence that has started
         terminal.reset();
         terminal.resize(...cast.size);
         this.#next = 0;

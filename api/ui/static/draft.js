@@ -44,7 +44,7 @@ export function useDraft(key, initial, schema) {
 }
 
 /**
- * Edits a value that others may change meanwhile. The draft keeps the version that it began with, its base; `conflict` says that
+ * Edits a value that others may change concurrently. The draft keeps the version that it started from, its base; `conflict` says that
  * the server has another one now.
  * @param {string} key as for useDraft
  * @param {any} current the server's value; undefined until it is known
@@ -54,7 +54,7 @@ export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}
   const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) =>
     formOf({ base: schemaOf(base ?? value), value: schemaOf(value) }),
   );
-  const [confirmed, setConfirmed] = useState(undefined); // shown between a write and the next read
+  const [confirmed, setConfirmed] = useState(undefined); // shown between saving and the next read
   useEffect(() => setConfirmed(undefined), [key, JSON.stringify(current)]);
   const theirs = confirmed ?? current;
   const value =
@@ -71,7 +71,7 @@ export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}
     conflict: !same(base, theirs),
     set: (next) => change(next, base),
     resolve: (next) => change(next, theirs),
-    /** saved ends the draft, and keeps what was typed while the write was under way. */
+    /** saved ends the draft, and keeps what was typed while the request was in flight. */
     saved() {
       const typed = readDraft(key)?.value ?? value;
       setConfirmed(value);

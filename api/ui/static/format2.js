@@ -1,4 +1,4 @@
-// What screens need to know about applications of format 2.
+// What screens need to know about applications in Muster's own format, as opposed to ComodIT's.
 import { formOf, propertyOf, textField, toText, typeOf } from "./schema.js";
 
 /** Reports whether a definition is a template that is expanded for each host. */
@@ -70,7 +70,7 @@ const ENSURE = { pretty: "Ensure", enum: ["present", "absent"], enumNames: ["Pre
 const WHEN = textField("Only if", { code: true, description: "A condition, like ${_facts.osFamily == 'debian'}." });
 const EACH = textField("For each", { code: true, description: "A list or an object, like ${sites}. Templates then read ${item}." });
 
-/** Returns the form of a part in a list of an application, with the fields that format 2 adds. */
+/** Returns the form of a part in a list of an application, with the fields that ComodIT's format lacks. */
 export function partForm(doc, list, { properties }, part) {
   if (!isFormat2(doc)) return formOf(properties);
   const added = {

@@ -1,4 +1,4 @@
-// What a user chooses for this browser.
+// The user's preferences for this browser.
 import { effect, signal } from "./vendor/preact.js";
 
 const key = "muster.preferences";

@@ -62,7 +62,7 @@ export const route = computed(() => {
   return { params: {} };
 });
 
-/** organization is that of the URL, or else the last one that the user saw. */
+/** organization is the one in the URL, or else the last one that the user saw. */
 export const organization = computed(() => {
   const names = organizations.value;
   return [route.value.params.org, preferences.value.organization, names[0]].find((name) => names.includes(name));

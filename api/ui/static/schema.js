@@ -6,7 +6,7 @@ export const MASK = "********";
 /** A number as JSON writes it. */
 export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
 
-/** Returns the number that JSON writes with exactly these digits, or the text if it is no number. @param {string} text */
+/** Returns the number that JSON writes with exactly these digits, or the string if it is not a number. @param {string} text */
 export function toNumber(text) {
   if (!NUMBER.test(text)) return text;
   return String(Number(text)) === text ? Number(text) : (JSON.rawJSON?.(text) ?? text);
@@ -17,7 +17,7 @@ export function parseExact(text) {
   return JSON.parse(text, (_, value, context = undefined) => (typeof value === "number" && context ? toNumber(context.source) : value));
 }
 
-/** Returns a text as it is, and any other value as JSON. */
+/** Returns a string as it is, and any other value as JSON. */
 export function toText(value) {
   if (value == null) return "";
   return typeof value === "string" ? value : JSON.stringify(value);
@@ -123,7 +123,7 @@ export function validate(schema, value, required = false) {
   return faults.filter(Boolean);
 }
 
-/** Returns a value without its secrets. What cannot be taken apart is left out whole. */
+/** Returns a value without its secrets. A value that cannot be taken apart is omitted entirely. */
 export function withoutSecrets(schema, value) {
   if (value == null || value === MASK || !hasSecrets(schema)) return value;
   if (isSecret(schema) || hasSecrets({ ...schema, properties: null, items: null })) return undefined;
@@ -148,7 +148,7 @@ export const textField = (pretty, more = {}) => ({ type: "string", pretty, ...mo
 /** Returns the schema of a form with these fields. */
 export const formOf = (properties) => ({ type: "object", properties });
 
-/** Returns the fields of an object that differ from those of its base. */
+/** Returns the fields of an object that differ from its base. */
 export function changedFields(base, value) {
   const changed = Object.keys({ ...base, ...value }).filter((key) => !same(value[key], base[key]));
   return Object.fromEntries(changed.map((key) => [key, value[key]]));

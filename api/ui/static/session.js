@@ -51,7 +51,7 @@ function leave() {
   location.assign("/"); // nothing of the previous user stays on the page
 }
 
-/** loadAccount reads the account and its rights again. */
+/** loadAccount reads the account and its permissions again. */
 export async function loadAccount() {
   const { data, headers } = await readEvenStale({ path: "/account" });
   const before = account.peek();

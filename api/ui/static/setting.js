@@ -29,7 +29,7 @@ export function toForm(setting, schema, inherited) {
   };
 }
 
-/** Returns the schema of the form, given that of the setting's value. With `keys` it asks for the key, and suggests these. */
+/** Returns the schema of the form, given the schema of the setting's value. With `keys` it asks for the key, and suggests these. */
 export function formSchema(form, schema, keys) {
   const withKey = Boolean(keys);
   const typed = schema.type || schema.enum;
@@ -43,12 +43,15 @@ export function formSchema(form, schema, keys) {
     ...(withKey && { key: { ...required("Key"), examples: keys }, source }),
     ...(form.source === "Generated secret" && { length: LENGTH }),
     ...(form.source === "List of hosts" && {
-      hosts: required("Selector", "Muster keeps the value a list of these hosts: role:web env:Prod."),
+      hosts: required(
+        "Selector",
+        "A selector, such as role:web env:Prod. Muster keeps the value up to date with the list of matching hosts.",
+      ),
     }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
     ...(hasValue && {
-      value: { ...value, pretty: form.source === "Link" ? "Value if the link leads nowhere" : "Value" },
+      value: { ...value, pretty: form.source === "Link" ? "Value if the link's target is missing" : "Value" },
     }),
     source,
     ...(!typed && hasValue && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
@@ -59,7 +62,7 @@ export function formSchema(form, schema, keys) {
   });
 }
 
-/** Returns the setting to send. It has a schema of its own only where that of its parameter would not do. */
+/** Returns the setting to send. It has a schema of its own only if its parameter's schema doesn't fit. */
 export function fromForm(key, form, schema, existing) {
   const generates = form.source === "Generated secret";
   const secret = isSupplied(form) ? generates : form.secret;

@@ -8,7 +8,7 @@ export const number = (n) => String(n ?? 0).replace(/\B(?=(\d{3})+$)/g, ",");
 /** count returns a number with its noun: "1 host", "3 hosts". */
 export const count = (n, noun, plural = `${noun}s`) => `${number(n)} ${n === 1 ? noun : plural}`;
 
-/** sentence begins a text with a capital, unless its first word looks like a name or a path. */
+/** sentence capitalizes a string, unless its first word looks like a name or a path. */
 export const sentence = (text) => (text ?? "").replace(/^[a-z](?=[a-z]*( |$))/, (letter) => letter.toUpperCase());
 
 /** bytes returns a size in binary units. */
@@ -29,7 +29,7 @@ export function duration(ms) {
 /** clock returns the local time of day: 14:02. */
 export const clock = (time) => new Date(time).toTimeString().slice(0, 5);
 
-/** timeText is relative up to one day, and a date after that. The form "age" leaves out "ago"; "clock" gives the time of day. */
+/** timeText is relative up to one day, and a date after that. The form "age" omits "ago"; "clock" gives the time of day. */
 export function timeText(time, now, form = "") {
   const date = new Date(time);
   const age = now - date.getTime();
@@ -44,8 +44,8 @@ export function timeText(time, now, form = "") {
 }
 
 /**
- * shellWord quotes a word for a POSIX shell. Backslashes stand outside the quotes, since fish reads them inside. Control characters are
- * spelled out, since a terminal obeys them when they are pasted.
+ * shellWord quotes a word for a POSIX shell. Backslashes stand outside the quotes, because fish reads them inside. Control characters are
+ * spelled out, because a terminal obeys them when they are pasted.
  */
 export function shellWord(word) {
   if (word !== "--" && /^[\w@%+=:,./-]+$/.test(word)) return word;
@@ -57,7 +57,7 @@ export function shellWord(word) {
 /** OFF is the value of a flag that turns something off, as in --locked=false. */
 export const OFF = Symbol("off");
 
-/** flags returns the flags of a command line, each after a space. Empty values are left out, and true gives the flag alone. */
+/** flags returns the flags of a command line, each after a space. Empty values are omitted, and true gives the flag alone. */
 function flags(values) {
   const spelled = { q: "-l", f: "-f", application: "--app" };
   const argument = (value) => (value === true ? "" : value === OFF ? "=false" : ` ${shellWord(value)}`);

@@ -1,4 +1,4 @@
-// YAML for documents of the API. Only what JSON calls a number is one, and it keeps its digits: 3.10 stays 3.10, and 0644 is a text.
+// YAML for documents of the API. Only what JSON calls a number is one, and it keeps its digits: 3.10 stays 3.10, and 0644 is a string.
 import { parse, stringify } from "./vendor/yaml.js";
 import { NUMBER, toNumber, typeOf } from "./schema.js";
 

@@ -79,7 +79,7 @@ func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
 	prefix := "environment " + environmentName(tx.Before(), envID) + ": "
 	if reason := v.effects.approvalReason(tx, envID, Person(tx, req.Actor)); reason != "" && req.ApproverID == "" {
 		v.Approval = true
-		v.Reasons = append(v.Reasons, prefix+"a second person must approve, since "+reason)
+		v.Reasons = append(v.Reasons, prefix+"a second person must approve, because "+reason)
 	}
 
 	// A host needs an open maintenance window and a free place, of which there is one for each host that may change
@@ -121,7 +121,7 @@ func (e effects) approvalReason(tx *state.Tx, envID, person string) string {
 	}
 
 	if *limit == 0 {
-		return "every change needs that"
+		return "every change requires approval"
 	}
 
 	if n := len(e.used(tx, envID, person).Changed); n > *limit {

@@ -6,12 +6,11 @@ import { Card } from "./page.js";
 import { Time } from "./time.js";
 
 const nouns = {
-  applicationkeys: "key",
+  applicationkeys: "API key",
   enrolltokens: "an enrollment token",
   hostgroups: "host group",
   instance: "the machine",
   machine: "the machine",
-  notifications: "channel",
   rollouts: "a rollout",
   roles: "role",
 };
@@ -39,6 +38,10 @@ export function describeRecord(message) {
   if (message === "code login/code") return ["signed in with a link"];
   const [, host, file] = message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
   if (file) return ["read file", file, `on ${host}`];
+  const [, request] = message.match(/^stored request \w+, which has not run yet: (.*)$/) ?? [];
+  if (request) return ["requested", request];
+  const [, workflow] = message.match(/^rollout \w+: Workflow (.*)$/) ?? [];
+  if (workflow) return ["ran workflow", workflow];
   const [, verb, path] = message.match(/^(read secrets of|[a-z_]+) ([a-z]+\/.*)$/) ?? [];
   const [, title] = message.match(/^rollout \w+: (.*)$/) ?? [];
   if (!path) return title ? ["started", title] : [message];

@@ -30,25 +30,31 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
   return html`
     <${WriteDialog} ...${form} request=${built && { ...built, etag: newerTag || built.etag }} command=${built && command?.(value)}
       onClose=${close} onDismiss=${onClose} onError=${onError}>
-      ${newerTag && html`<p class="notice drift" role="alert">Somebody else has changed this. Saving replaces only the fields that you edited.</p>`}
-      <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value, setValue)}
+      ${newerTag && html`<p class="notice drift" role="alert">Someone else has changed this. Saving replaces only the fields that you edited.</p>`}
+      <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value)}
     <//>
   `;
 }
 
 /**
  * openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values, and
- * fields may be one. note also receives their setter.
+ * fields may be one.
  */
 export const openForm = (props) => openDialog(PlannedDialog, props);
 
 /** editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between both forms. */
-export function editDocument({ path, toForm = (doc) => doc, toDocument = (value) => value, ...form }) {
+export function editDocument({ path, query = {}, toForm = (doc) => doc, toDocument = (value) => value, ...form }) {
   return send({ path }).then(({ data, etag }) => {
     const initial = toForm(data);
     const before = toDocument(initial);
     const edits = (value) => Object.entries(toDocument(value)).filter(([key, part]) => !same(part, before[key]));
-    const request = (value) => ({ method: "PUT", path, etag, query: { obfuscate: true }, body: Object.fromEntries(edits(value)) });
+    const request = (value) => ({
+      method: "PUT",
+      path,
+      etag,
+      query: { ...query, obfuscate: true },
+      body: Object.fromEntries(edits(value)),
+    });
     openForm({ ...form, initial, request });
   }, showFailure);
 }

@@ -1,4 +1,4 @@
-// What the screens for accounts, organizations and the cluster have in common.
+// Parts that the screens for accounts, organizations and the cluster share.
 import { html } from "../vendor/preact.js";
 import { orgURL } from "../router.js";
 import { ErrorMessage } from "./error.js";
@@ -37,7 +37,7 @@ export function menuColumn(items, field = "name") {
 export const button = (item, kind = "") =>
   item && html`<button class="btn ${kind} ${item.danger ? "danger" : ""}" onClick=${() => item.run()}>${item.label}</button>`;
 
-/** buttonColumn is like menuColumn, but shows the items at once. */
+/** buttonColumn is like menuColumn, but shows each item as a button. */
 export const buttonColumn = (items) => ({
   title: "",
   width: 56,

@@ -1,4 +1,4 @@
-// What the owner of a machine lets the server do there.
+// The operations that a machine's owner allows the server to perform.
 import { orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";

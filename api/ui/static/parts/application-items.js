@@ -9,7 +9,7 @@ import { confirmWrite } from "./write.js";
 /** Returns the functions `edit(item)`, which adds one without an item, and `menu(item)` for the list `field`. */
 export function itemActions({ org, name, path, doc, source }, field, noun, schema, initial = {}) {
   const line = command("app", "edit", name, { org });
-  // In format 2, items with different conditions or lists may have one name.
+  // Items with different conditions or lists may share a name.
   const namesakes = (item) => doc[field].filter((other) => other.name === item.name && other.collection === item.collection);
   const isUnique = (item) => item.name && namesakes(item).length === 1;
   const titleOf = (item) => `${noun} ${isUnique(item) ? item.name : doc[field].indexOf(item) + 1}`;

@@ -14,7 +14,7 @@ export function merge(yours, base, theirs) {
   return { ...theirs, ...changed };
 }
 
-/** Shows the three versions of an edit (see useEdit) that somebody else has overtaken. `hide` removes secrets from a version. */
+/** Shows the three versions of an edit (see useEdit) that conflicts with someone else's. `hide` removes secrets from a version. */
 export function Conflict({ edit, path, hide = (value) => value }) {
   const { value, base, theirs } = edit;
   const merged = useMemo(() => merge(value, base, theirs), [value, base, theirs]);
@@ -30,7 +30,7 @@ export function Conflict({ edit, path, hide = (value) => value }) {
   return html`
     <div class="conflict stack">
       <div class="row wrap">
-        <p class="notice drift" role="alert">Somebody else changed this while you were editing. ${advice}</p>
+        <p class="notice drift" role="alert">Someone else changed this while you were editing. ${advice}</p>
         ${merged !== undefined && html`<button type="button" class="btn" onClick=${() => edit.resolve(merged)}>Merge both</button>`}
         <button type="button" class="btn" onClick=${() => edit.resolve(value)}>Keep yours</button>
         <button type="button" class="btn" onClick=${edit.discard}>Take theirs</button>

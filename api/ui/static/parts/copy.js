@@ -1,7 +1,7 @@
 import { html, useRef, useState } from "../vendor/preact.js";
 import { Icon } from "./icon.js";
 
-/** CopyButton copies a text, or what a function returns. Without TLS there is no clipboard API, so it selects the text and copies that. */
+/** CopyButton copies a string, or what a function returns. Without TLS there is no clipboard API, so it selects the text and copies that. */
 export function CopyButton({ text, label }) {
   const [result, setResult] = useState("");
   const holder = useRef(null);

@@ -1,4 +1,4 @@
-// What a user and an administrator both see of an account.
+// The parts of an account that both its user and an administrator see.
 import { html } from "../vendor/preact.js";
 import { send } from "../api.js";
 import { useData } from "../live.js";

@@ -5,9 +5,9 @@ import { TableCard, textColumn, timeColumn } from "./admin.js";
 import { Status } from "./status.js";
 import { Time } from "./time.js";
 
-const refreshMs = 5000; // deliveries cause no events, which would cause further deliveries
+const refreshMs = 5000; // deliveries cause no events, which would cause more deliveries
 
-/** pausedColumn shows whether a webhook or a channel gets anything. */
+/** pausedColumn shows whether a webhook or a notification is paused. */
 export const pausedColumn = {
   title: "State",
   value: (row) => (row.paused ? "Paused" : "Active"),
@@ -20,21 +20,21 @@ const columns = [
   timeColumn("Time", "timestamp"),
   textColumn("Event", "kind", { class: "mono" }),
   textColumn("Object", "object"),
-  { title: "Answer", value: (row) => row.error || row.status || "" },
+  { title: "Response", value: (row) => row.error || row.status || "" },
   textColumn("Attempt", "attempt", { class: "num" }),
-  { title: "Took", value: (row) => `${number(row.tookMs)} ms`, class: "num nowrap" },
+  { title: "Duration", value: (row) => `${number(row.tookMs)} ms`, class: "num nowrap" },
   timeColumn("Next attempt", "next"),
 ];
 
-/** Deliveries lists the newest attempts of the webhook or channel at a path, the failed ones first. */
+/** Deliveries lists the newest attempts of the webhook or notification at a path, the failed ones first. */
 export function Deliveries({ path, actions }) {
   const source = useData(`${path}/deliveries/?order=newest&limit=200`, { on: [], every: refreshMs });
   const { items, failing, disabled, error, waiting } = source.data ?? {};
   const rows = items?.toSorted((a, b) => Number(!a.error) - Number(!b.error));
   return html`
-    ${disabled && html`<p class="notice error">Nothing is sent any more, since it failed for days. Edit it to begin again.</p>`}
-    ${error && html`<p class="notice drift">${failing && html`Failures began <${Time} value=${failing} />: `}${error}</p>`}
+    ${disabled && html`<p class="notice error">Delivery is disabled because it failed for several days. To enable it again, edit it.</p>`}
+    ${error && html`<p class="notice drift">${failing && html`Failures started <${Time} value=${failing} />: `}${error}</p>`}
     <${TableCard} title="Deliveries" note=${waiting > 0 && `${count(waiting, "event")} waiting`} actions=${actions} source=${source} rows=${rows}
-      columns=${columns} rowKey=${(row) => row.cursor} empty="Nothing was sent yet." />
+      columns=${columns} rowKey=${(row) => row.cursor} empty="Nothing has been sent yet." />
   `;
 }

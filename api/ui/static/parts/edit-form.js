@@ -18,7 +18,7 @@ export const Discard = ({ edit }) =>
 
 /**
  * A dialog with a form, its draft and its plan. Without `pick` it creates something: it posts to `path`. With `pick` it edits the part
- * that this function takes from the document at `path`, and puts it back if nobody else has changed that part.
+ * that this function takes from the document at `path`, and saves it if nobody else has changed that part.
  * `toRequest(value, document)` overrides parts of the request. `schema` and `command` may be functions of the value.
  */
 export function EditDialog({ title, path, pick, initial = {}, schema, toRequest, command, verb, onDone, onClose }) {
@@ -59,7 +59,7 @@ export const openEdit = (props) => openDialog(EditDialog, props);
 export const confirmDelete = ({ path, ...props }) =>
   confirmWrite({ verb: "Delete", danger: true, request: { method: "DELETE", path }, ...props });
 
-/** Returns the request that replaces a content. */
+/** Returns the request that replaces a file's content. */
 export function upload(path, content) {
   const body = new FormData();
   body.append("file", new Blob([content]), "content");

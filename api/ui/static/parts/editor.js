@@ -59,7 +59,7 @@ function diagnostics(doc, error, number = Number(error?.match(/line (\d+)/)?.[1]
 }
 
 /**
- * Edits a text; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line` gives another or 0.
+ * Edits a string; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line` gives another or 0.
  * With `original` it marks the differences from that text.
  * CodeMirror runs in a shadow root, because only there it needs no style element, which the policy forbids.
  * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string, line?: number, original?: string}} props

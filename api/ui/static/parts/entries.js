@@ -52,7 +52,7 @@ function entryForm(collection, entry) {
     attributes: {
       ...(collection && fieldOf(collection.schema, [entry?.attributes])),
       pretty: "Attributes",
-      description: `${collection?.description ?? "As a JSON object."} Texts may use settings, like \${port}.`,
+      description: `${collection?.description ?? "As a JSON object."} Strings may use settings, like \${port}.`,
     },
     verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Use the strings as they are, not as templates." },
     place: choice("Place", {

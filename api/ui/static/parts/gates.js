@@ -3,7 +3,7 @@ import { formOf, textField } from "../schema.js";
 import { command, count } from "../text.js";
 import { openEdit } from "./edit-form.js";
 
-/** gatesTexts describes each gate for people. @param {import("../../types.js").Gates} gates */
+/** gatesTexts returns a sentence for each gate. @param {import("../../types.js").Gates} gates */
 export function gatesTexts({ approvalAbove, maxHosts, windows } = {}) {
   const texts = [
     approvalAbove === 0 && "Approval for every change",
@@ -20,14 +20,14 @@ const fields = {
     minimum: 0,
     pretty: "Approval above",
     description:
-      "A second person must approve once somebody changes more hosts within an hour. 0 also covers sessions. Empty for no approval.",
+      "Requires approval when one person changes more than this many hosts in an hour. 0 also covers sessions. Leave it empty for no approval.",
   },
-  maxHosts: textField("Hosts in progress", { description: "The most at a time, across all rollouts: 5 or 25%." }),
+  maxHosts: textField("Hosts in progress", { description: "How many hosts may change at a time across all rollouts, such as 5 or 25%." }),
   windows: {
     type: "array",
     items: { type: "string" },
     pretty: "Windows",
-    description: "No wave begins outside of them. One per line: sat 02:00-06:00 Europe/Brussels.",
+    description: "Waves only start during these windows. One per line, such as sat 02:00-06:00 Europe/Brussels.",
   },
 };
 

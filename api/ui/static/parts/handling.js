@@ -5,7 +5,7 @@ const argv = (pretty, description) => ({ type: "array", items: { type: "string" 
 
 const riskyDetails = formOf({
   timeout: { type: "integer", pretty: "Timeout", default: 60, minimum: 5, maximum: 3600, description: "In seconds." },
-  check: argv("Check", "A program and its arguments, one per line. It must end with status 0."),
+  check: argv("Check", "A program and its arguments, one per line. It must exit with status 0."),
   undo: argv("Undo", "A program and its arguments, one per line. It runs after the change was undone."),
 });
 

@@ -109,7 +109,7 @@ function Topbar() {
 function StaleNotice() {
   const { status, since } = connection.value;
   if (status !== "stale") return null;
-  return html`<p class="notice drift">The cluster does not answer. The data below is from ${clock(since)}. The page keeps trying.</p>`;
+  return html`<p class="notice drift">The cluster is not responding. The data below is from ${clock(since)}. The page keeps trying.</p>`;
 }
 
 function CopyNotice() {

@@ -7,7 +7,7 @@ import { EmptyState } from "./page.js";
 
 /** NoMatches stands for the rows of a list whose query matches nothing. */
 export const NoMatches = () => html`
-  <${EmptyState} title="No matches" text="Nothing matches this query at the moment.">
+  <${EmptyState} title="No matches" text="Nothing matches this filter at the moment.">
     <button class="btn" onClick=${() => setParams({ q: "" })}>Clear</button>
   <//>
 `;

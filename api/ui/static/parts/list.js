@@ -11,7 +11,7 @@ import { columnKey, defaultKey, Table } from "./table.js";
 
 const pageSize = 200;
 
-/** filterRows returns the rows that match. A column without a title must not get the empty key, which is that of words. */
+/** filterRows returns the rows that match. A column without a title must not get the empty key, which is the key of plain words. */
 function filterRows(rows, columns, query) {
   const matches = matcher(query);
   return rows.filter((row) => matches(Object.fromEntries(columns.map((column) => [columnKey(column) || "actions", column.value?.(row)]))));

@@ -12,7 +12,7 @@ const announcement = signal("");
 const unannounced = new Map();
 let announceTimer;
 
-/** announce has screen readers say a text, at most every 5 s. Of the texts that wait, the last of each topic is said. */
+/** announce has screen readers read a message, at most every 5 s. Only the last waiting message of each topic is read. */
 export function announce(topic, text) {
   const flush = () => {
     announcement.value = [...unannounced.values()].join("; ");
@@ -63,7 +63,7 @@ function Notification({ note }) {
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
   const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "canceled"].includes(rollout?.state));
   useProgressAnnouncement(rollout);
-  const onItsScreen = id && pathname.value === url;
+  const onItsScreen = id && pathname.value.endsWith(`/${id}`); // the rollout, or the run of its workflow
   useEffect(() => {
     if (onItsScreen) return close();
     const timer = expires && setTimeout(close, 8000);
@@ -85,7 +85,7 @@ function Notification({ note }) {
           ${rollout.counts.failed > 0 && html`<span class="status error">${number(rollout.counts.failed)} failed</span>`}
           <a class="link end" href=${url}>View rollout</a>
         </div>
-        ${waitsFor && html`<p class="small muted">Waits for the agent of ${waitsFor.host}.</p>`}
+        ${waitsFor && html`<p class="small muted">Waiting for the agent on ${waitsFor.host}.</p>`}
       `
       }
     </div>

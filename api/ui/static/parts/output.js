@@ -1,4 +1,4 @@
-// What the commands and checks of a rollout printed.
+// The output of a rollout's commands and checks.
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../vendor/preact.js";
 import { orgPath, send } from "../api.js";
 import { changeKind, onChanges } from "../fleet.js";

@@ -30,7 +30,7 @@ export function Page({ note, children, ...description }) {
   `;
 }
 
-/** CardHeader is the heading of a card, or of a further part of one. */
+/** CardHeader is the heading of a card, or of a section within one. */
 export const CardHeader = ({ title, note, actions }) => html`
   <header>
     <h2>${title}</h2>

@@ -8,7 +8,7 @@ const typingMs = 250;
 const namedHosts = 3;
 const uploads = new WeakMap();
 
-/** requestKey returns a text that changes when the request does. An upload is compared by identity: keep it with useMemo. */
+/** requestKey returns a string that changes when the request does. An upload is compared by identity: keep it with useMemo. */
 function requestKey(request) {
   const { body } = request;
   if ((body instanceof FormData || body instanceof Blob) && !uploads.has(body)) uploads.set(body, Math.random());
@@ -17,7 +17,7 @@ function requestKey(request) {
 
 /**
  * usePlan returns {plan, error, current} of the dry run of a request. While the request changes, the last plan stays, and current is false.
- * Send the write with {plan: plan.id} in its query. After a 409, renew asks for the plan again; renewing is true until that is there.
+ * Send the request with {plan: plan.id} in its query. After a 409, renew asks for the plan again; renewing is true until that is there.
  * @param {import("../api.js").Request | null} request
  */
 export function usePlan(request) {
@@ -71,12 +71,12 @@ function Step(task, i) {
 }
 
 /** Group shows the steps that several hosts have in common. */
-function Group({ hosts, tasks, first }) {
+function Group({ title, tasks, first }) {
   const [open, setOpen] = useState(first);
   return html`
     <details open=${open} ontoggle=${(event) => setOpen(event.target.open)}>
       <summary>
-        ${hostNames(hosts)} <span class="muted">${count(tasks.length, "step")} </span>
+        ${title} <span class="muted">${count(tasks.length, "step")} </span>
         ${fails({ tasks }) && html`<span class="tag error">Would fail</span>`}
       </summary>
       ${open && html`<ol>${tasks.map(Step)}</ol>`}
@@ -91,20 +91,27 @@ function groupsOf(plan) {
   const tasksOf = (host) => [...(host.machine ?? []), ...(host.changes ?? []).flatMap((change) => change.tasks)];
   const equal = Map.groupBy(plan.hosts ?? [], (host) => JSON.stringify(tasksOf(host)));
   const groups = [...equal.values()].map((hosts) => ({ hosts: hosts.map((host) => host.host), tasks: tasksOf(hosts[0]) }));
-  return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a) || b.hosts.length - a.hosts.length);
+  const prefix = plan.operations ? "Resulting changes on " : "";
+  return groups
+    .filter((group) => group.tasks.length > 0)
+    .sort((a, b) => fails(b) - fails(a) || b.hosts.length - a.hosts.length)
+    .map(({ hosts, tasks }) => ({ title: prefix + hostNames(hosts), tasks }));
 }
 
-/** turnsOf returns what a workflow does on each host, in the order of their turns. */
-function turnsOf(plan) {
+/** workflowGroupsOf returns the steps of a workflow by stage. Hosts with equal steps share a group. */
+function workflowGroupsOf(plan) {
   const task = ({ title, command, script, reason, error }) => ({
     description: command ? `${title}: ${command}` : title,
     note: script ? `Script: ${script}` : reason,
     error,
   });
-  return (plan.operations ?? []).map(({ step, host, webhook, operations }) => ({
-    hosts: [[step?.replace("/", ", "), host && `Turn of ${host.split("/")[1]}`].filter(Boolean).join(": ")],
-    tasks: webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task),
-  }));
+  const tasksOf = ({ webhook, operations }) => (webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task));
+  const equal = Map.groupBy(plan.operations ?? [], (entry) => JSON.stringify([entry.step, tasksOf(entry)]));
+  return [...equal.values()].map((entries) => {
+    const stage = entries[0].step && `Stage ${entries[0].step.replace("/", ", ")}`;
+    const hosts = hostNames(entries.flatMap((entry) => entry.host ?? []));
+    return { title: [stage, hosts].filter(Boolean).join(": "), tasks: tasksOf(entries[0]) };
+  });
 }
 
 /** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */
@@ -116,14 +123,13 @@ export function affectedHosts(plan) {
 /** objectsText says what is stored: "1 setting updated". */
 function objectsText(objects) {
   const nouns = {
-    applicationkey: "key",
+    applicationkey: "API key",
     drift: "drifted resource",
     context: "installation",
     enrolltoken: "enrollment token",
     git: "Git source",
     hostgroup: "host group",
     machinework: "machine operation",
-    notification: "notification channel",
     rpmmodule: "RPM module",
   };
   const texts = objects
@@ -141,15 +147,15 @@ function warningsOf({ host, warning, changes }) {
   return texts.filter(Boolean).map((text) => ({ host, warning: text }));
 }
 
-/** Plan shows what a write would do: hosts, steps and diffs. */
+/** Plan shows what a request would do: hosts, steps and diffs. */
 export function Plan({ plan }) {
   const [shown, setShown] = useState(5);
   if (!plan?.dryRun) return null;
   if (plan.untried)
-    return html`<div class="plan"><p class="muted">This request takes effect at once. The server cannot preview it.</p></div>`;
+    return html`<div class="plan"><p class="muted">This request takes effect immediately. The server cannot preview it.</p></div>`;
   const hosts = affectedHosts(plan);
   const effect = plan.effect ?? "will change";
-  const groups = [...turnsOf(plan), ...groupsOf(plan)];
+  const groups = [...workflowGroupsOf(plan), ...groupsOf(plan)];
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
@@ -165,11 +171,11 @@ export function Plan({ plan }) {
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}
       ${[...risks].map((risk) => html`<p class="remark differs">${risk}</p>`)}
       ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
-      ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.hosts[0]} ...${group} first=${i === 0} />`)}
+      ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.title} ...${group} first=${i === 0} />`)}
       ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}
       ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown.</p>`}
-      ${!plan.id && html`<p class="differs">This plan is too large to bind: hosts may get later edits, too.</p>`}
-      ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you may not see will change, too.</p>`}
+      ${!plan.id && html`<p class="differs">This plan is too large to lock in, so hosts may also receive later edits.</p>`}
+      ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you don't have permission to see will change, too.</p>`}
       ${
         plan.selected?.length > 1 &&
         html`<details><summary>All ${count(plan.selected.length, "selected host")}</summary><p>${hostNames(plan.selected, 10_000)}</p></details>`

@@ -1,4 +1,4 @@
-// What a template or an application gives on a host.
+// The result of a template or an application on a host.
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { orgPath, send, withQuery } from "../api.js";
 import { useData } from "../live.js";
@@ -9,7 +9,7 @@ import { parseExact } from "../schema.js";
 const typingMs = 300;
 
 /**
- * Returns {data, error, current} of the preview of `body` on the host at `path`, once the user has stopped typing. The data is a text for a
+ * Returns {data, error, current} of the preview of `body` on the host at `path`, once the user has stopped typing. The data is a string for a
  * template, else an application. After an error it is the last good one. Another `version` asks again.
  */
 export function usePreview(path, body, version = "") {

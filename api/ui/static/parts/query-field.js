@@ -13,7 +13,7 @@ function divide(query) {
   return { tags: terms.filter(isFilter), text: terms.filter((text) => !isFilter(text)).join(" ") };
 }
 
-/** queryOf joins tags and text. A key whose value is not typed yet is left out. */
+/** queryOf joins tags and text. A key whose value is not typed yet is omitted. */
 const queryOf = ({ tags, text }) => [...tags, ...splitQuery(text).filter((term) => parseTerm(term).values.length)].join(" ");
 
 /** QueryField edits a query. suggestions are whole terms, or keys with their colon; suggestPath names a route that has more. */

@@ -40,7 +40,7 @@ export function editQuota({ organization, quota }) {
   return { label: "Edit quota", run };
 }
 
-/** SiteTabs links the lists for administrators of the site. */
+/** SiteTabs links the lists for cluster administrators. */
 export function SiteTabs({ current }) {
   const tabs = ["Users", "Organizations", "Audit"].map((label) => ({ id: label.toLowerCase(), label, href: `/${label.toLowerCase()}` }));
   return html`<${Tabs} tabs=${tabs} current=${current} />`;

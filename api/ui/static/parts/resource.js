@@ -33,7 +33,8 @@ export function FileDiff({ org, env, host, resource, version }) {
     send({ path, query: { reveal: true }, reveal: true })
       .then((answer) => setRevealed({ of: path + version, data: answer.data, error: undefined }))
       .catch((refusal) => setRevealed({ of: path + version, data: undefined, error: refusal }));
-  if (!allowed) return html`<p class="muted">Only the groups users and admin see the lines, since a file may contain secrets.</p>`;
+  if (!allowed)
+    return html`<p class="muted">To see the lines, you need permission to run commands on this host, because a file may contain secrets.</p>`;
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
   if (!data) return html`<p class="muted">Asking the agent for the file</p>`;
   if (!data.diff) return html`<p class="muted">${sentence(data.note ?? "the content is as expected")}.</p>`;

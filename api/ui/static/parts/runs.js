@@ -4,7 +4,7 @@ import { orgPath } from "../api.js";
 import { changeKind } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, orgURL } from "../router.js";
-import { command, count, sentence } from "../text.js";
+import { command, count, number, sentence } from "../text.js";
 import { button } from "./admin.js";
 import { openDirectForm } from "./admin-form.js";
 import { ErrorMessage } from "./error.js";
@@ -34,6 +34,13 @@ export function useRuns(path) {
 /** isBusy reports whether a run or one of its hosts is working, as a host may be after a pause, a failure or a cancellation. */
 const isBusy = (run) => run.state === "running" || run.counts.running > 0;
 
+/** countsText describes the hosts of a run, such as "3 succeeded, 1 failed". */
+export const countsText = (counts) =>
+  ["succeeded", "failed", "running", "pending", "canceled", "skipped"]
+    .filter((state) => counts[state])
+    .map((state) => `${number(counts[state])} ${state}`)
+    .join(", ");
+
 /** RunState shows the state of a run, or of a part of one. */
 export const RunState = ({ state }) => html`<${Status} kind=${changeKind(state)}>${sentence(state)}<//>`;
 
@@ -45,7 +52,7 @@ function RunStep({ step, title = step.title, children }) {
     <li class=${state}>
       <span aria-hidden="true"><${Icon} name=${icon} /></span>
       <b class="anywhere">${title}</b>
-      <span class="muted num">${sentence(state)} ${duration(step)}</span>
+      <span class="muted num">${[sentence(state), duration(step)].filter(Boolean).join(", ")}</span>
       ${reason && html`<small>${sentence(reason)}</small>`} ${error && html`<small class="mono" tabindex="0">${error}</small>`} ${children}
     </li>
   `;
@@ -77,7 +84,7 @@ function HostQueues({ org, id, workflow, queues }) {
   const hidden = queues.length - shown.length;
   return html`
     ${shown.map((queue) => html`<${HostQueue} key=${queue.canonicalName} org=${org} queue=${queue} />`)}
-    ${hidden > 0 && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more of ${count(hidden, "other host")}</button>`}
+    ${hidden > 0 && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show ${count(Math.min(hidden, 100), "more host")}</button>`}
     <${Output} org=${org} rollout=${rollout} output=${output} />
   `;
 }
@@ -100,7 +107,10 @@ const controls = {
   pause: { label: "Pause", text: "No more steps start until you resume. Running steps finish." },
   resume: { label: "Resume", text: "The run continues where it was paused." },
   retry: { label: "Retry", text: "Repeats the step that failed, and continues from there. Earlier steps are not repeated." },
-  skip: { label: "Skip and continue", text: "Skips what failed, or the host that the run waits for. That host stays as it is now." },
+  skip: {
+    label: "Skip and continue",
+    text: "Skips the host that failed or that the run is waiting for, and continues with the other hosts.",
+  },
   cancel: { label: "Cancel run", danger: true, text: "No more steps start, and nothing is undone." },
 };
 
@@ -127,8 +137,9 @@ export function Run({ org, name, run: id }) {
   const facts = run && [
     ["By", run.actor],
     ["Started", html`<${Time} value=${run.created} />`],
-    ["Took", took({ started: run.created, ended: run.ended })],
-    !run.stages && ["Changes", html`<a class="link" href=${orgURL(org, "rollouts", id)}>View rollout</a>`],
+    ["Duration", took({ started: run.created, ended: run.ended })],
+    ["Hosts", countsText(run.counts)],
+    !run.stages && ["Rollout", html`<a class="link mono" href=${orgURL(org, "rollouts", id)}>${id}</a>`],
   ];
   return html`
     <${Page} title="Run of ${name}" note=${note} crumbs=${crumbs} command=${command("workflow", "history", name, id, { org })}>

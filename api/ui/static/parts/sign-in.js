@@ -59,11 +59,11 @@ export function SignInForm({ known, children }) {
   `;
 }
 
-/** Question asks before a link signs in, since anybody can send a link into their own account. */
+/** Question asks before a link signs in, because anyone can send a link into their own account. */
 const Question = ({ username }) => html`
   <div class="form sign-in">
     <h1>Sign in as ${username}?</h1>
-    <p>This link leads to the account <strong>${username}</strong>. Go on only if it is yours: its owner can read all that you enter.</p>
+    <p>This link leads to the account <strong>${username}</strong>. Continue only if it is yours, because its owner can read everything that you enter.</p>
     <button class="btn primary" onClick=${followSignInLink}>Sign in as ${username}</button>
     <button class="btn" onClick=${() => (signInLink.value = {})}>Use another account</button>
   </div>
@@ -86,7 +86,7 @@ export function SignInDialog() {
   const later = ended ? undefined : () => (expiresSoon.value = false);
   return html`
     <${Dialog} class="narrow" title=${ended ? "Your session has ended" : "Your session ends soon"} onClose=${later}>
-      <${SignInForm} known=${account.value.username}><p class="muted">Sign in again to go on. Nothing that you typed is lost.</p><//>
+      <${SignInForm} known=${account.value.username}><p class="muted">Sign in again to continue. Nothing that you typed is lost.</p><//>
     <//>
   `;
 }

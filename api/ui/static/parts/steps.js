@@ -32,7 +32,7 @@ function Step(task) {
   `;
 }
 
-/** Steps shows the steps of the change of one host at a path, with errors, output and diffs. Failed steps are never left out. */
+/** Steps shows the steps of the change of one host at a path, with errors, output and diffs. Failed steps are always shown. */
 export function Steps({ path }) {
   const { data, error } = useData(`${path}?diff=true`, onChanges);
   const [all, setAll] = useState(false);

@@ -26,7 +26,7 @@ export function resumption(name) {
   const run = () =>
     confirmWrite({
       title: `Resume ${name}`,
-      text: "Its users and keys work again, and the changes, commands and workflows that have waited begin.",
+      text: "Its users and keys work again, and the changes, commands and workflows that were waiting will start.",
       verb: "Resume organization",
       request: { method: "DELETE", path: apiPath("suspensions", name) },
       command: command("org", "resume", name),

@@ -10,7 +10,7 @@ async function pictureURL(blob) {
   return type ? URL.createObjectURL(new Blob([blob], { type })) : "";
 }
 
-/** Returns the URL that shows a blob, or "" if it is no picture. */
+/** Returns the URL that shows a blob, or "" if it is not a picture. */
 export function usePicture(blob) {
   const [url, setURL] = useState("");
   useEffect(() => void pictureURL(blob ?? new Blob()).then(setURL), [blob]);

@@ -6,7 +6,7 @@ import { deletion, openForm } from "./admin-form.js";
 
 /**
  * Tokens lists, creates and revokes the tokens at a path, for agents or for nodes. create and revoke return command lines.
- * fields and extra are further fields of the form and columns of the list.
+ * fields and extra are additional fields of the form and columns of the list.
  */
 export function Tokens({ path, expires, verb = "Create token", create, revoke, onCreated, fields = {}, extra = [], ...card }) {
   const run = () =>
@@ -19,7 +19,7 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
           minimum: 0,
           required: true,
           pretty: "Uses",
-          description: "How many machines may use it. 0 is any number.",
+          description: "How many machines may use it. Enter 0 for no limit.",
         },
         expires: textField("Valid for", { required: true, description: "For example 30m or 24h." }),
         ...fields,

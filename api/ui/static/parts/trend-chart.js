@@ -23,7 +23,7 @@ export function TrendChart({ points, current }) {
         <path class="area" d="${line}V${height}H${from}Z" />
         <path class="line" d=${line} />
       </svg>
-      ${from > width * 0.7 && html`<p>The history begins at ${clock(points[0]?.time ?? Date.now())}</p>`}
+      ${from > width * 0.7 && html`<p>History starts at ${clock(points[0]?.time ?? Date.now())}</p>`}
       <div aria-hidden="true">${[0, 1, 2, 3, 4].map((i) => html`<span>${clock(start + (i * dayMs) / 4)}</span>`)}</div>
     </figure>
   `;

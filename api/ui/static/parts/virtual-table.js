@@ -38,7 +38,7 @@ const Memo = ({ draw, inputs }) => useMemo(draw, inputs);
 
 /**
  * VirtualTable is a grid of total rows, of which only the visible ones and the focused one are in the document. It scrolls with the window.
- * rows are those from offset on; onScroll gets the first visible row. selection is that of useSelection, or absent.
+ * rows start at offset. onScroll receives the first visible row. selection is optional, and comes from useSelection.
  */
 export function VirtualTable({ label, columns, rows, offset, total, sort, selection, editURL, initialFocus, onScroll, children }) {
   const body = useRef(null);

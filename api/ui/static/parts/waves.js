@@ -8,8 +8,8 @@ export const wavesFields = (empty) => ({
   maxFailures: { type: "integer", minimum: 0, pretty: "Stop after failures" },
 });
 
-/** Describes waves for people. */
+/** Describes waves in words. */
 export function wavesText(waves) {
-  const batches = waves?.batch && waves.batch !== "all" ? `In batches of ${waves.batch}` : "All hosts at once";
+  const batches = waves?.batch && waves.batch !== "all" ? `In batches of ${waves.batch}` : "All hosts together";
   return waves?.maxFailures ? `${batches}, until ${count(waves.maxFailures, "failure")}` : batches;
 }

@@ -18,11 +18,11 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), ga
   const passage = html`
     <div class="fields">
       ${field("at", "Run later, at", "sat 02:00 Europe/Brussels")}
-      ${gated && field("emergency", "Emergency", "reason to pass the gates")}
+      ${gated && field("emergency", "Emergency", "reason for bypassing the gates")}
     </div>
   `;
   if (noWaves) return html`<details class="waves"><summary>Time and gates</summary>${passage}</details>`;
-  const batches = planned.batch && planned.batch !== "all" ? `in batches of ${planned.batch}` : "all hosts at once";
+  const batches = planned.batch && planned.batch !== "all" ? `in batches of ${planned.batch}` : "all hosts together";
   const parts = [
     planned.canary && `${planned.canary} first`,
     batches,
@@ -51,7 +51,7 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), ga
 
 /**
  * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
- * typeName is a text that the user must type first. onError also gets the errors of the plan. buttons are further buttons, or a function
+ * typeName is a string that the user must type first. onError also gets the errors of the plan. buttons are additional buttons, or a function
  * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout, and checked shows them for one host, too. known has fields that complete the plan. fields makes children that show the messages
  * of invalid input themselves.
  */
@@ -76,7 +76,7 @@ export function WriteForm({
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
   const { plan, error, current, renewing, renew } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
-  // A write whose answers were all lost may be done. So the next click on the same plan sends the same key.
+  // A request whose responses were all lost may have succeeded. So the next click on the same plan sends the same key.
   const attempt = useMemo(() => ({ key: randomKey() }), [plan]);
   const ready = current && !renewing && !error && !saving && (!typeName || typed === typeName);
   useEffect(() => void (error && onError?.(error)), [error]);
@@ -133,7 +133,7 @@ export function WriteForm({
   `;
 }
 
-/** WriteDialog is a WriteForm in a dialog, which closes when the write is confirmed. onDismiss is for Esc and the cross. */
+/** WriteDialog is a WriteForm in a dialog, which closes when the server confirms the request. onDismiss is for Esc and the cross. */
 export function WriteDialog({ onClose, onDismiss = onClose, onDone, wide, ...form }) {
   const done = (answer) => {
     onClose();

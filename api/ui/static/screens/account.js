@@ -87,7 +87,7 @@ function answers({ organization, accepted }) {
   const accept = () =>
     confirmWrite({
       title: `Join ${organization}`,
-      text: "This accepts all invitations of the organization. Its members will see your name and mail address.",
+      text: "This accepts all invitations of the organization. Its members will see your name and email address.",
       verb: "Accept",
       request: { method: "PUT", path: `${path}/_accept` },
       command: command("account", "accept", organization),
@@ -133,7 +133,7 @@ export default function Account() {
   const link = oidc && !fromProvider && { label: `Link ${oidc}`, run: linkIdentity };
   return html`
     <${Page} title="Account" command=${command("account", "show")} />
-    <${Facts} items=${Object.entries({ User: username, Name: fullname, Mail: email, Role: admin && "Administrator of the site" })} />
+    <${Facts} items=${Object.entries({ User: username, Name: fullname, Email: email, Role: admin && "Cluster administrator" })} />
     <div class="cols aside">
       <div class="stack">
         <${Card} title="Sign-in">

@@ -30,7 +30,7 @@ function LibraryEntry({ entry: { name, description, definition } }) {
 
 function writeOf(org, entry, { name, description }) {
   if (!entry) {
-    const request = { method: "POST", path: orgPath(org, "applications", ""), body: { format: 2, name, description } };
+    const request = { method: "POST", path: orgPath(org, "applications", ""), body: { format: 2, name, description } }; // words:allow
     return { request, line: command("app", "create", { f: `${name}.yaml`, org }) };
   }
   const request = { method: "POST", path: orgPath(org, "purchased", "applications", ""), body: { published: entry.uuid, name } };

@@ -1,4 +1,4 @@
-// The tab Definition of an application. In format 2 it edits the whole application with its contents, beside the result on a host.
+// The tab Definition of an application. Except in ComodIT's format, it edits the whole application with its contents, beside the result on a host.
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath, send, STRICT, withQuery } from "../api.js";
 import { useEdit } from "../draft.js";

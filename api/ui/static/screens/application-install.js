@@ -12,7 +12,7 @@ export default function Install({ org, application, onClose }) {
   const lacking = { q: `-${term("application", application)}`, group: "environment", sort: "name", limit: 50 };
   const { groups, items } = useData(fleetPath(org, lacking), { on: [] }).data ?? {};
   const examples = [...(groups ?? []).map(({ q }) => q), ...(items ?? []).map(({ name }) => term("name", name))];
-  const description = "A query as in the list of hosts, like web* or environment:Production; * for all hosts.";
+  const description = "A selector, such as web* or env:Production. Use * for all hosts.";
   return html`<${EditDialog} title="Install ${application}" verb="Install" path=${orgPath(org, "rollouts", "_start")} onClose=${onClose}
     schema=${formOf({ q: textField("Hosts", { required: true, code: true, description, examples }) })}
     toRequest=${({ q }) => ({ body: { q, action: "install", application, yes: true } })}

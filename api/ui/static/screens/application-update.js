@@ -11,11 +11,11 @@ import { ErrorMessage } from "../parts/error.js";
 import { Field } from "../parts/field.js";
 import { WriteDialog } from "../parts/write.js";
 
-const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"]; // an update does not change them, or they are no edit
+const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"]; // an update does not change them, or they don't count as an edit
 
 const compared = (doc) => toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
 
-/** Returns a copy with the library's defaults in place of those that are masked, since they cannot be compared. */
+/** Returns a copy with the library's defaults in place of the masked defaults, which cannot be compared. */
 function withDefaults(copy, { parameters = [] }) {
   const theirs = ({ key }) => parameters.find((other) => other.key === key);
   const shown = (own) => (toText(own.value).includes(MASK) && theirs(own) ? { ...own, value: theirs(own).value } : own);

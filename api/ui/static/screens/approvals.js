@@ -17,13 +17,13 @@ import { Status, StatusTag } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
 const stateKind = ({ state }) => ({ waiting: "drift", scheduled: "pending", done: "ok", failed: "error" })[state] ?? "none";
-const stateText = ({ state }) => ({ waiting: "Waits for approval", done: "Carried out", withdrawn: "Canceled" })[state] ?? sentence(state);
+const stateText = ({ state }) => ({ waiting: "Waiting for approval", withdrawn: "Canceled" })[state] ?? sentence(state);
 const isOpen = ({ state }) => state === "waiting" || state === "scheduled";
 
 const columnsOf = (org) => [
   {
     title: "State",
-    width: 170,
+    width: 180,
     facet: true,
     value: stateText,
     cell: (row) => html`<${Status} kind=${stateKind(row)}>${stateText(row)}<//>`,
@@ -38,7 +38,7 @@ const columnsOf = (org) => [
 function All({ org }) {
   const source = useData(orgPath(org, "requests", ""), onApprovals);
   const rows = source.data?.items.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)));
-  const empty = html`<${EmptyState} title="Nothing waits for approval" text="A change waits here if it needs approval or is scheduled for later." />`;
+  const empty = html`<${EmptyState} title="Nothing is waiting for approval" text="A change waits here if it needs approval or is scheduled for later." />`;
   return html`
     <${Page} title="Approvals" command=${command("approval", "list", { org })} />
     <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="request" empty=${empty} />
@@ -48,7 +48,7 @@ function All({ org }) {
 const decisions = {
   approve: {
     label: "Approve",
-    text: "It is carried out in the name of its author, and only if its plan is still the one on this page.",
+    text: "The change runs with its author's permissions, and only if its plan still matches this page.",
   },
   reject: {
     label: "Reject",
@@ -59,7 +59,7 @@ const decisions = {
   withdraw: { label: "Cancel request", verb: "cancel", danger: true, text: "The request ends without changing anything." },
 };
 
-/** decide needs no dry run, since the page shows the plan. */
+/** decide needs no dry run, because the page shows the plan. */
 function decide(org, request, action) {
   const { label, text, fields, verb = action } = decisions[action];
   openDirectForm({
@@ -108,7 +108,7 @@ function One({ org, id }) {
       request &&
       html`
       <${Facts} items=${facts} />
-      ${isOpen(request) && html`<p class="notice drift" role="status">Nothing has changed yet. ${sentence(request.reasons?.join("; "))}</p>`}
+      ${isOpen(request) && html`<p class="notice drift" role="status">Nothing has changed yet. ${request.reasons?.map((reason) => `${sentence(reason)}. `)}</p>`}
       <${ErrorMessage} error=${request.error || request.planError} />
       <div class="stack">
         ${request.command && html`<${Command} command=${request.command} />`}

@@ -47,7 +47,7 @@ const fieldColumns = [
 ];
 
 const ChangedObject = ({ action, object, fields, cut }) => html`
-  <${Card} title="${sentence(action)} ${object}" note=${cut && "some fields are left out"}>
+  <${Card} title="${sentence(action)} ${object}" note=${cut && "some fields are omitted"}>
     ${fields?.length > 0 && html`<${Table} rows=${fields} columns=${fieldColumns} label="Fields of ${object}" />`}
   <//>
 `;
@@ -91,7 +91,7 @@ export default function Audit({ org }) {
   const exporting = { label: "Export", run: () => download({ path: `${path}_export`, query: filter }, "audit.jsonl").catch(showFailure) };
   const { read, refused, ...flags } = filter;
   const none = html`
-    <${EmptyState} title="No matches" text=${data?.cursor ? "Older records may match." : "No record matches this query."}>
+    <${EmptyState} title="No matches" text=${data?.cursor ? "Older records may match." : "No record matches this filter."}>
       ${button({ label: "Clear", run: () => search("") })}
     <//>
   `;

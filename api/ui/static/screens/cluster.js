@@ -18,7 +18,7 @@ function actionsOf(cluster, { name, voter, healthy }) {
   const transfer = () =>
     confirmWrite({
       title: `Make ${name} the leader`,
-      text: `${cluster.leader} hands over to ${name}. Requests wait for a moment, and running rollouts go on.`,
+      text: `${cluster.leader} hands over to ${name}. Requests wait for a moment, and running rollouts continue.`,
       verb: "Transfer leadership",
       request: { method: "POST", path: "/cluster/leader", body: { to: name } },
       command: command("cluster", "transfer-leadership", name),
@@ -58,7 +58,7 @@ function Nodes({ cluster }) {
     textColumn("Bus", "bus", { class: "muted" }),
     menuColumn((node) => actionsOf(cluster, node)),
   ];
-  return html`<${TableCard} title="Nodes" rows=${cluster.members ?? []} columns=${columns} empty="This node is in no cluster yet." />`;
+  return html`<${TableCard} title="Nodes" rows=${cluster.members ?? []} columns=${columns} empty="This node has not joined a cluster yet." />`;
 }
 
 function JoinTokens({ cluster }) {
@@ -73,24 +73,24 @@ function JoinTokens({ cluster }) {
 
 function saveSnapshot() {
   openDirectForm({
-    title: "Save a snapshot",
-    verb: "Save snapshot",
+    title: "Save a backup",
+    verb: "Save backup",
     children: html`
       <p>The file has the whole state, but not the keys that open it.</p>
       <p class="notice drift">
-        After the loss of all nodes, this snapshot can only be restored with the cluster's keys. Export them on a node, and keep them
-        apart from the snapshots: <code>muster cluster key export muster.keys</code>
+        After the loss of all nodes, this backup can only be restored with the cluster's keys. Export them on a node, and keep them
+        apart from the backups: <code>muster cluster key export muster.keys</code>
       </p>
     `,
-    command: command("backup", "save", "muster.snapshot"),
-    submit: () => download({ path: "/cluster/snapshot" }, "muster.snapshot"),
+    command: command("backup", "save", "muster.backup"),
+    submit: () => download({ path: "/cluster/snapshot" }, "muster.backup"),
   });
 }
 
 function rotateKey() {
   confirmWrite({
     title: "Rotate the cluster key",
-    text: "The keys of all organizations are encrypted with a new key. Export the cluster's keys again afterwards: new snapshots need it.",
+    text: "The keys of all organizations are encrypted with a new key. Export the cluster's keys again afterward, because new backups require it.",
     verb: "Rotate key",
     request: { method: "POST", path: "/cluster/key" },
     command: command("cluster", "key", "rotate"),
@@ -110,7 +110,7 @@ function rotateCA() {
 function resetTime() {
   confirmWrite({
     title: "Set the cluster's time back",
-    text: "The time becomes that of the nodes' clocks. No data is lost, but open rollouts are paused, as after a restore.",
+    text: "The cluster's time is reset to the nodes' clocks. No data is lost, but open rollouts are paused, as after a restore.",
     verb: "Reset time",
     request: { method: "POST", path: "/cluster/time" },
     command: command("cluster", "reset-time"),
@@ -136,8 +136,8 @@ function Backup({ cluster: { backups = [], auditExport, key, ca, node } }) {
   const [local, s3] = ["local", "s3"].map((target) => backups.find((backup) => backup.target === target));
   return html`
     <${Card} title="Backup">
-      <${Option} title="Snapshots on ${node}" action=${{ label: "Save snapshot", run: saveSnapshot }}>
-        ${local ? html`<${Target} backup=${local} />` : "This node saves no scheduled snapshots."}
+      <${Option} title="Local backups on ${node}" action=${{ label: "Save backup", run: saveSnapshot }}>
+        ${local ? html`<${Target} backup=${local} />` : "This node saves no scheduled backups."}
       <//>
       <${Option} title="Backups in S3">
         ${s3 ? html`<${Target} backup=${s3} />` : html`None. To survive the loss of all disks, set <code>backup-url</code> on all nodes.`}

@@ -36,7 +36,7 @@ function fileSchema(kind) {
   });
 }
 
-/** The fields of a file that only format 2 has, besides those of partForm. */
+/** The fields of a file that ComodIT's format lacks. partForm adds the rest. */
 const contentFields = {
   verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Write the content as it is, not as a template." },
   keepContent: { type: "boolean", pretty: "Keep content", advanced: true, description: "Write the content only if the file is missing." },
@@ -55,7 +55,7 @@ function fileForm({ kind, doc }, file) {
   return partForm(doc, "files", { properties: { ...properties, ...(isFormat2(doc) && { ...content, ...contentFields }) } }, file);
 }
 
-/** Sends null for the fields that were emptied: the server keeps a field that is left out. */
+/** Sends null for the fields that were emptied: the server keeps a field that is omitted. */
 function withCleared(file, stored = {}) {
   const cleared = Object.keys(authored(stored)).filter((key) => file[key] === undefined);
   return { ...file, ...Object.fromEntries(cleared.map((key) => [key, null])) };
@@ -74,7 +74,10 @@ function editFile(definition, file) {
   });
 }
 
-/** Returns the request for the result of a text. In format 2 it is the application with only this file, which may have many instances. */
+/**
+ * Returns the request that renders a template. Except in ComodIT's format, it sends the application with only this file, which may have
+ * many instances.
+ */
 function previewBody({ kind, name, doc }, file, template) {
   if (!isFormat2(doc)) {
     const owner = kind === "application" ? { application: name } : { context: kind };
@@ -129,8 +132,8 @@ function File({ definition, file }) {
   const { host, none } = choice;
   const preview = usePreview(host?.path, text !== undefined && !absent && previewBody(definition, file, text), file.version);
   const without =
-    (absent && "Hosts must not have this file. Uninstalling puts it back.") ||
-    (binary && "This file is no text. It is copied as it is; download or replace it in the menu.");
+    (absent && "Hosts must not have this file. Uninstalling restores it.") ||
+    (binary && "This is a binary file, which is copied unchanged. Use the menu to download or replace it.");
   const syntax = file.path || file.name;
   const owners = [file.owner, file.group].filter(Boolean).join(":");
   const note = [file.path, owners, file.mode, conditionText(file), file.keepContent && "written only if missing"]
@@ -178,7 +181,7 @@ export default function Files(definition) {
       <//>
     `;
   }
-  const folders = Map.groupBy(doc.files, (file) => file.path?.replace(/[^/]*$/, "") || (file.path ? "Computed paths" : "Templates"));
+  const directories = Map.groupBy(doc.files, (file) => file.path?.replace(/[^/]*$/, "") || (file.path ? "Computed paths" : "Templates"));
   const link = (file) => html`
     <a href=${urlWith({ file: file.name })} aria-current=${file === selected || undefined} title=${file.path}>
       <span class="truncate">${file.name}</span>
@@ -186,11 +189,11 @@ export default function Files(definition) {
       ${file !== selected && readDraft(`${filePath(path, file)}/content`) && html`<span class="tag on end">Draft</span>`}
     </a>
   `;
-  const folder = (name) => html`<div><h2 class="truncate" title=${name}>${name}</h2>${folders.get(name).map(link)}</div>`;
+  const directory = (name) => html`<div><h2 class="truncate" title=${name}>${name}</h2>${directories.get(name).map(link)}</div>`;
   return html`
     <div class="tab-actions">${add("btn")}</div>
     <div class="with-facets">
-      <nav class="facets" aria-label="Files">${[...folders.keys()].sort().map(folder)}</nav>
+      <nav class="facets" aria-label="Files">${[...directories.keys()].sort().map(directory)}</nav>
       <${File} key=${selected.name} definition=${definition} file=${selected} />
     </div>
   `;

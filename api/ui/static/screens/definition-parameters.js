@@ -18,7 +18,7 @@ function builder({ type }) {
   const bounds = { minimum: { type, pretty: "Minimum", half: true }, maximum: { type, pretty: "Maximum", half: true } };
   const words = {
     string: {
-      enum: { type: "array", items: { type }, pretty: "Allowed values", description: "One per line; none allows any text." },
+      enum: { type: "array", items: { type }, pretty: "Allowed values", description: "One per line. Leave it empty to allow any string." },
       pattern: textField("Pattern", { code: true }),
       multiline: { type: "boolean", pretty: "Several lines" },
     },
@@ -40,11 +40,11 @@ const generateField = {
   pretty: "Generate",
   minimum: 8,
   maximum: 256,
-  description: "In place of a default: each host without a setting gets a secret of so many characters.",
+  description: "Instead of a default, each host without a setting receives a random secret with this many characters.",
 };
 
 function parameterForm({ schema, raw, key }, generates) {
-  const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be that of a secret
+  const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be a secret's schema
   return formOf({
     key: textField("Key", { required: true, half: true, code: true, description: `Templates read it as \${${key || "key"}}.` }),
     name: textField("Name", { default: key, half: true }),

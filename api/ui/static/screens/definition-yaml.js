@@ -26,7 +26,7 @@ function faultOf(edited, shown) {
   if (!edited || typeOf(edited) !== "object") return "Write the document as key: value.";
   if (edited.name !== shown.name) return "Change the name in the menu of this page.";
   const changed = COLLECTIONS.find((key) => !same(edited[key], shown[key]));
-  return changed && `Change the ${changed} in the tab ${sentence(changed)}: they are saved one by one.`;
+  return changed && `Change the ${changed} on the ${sentence(changed)} tab, because they are saved separately.`;
 }
 
 /** Returns the update. The API keeps a field that is absent, so one that the user has removed is sent empty. */

@@ -11,7 +11,7 @@ function Proposal({ adoption }) {
   const diffs = adoption.diff.split(/^(?=--- .* \(described\)\n\+\+\+ .* \(adopted\)\n@@ )/m).filter(Boolean);
   return html`
     ${adoption.edits.map((edit) => html`<p class="anywhere">${sentence(edit)}.</p>`)}
-    ${diffs.map((diff) => html`<${DiffBox} text=${diff} label="Edit of the description" from="described" to="adopted" />`)}
+    ${diffs.map((diff) => html`<${DiffBox} text=${diff} label="Change to the desired state" from="desired" to="adopted" />`)}
   `;
 }
 
@@ -32,7 +32,7 @@ function Review({ org, env, host, resource, onAgain, onClose }) {
   `;
 }
 
-/** DriftAdopt shows the proposal that makes the actual state of a resource the described one, and accepts exactly that one. */
+/** DriftAdopt shows the proposal that makes the actual state of a resource its desired state, and accepts exactly that proposal. */
 export default function DriftAdopt(props) {
   const [round, setRound] = useState(0);
   return html`<${Review} key=${round} ...${props} onAgain=${() => setRound(round + 1)} />`;

@@ -19,7 +19,7 @@ export async function revokeWaiver(org, { environment: env, host, resource, path
   confirmWrite({
     title: `Revoke the waiver for ${path || parseResource(resource).name} on ${host}`,
     verb: "Revoke",
-    text: "The drift counts again. If the resource is enforced, the agent corrects it.",
+    text: "The drift is reported again. If the resource is enforced, the agent corrects it.",
     request: { method: "PUT", path: hostPath(org, env, host, "drift", "_revoke"), body: { resource } },
     command: command("drift", "waive", host, resource, { revoke: true, org, env }),
   });

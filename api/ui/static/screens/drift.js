@@ -131,7 +131,7 @@ function NoDrift({ org, lastDrift }) {
   const title = total > 1 && states["in-sync"] === total ? `All ${number(total)} hosts are in sync` : "No host has drifted";
   const text = lastDrift
     ? html`Last drift: <${Time} value=${lastDrift} />.`
-    : "When a machine differs from its configuration, its agent reports it here at once.";
+    : "When a machine differs from its configuration, its agent reports it here immediately.";
   return html`<${Card}><${EmptyState} title=${title} text=${text} /><//>`;
 }
 

@@ -26,7 +26,7 @@ const example = {
       name: "edit",
       path: "/etc/muster-example/edit",
       mode: "755",
-      content: '#!/bin/sh\necho "Somebody added this line." >> "$(dirname "$0")/greeting"\n',
+      content: '#!/bin/sh\necho "Someone added this line." >> "$(dirname "$0")/greeting"\n',
     },
   ],
   handlers: [{ name: "edit", do: [{ action: "execute", resource: "file://edit" }] }],
@@ -68,7 +68,7 @@ function Configure({ org, host }) {
   return html`
     <${WriteForm} key="install" verb="Install example" request=${exists ? request : null}
       command=${command("app", "install", example.name, host.name, { org, env: host.environment })}>
-      <p>Every write shows its plan first. This one puts the example on ${host.name}.</p>
+      <p>Every change shows its plan first. This one installs the example on ${host.name}.</p>
     <//>
   `;
 }
@@ -86,7 +86,7 @@ function CauseDrift({ org, host }) {
           This machine is simulated, so it runs no script.${" "}
           ${hasRoot ? "Edit its file:" : html`Its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:`}
         </p>
-        <${CommandLine} text=${`echo 'Somebody added this line.' | tee -a ${file}`} />
+        <${CommandLine} text=${`echo 'Someone added this line.' | tee -a ${file}`} />
         <${Status} kind="running">The agent is watching the file<//>
       </div>
     `;

@@ -23,7 +23,7 @@ function FirstOrganization() {
 
 const NoOrganization = () => html`
   <${Card}>
-    <${EmptyState} title="You are in no organization yet" text="Ask an administrator to invite ${account.value.username}.">
+    <${EmptyState} title="You don't belong to an organization yet" text="Ask an administrator to invite ${account.value.username}.">
       <a class="btn primary" href="/account">View invitations</a>
     <//>
   <//>

@@ -54,14 +54,14 @@ const returnField = {
 const actions = {
   "reapply-drift": {
     verb: "Reapply",
-    text: "Writes the expected state of drifted resources to the machine again.",
+    text: "Restores the desired state of the drifted resources.",
     fields: ({ values }) =>
       values.resource ? [] : [{ name: "all", label: "Also resources that have not drifted", type: "checkbox", optional: true }],
     body: ({ resource, all }) => (all ? { action: "reapply" } : { resource }),
     words: ({ resource, all }) => (all ? ["host", "reapply"] : ["drift", "reapply", resource]),
   },
   reapply: {
-    verb: "Apply configuration",
+    verb: "Reapply configuration",
     text: "Applies every resource. No handler runs; services restart if their files change.",
     words: () => ["host", "reapply"],
   },
@@ -83,7 +83,7 @@ const actions = {
     text: "Sends a drift notification every day until someone reapplies, adopts or waives. The resource is not enforced in the meantime.",
     fields: () => [
       { name: "message", label: "Question", placeholder: "Reapply, adopt or waive?", optional: true },
-      { name: "to", label: "For", help: "A user or a team. The notice names them.", optional: true },
+      { name: "to", label: "For", help: "A user or a team. The notification mentions them.", optional: true },
     ],
     words: ({ resource, ...flags }) => ["drift", "ask", resource, flags],
   },
@@ -156,7 +156,7 @@ const actions = {
     on: "",
     danger: true,
     follow: true,
-    text: "The agent reboots the machine. A host's turn ends when it is back.",
+    text: "The agent reboots the machine. The rollout waits until the host is back.",
     fields: () => [returnField],
     words: (values) => ["reboot", { "reboot-timeout": values.for }],
   },
@@ -218,10 +218,10 @@ const actions = {
     words: () => ["machine", "forget"],
   },
   destroy: {
-    verb: "Delete machine",
+    verb: "Destroy machine",
     on: "of",
     danger: true,
-    text: "Deletes the machine and its disks on the platform. The host and its configuration stay.",
+    text: "Destroys the machine and its disks on the platform. The host and its configuration stay.",
     words: () => ["machine", "destroy"],
   },
   retire: {
@@ -230,7 +230,7 @@ const actions = {
     on: "",
     danger: true,
     follow: true,
-    text: "Removes the host from host lists, uninstalls its applications, revokes its agent's access and deletes it. Its history stays.",
+    text: "Takes the host out of service. Muster removes it from host lists, uninstalls its applications, revokes its agent's access and deletes it. Its timeline stays available.",
     fields: () => [
       { name: "destroy", label: "Also destroy the machine and its disks", type: "checkbox", optional: true },
       { name: "skipCleanup", label: "Skip the cleanup, and leave the applications on the machine", type: "checkbox", optional: true },
@@ -308,7 +308,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
     : null;
   const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade", "patch", "reboot"].includes(action);
   const needsName = action === "destroy" || action === "retire" || (action === "delete" && (targets.total ?? Infinity) > 10);
-  const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options];
+  const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "No options available" }, ...options];
   const field = ({ optional, options, ...props }) => html`
     <${Field} key=${props.name} ...${props} options=${options && (optional ? options : withEmpty(options))} required=${!optional}
       value=${values[props.name] ?? ""} onInput=${(value) => setValues({ ...values, [props.name]: value })} />

@@ -23,7 +23,7 @@ function resourcesOf(app) {
   );
 }
 
-/** Returns the application as the host has it: in format 2, its expansion. */
+/** Returns the application as the host has it, with its conditions and lists expanded. */
 function useApplication(org, path, name, reads) {
   const stored = useData(reads && orgPath(org, "applications", name), { on: ["application"] });
   const expands = isFormat2(stored.data);

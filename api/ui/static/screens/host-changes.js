@@ -64,7 +64,7 @@ export default function HostChanges(props) {
   return html`
     <${ErrorMessage} error=${error ?? chosen.error} />
     ${data?.toCome?.map((next) => html`<p class="notice">Still to come: ${next.description}, by ${next.actor}</p>`)}
-    ${data && !current && html`<${Card}><${EmptyState} title="No changes yet" text="Each write that affects this machine appears here." /><//>`}
+    ${data && !current && html`<${Card}><${EmptyState} title="No changes yet" text="Each change to this host appears here." /><//>`}
     ${
       current &&
       html`

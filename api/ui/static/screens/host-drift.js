@@ -98,7 +98,7 @@ function Handling({ path, found }) {
   const rule = data?.resources.find(({ id }) => id === found.resource);
   const paused = rule?.drift === "enforce" && (data.pause || data.localPause) && "the host is in a maintenance window";
   const obstacle = rule?.note || paused;
-  const exceeded = found.sync !== "WAIVED" && "It has changed again, so it counts. ";
+  const exceeded = found.sync !== "WAIVED" && "It has changed again, so the waiver no longer applies. ";
   return html`
     ${question && html`<p class="notice drift anywhere">${question.by} asks${question.to && ` ${question.to}`}: ${question.message ?? "reapply, adopt or waive?"}</p>`}
     ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
@@ -154,7 +154,7 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
         act &&
         !found &&
         html`<div class="footer-actions">
-        <button class="btn primary" disabled=${Boolean(refusal("changes"))} onClick=${() => act("reapply")}>Apply configuration</button>${edit}${refusal("changes")}
+        <button class="btn primary" disabled=${Boolean(refusal("changes"))} onClick=${() => act("reapply")}>Reapply configuration</button>${edit}${refusal("changes")}
       </div>`
       }
     </div>

@@ -16,7 +16,7 @@ function Content({ data, error }) {
   if (data.includes("\0")) return html`<p class="muted">This is a binary file.</p>`;
   return html`
     <div class="content"><pre class="code" tabindex="0">${data.slice(0, maxShown) || "(empty)"}</pre><${CopyButton} text=${data} /></div>
-    ${data.length > maxShown && html`<p class="muted">Only the beginning is shown. Copy takes all of it.</p>`}
+    ${data.length > maxShown && html`<p class="muted">Only the beginning is shown. Copy includes the whole file.</p>`}
   `;
 }
 
@@ -32,7 +32,7 @@ function Rendered({ path, file, readsMachine }) {
   `;
 }
 
-/** OnMachine reads a file only on request, since it may show secrets and is audited. */
+/** OnMachine reads a file only on request, because it may show secrets and is audited. */
 function OnMachine({ path }) {
   const [result, setResult] = useState({});
   function read(event) {
@@ -44,7 +44,7 @@ function OnMachine({ path }) {
   return html`
     <form class="stack" onSubmit=${read}>
       <${Field} label="Path" class="in mono" placeholder="/etc/hosts" required value=${param("path")} onInput=${(text) => setParams({ path: text })}
-        help="The file is shown as it is, with any secrets. Each reading is in the audit log." />
+        help="The file is shown as it is, with any secrets. The audit log records each time that you read it." />
       <p><button class="btn primary">Read file</button></p>
     </form>
     <${Content} ...${result} />

@@ -131,7 +131,7 @@ export default function HostMachine(props) {
   const entries = timeline.data?.items ?? [];
   const working = doc.state === "PROVISIONING" || entries.some((entry) => entry.result === "running");
   useEffect(() => {
-    const timer = working && setInterval(timeline.reload, 1000); // progress within a step is no event
+    const timer = working && setInterval(timeline.reload, 1000); // progress within a step causes no event
     return () => clearInterval(timer);
   }, [working]);
   const operates = instance && may("operate", org, env, host);

@@ -58,7 +58,7 @@ function Form({ org, environments, platforms, distributions, applications }) {
     navigate(hostURL(org, env, name, "machine"));
   };
   return html`
-    <${Card} class="single-form" title=${mac ? `Describe the host of ${mac}` : "Describe the host"} note="Next you see the plan for its machine, and provision it.">
+    <${Card} class="single-form" title=${mac ? `Add a host for ${mac}` : "Describe the host"} note="Next you see the plan for its machine, and provision it.">
       <${WriteForm} request=${request} verb="Create host" command=${line} fields=${fields} onDone=${done} />
     <//>
   `;

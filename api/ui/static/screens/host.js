@@ -70,7 +70,7 @@ function Actions({ org, doc, summary, act, refusal }) {
     running && power("Power off", "off", locked),
     locked ? item("Unlock", "unlock") : item("Lock", "lock"),
     item("Forget machine", "forget", { danger: true, refused: locked }),
-    doc.platform && item("Delete machine", "destroy", { danger: true, refused: locked }),
+    doc.platform && item("Destroy machine", "destroy", { danger: true, refused: locked }),
   ];
   const leave = () => navigate(hostsURL(org), { replace: true });
   const driftMode = async () => {
@@ -78,7 +78,7 @@ function Actions({ org, doc, summary, act, refusal }) {
     editDriftMode(doc.name, hostPath(org, doc.environment, doc.name), { host: doc.name, org, env: doc.environment });
   };
   const change = (label, action) => !agentless && item(label, action, { refused: unchangeable });
-  const changes = [change("Install application", "install"), hasMachine && change("Apply configuration", "reapply")].filter(Boolean);
+  const changes = [change("Install application", "install"), hasMachine && change("Reapply configuration", "reapply")].filter(Boolean);
   const items = [
     ...(unchangeable ? changes : []),
     item("Label", "label"),
@@ -199,6 +199,7 @@ export default function Host({ org, env, host, tab }) {
       ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} refusal=${refusal} />`}
     <//>
     <${ErrorMessage} error=${error} />
+    ${error?.status === 404 && html`<p class="notice">A retired or deleted host keeps its history. <a href=${orgURL(org, "history", env, host)}>View timeline</a></p>`}
     ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} roles=${doc?.roles} enforcement=${enforcement} allowed=${allowed} /><${Tabs} tabs=${tabs} current=${tab} />`}
     ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} enforcement=${enforcement} tab=${tab} tabURL=${tabURL} />`}
     ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act, refusal }} />`}

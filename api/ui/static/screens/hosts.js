@@ -81,7 +81,7 @@ function Actions({ org, selection, answer }) {
   const open = (action) => () => openScreenDialog("host-action", { org, action, q: selection.selector(), onDone: selection.clear });
   const button = (action, label) => html`<button class="btn s" onClick=${open(action)}>${label}</button>`;
   const more = [
-    { label: "Apply configuration", run: open("reapply") },
+    { label: "Reapply configuration", run: open("reapply") },
     { label: "Reboot", run: open("reboot") },
     { label: "Uninstall application", run: open("remove") },
     { label: "Label", run: open("label") },
@@ -91,7 +91,7 @@ function Actions({ org, selection, answer }) {
     { label: "Upgrade agent", run: open("upgrade") },
     { label: "Provision", run: open("provision") },
     { label: "Power", run: open("power") },
-    { label: "Delete machines", run: open("destroy"), danger: true },
+    { label: "Destroy machines", run: open("destroy"), danger: true },
     { label: "Retire hosts", run: open("retire"), danger: true },
     { label: "Delete hosts", run: open("delete"), danger: true },
   ];

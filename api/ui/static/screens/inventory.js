@@ -1,4 +1,4 @@
-// What is on the machines of all hosts: pending updates, packages and facts.
+// The inventory of all hosts: pending updates, packages and facts.
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { hostPath, orgPath, withQuery } from "../api.js";
 import { useFleet } from "../fleet.js";

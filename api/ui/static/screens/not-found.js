@@ -8,7 +8,7 @@ import { Time } from "../parts/time.js";
 
 const askEveryMs = 5000;
 
-/** Suspended shows the reason of a suspension. No events arrive meanwhile, so it asks whether the suspension has ended. */
+/** Suspended shows the reason of a suspension. No events arrive during it, so it asks whether the suspension has ended. */
 function Suspended({ organization, reason, since }) {
   useEffect(() => {
     const timer = setInterval(() => document.hidden || loadAccount().catch(() => {}), askEveryMs);

@@ -1,25 +1,25 @@
 import { html } from "../vendor/preact.js";
-import { formOf, MASK, textField } from "../schema.js";
+import { MASK, textField } from "../schema.js";
 import { ownerColumn } from "../parts/access.js";
 import { OrganizationPage } from "../parts/admin.js";
 import { Collection } from "../parts/collection.js";
 import { Deliveries, pausedColumn } from "../parts/deliveries.js";
 
-/** events has the events of model.NoticeEvents. A channel that doesn't list an event gets it together with partOf. */
+/** events has the events of model.NoticeEvents. A notification that doesn't list an event receives it together with partOf. */
 const events = [
   { name: "offline", actionType: "offline", label: "Offline hosts", partOf: "agent" },
   { name: "drift", actionType: "compError", label: "Drift" },
   { name: "failed", actionType: "NOTIFY_ERROR", label: "Failures" },
   { name: "repaired", actionType: "compOk", label: "Repaired drift" },
-  { name: "approval", actionType: "gate", label: "Approvals and emergencies", partOf: "failed" },
-  { name: "question", actionType: "compQuestion", label: "Questions about drift", partOf: "drift" },
+  { name: "approval", actionType: "gate", label: "Approvals", partOf: "failed" },
+  { name: "question", actionType: "compQuestion", label: "Drift questions", partOf: "drift" },
   { name: "provisioned", actionType: "provisioned", label: "New machines" },
   { name: "machine", actionType: "execute", label: "Machine operations" },
   { name: "handler", actionType: "triggerCustomAction", label: "Handlers" },
-  { name: "agent", actionType: "AGENT_MESSAGE", label: "Agent enrollments and problems" },
+  { name: "agent", actionType: "AGENT_MESSAGE", label: "Agent messages" },
 ];
 
-/** wants reports whether a channel receives the event with a name. */
+/** wants reports whether a notification receives the event with a name. */
 function wants(doc, name) {
   const event = events.find((candidate) => candidate.name === name);
   if (!event) return false;
@@ -27,51 +27,67 @@ function wants(doc, name) {
   return listed ? listed.active : wants(doc, event.partOf);
 }
 
-/** valueOf returns the field value of a channel. The API treats it as one secret; without a new destination, the mask keeps it. */
-function valueOf(mail, codes, url) {
-  if (url) return JSON.stringify({ webHookUrl: url });
-  return mail?.length || codes?.length ? JSON.stringify({ to: mail, codes }) : MASK;
+const eventsOf = (doc) => events.map(({ name }) => name).filter((name) => wants(doc, name));
+
+const usesURL = (form) => form.destination === "url";
+const usesEmail = (form) => form.destination === "email";
+
+/** destinationOf returns the fields channel and value. The API treats value as one secret, and the mask keeps the stored one. */
+function destinationOf(form) {
+  const { channel, url, addresses = [], codes = [] } = form;
+  if (usesURL(form) && url) return { channel: "url", value: JSON.stringify({ webHookUrl: url }) };
+  if (usesEmail(form) && addresses.length + codes.length > 0) return { channel: "email", value: JSON.stringify({ to: addresses, codes }) };
+  return { channel, value: MASK };
 }
 
-const switches = Object.fromEntries(events.map(({ name, label }) => [name, { type: "boolean", pretty: label }]));
+const lines = (pretty, more) => ({ type: "array", items: { type: "string" }, pretty, when: usesEmail, ...more });
 
 const form = {
   fields: {
     name: textField("Name", { required: true }),
-    mail: { type: "array", pretty: "Email addresses", items: { type: "string" } },
-    codes: {
-      type: "array",
-      pretty: "Codes of these addresses",
-      description: "An address receives notifications after you confirm it. Send a test to email its code, then enter the addresses and codes again.",
-      items: { type: "string" },
-    },
-    url: textField("Or the URL of a chat", {
-      secret: true,
-      description: "When you edit a notification, leave both empty to keep its destination.",
+    destination: textField("Send to", { enum: ["url", "email"], enumNames: ["URL", "Email"] }),
+    url: textField("URL", { required: true, secret: true, when: usesURL, description: "For example, a Slack or Mattermost webhook." }),
+    addresses: lines("Email addresses", {
+      required: true,
+      description: "One per line. To confirm an address, send a test, then edit the notification and enter the code from that email.",
     }),
-    notices: { ...formOf(switches), pretty: "Notices about" },
+    codes: { when: () => false }, // holds the place of the field in editFields
+    on: {
+      type: "array",
+      uniqueItems: true,
+      pretty: "Events",
+      items: { type: "string", enum: events.map(({ name }) => name), enumNames: events.map(({ label }) => label) },
+    },
     paused: { type: "boolean", pretty: "Paused" },
   },
-  initial: { notices: { offline: true, drift: true, failed: true, approval: true, question: true } },
-  toForm: (doc) => ({ ...doc, notices: Object.fromEntries(events.map(({ name }) => [name, wants(doc, name)])) }),
-  toDocument: ({ name, channel, mail, codes, url, notices, paused }) => ({
-    name,
-    channel: channel ?? name,
-    value: valueOf(mail, codes, url),
-    notifiableViews: events.map((event) => ({ actionType: event.name, active: Boolean(notices[event.name]) })),
-    paused,
+  editFields: {
+    url: textField("URL", { secret: true, when: usesURL, description: "Leave it empty to keep the current destination." }),
+    addresses: lines("Email addresses", { description: "One per line. Leave it empty to keep the current destination." }),
+    codes: lines("Confirmation codes", { description: "The codes from the test emails, one per line. Enter all addresses again, too." }),
+  },
+  initial: { destination: "url", on: ["offline", "drift", "failed", "approval", "question"] },
+  toForm: (doc) => ({ ...doc, destination: doc.channel === "email" ? "email" : "url", on: eventsOf(doc) }),
+  toDocument: (value) => ({
+    name: value.name,
+    ...destinationOf(value),
+    notifiableViews: events.map(({ name }) => ({ actionType: name, active: value.on.includes(name) })),
+    paused: value.paused,
+  }),
+  flags: (value) => ({
+    url: usesURL(value) && "-",
+    email: usesEmail(value) && value.addresses.join(),
+    on: value.on.join(),
+    paused: value.paused,
   }),
 };
 
-const activeTopics = (doc) => events.filter(({ name }) => wants(doc, name)).map(({ label }) => label);
-
 const kind = {
   noun: "notification",
-  type: "notification",
   purpose: "A notification tells people about offline hosts, drift and failures, by email or in a chat.",
+  example: { url: "https://chat.example.org/hooks/abc", on: "offline,drift,failed" },
   form,
   run: { label: "Send test", word: "test", text: "Muster sends a test message within seconds." },
-  columns: [pausedColumn, { title: "Notices", value: activeTopics, facet: true }, ownerColumn],
+  columns: [pausedColumn, { title: "Events", value: eventsOf, facet: true }, ownerColumn],
   Header: OrganizationPage,
   Details: Deliveries,
 };

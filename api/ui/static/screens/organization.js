@@ -24,8 +24,8 @@ function edit(org) {
     path: orgPath(org),
     fields: {
       description: textField("Description"),
-      ...wavesFields("Empty for all at once."),
-      maxKeyLifetime: textField("Maximum lifetime of API keys", { description: "For example 90d. Empty for no limit." }),
+      ...wavesFields("Leave it empty to change all hosts together."),
+      maxKeyLifetime: textField("Maximum lifetime of API keys", { description: "For example 90d. Leave it empty for no limit." }),
     },
     toForm: ({ description, waves, maxKeyLifetime }) => ({ description, maxKeyLifetime, ...waves }),
     toDocument: ({ description, maxKeyLifetime = "", ...waves }) => ({ description, maxKeyLifetime, waves }),
@@ -35,7 +35,7 @@ function edit(org) {
 
 function exportOrganization(org) {
   const file = `${org}.muster`;
-  const description = "It encrypts the secrets in the file. Without one they are left out.";
+  const description = "It encrypts the secrets in the file. Without one, the secrets are omitted.";
   openDirectForm({
     title: `Export ${org}`,
     verb: "Export",

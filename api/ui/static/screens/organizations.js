@@ -37,7 +37,7 @@ async function upload({ name, passphrase }, form) {
   });
   await loadAccount();
   const objects = Object.values(data.imported).reduce((sum, n) => sum + n, 0);
-  const remarks = { "Set these again": data.leftOut?.join("\n"), "Paused, since this is a copy": data.paused?.join("\n") };
+  const remarks = { "Set these again": data.leftOut?.join("\n"), "Paused because this is a copy": data.paused?.join("\n") };
   showOnce(`Imported ${data.organization}`, remarks, `It has ${count(objects, "object")}.`);
 }
 

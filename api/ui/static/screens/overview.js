@@ -81,7 +81,7 @@ function useCauses(org) {
     ...item,
     status: "drifted",
     cause: item.type === "files" ? `${item.path ?? item.name} differs from its template` : sentence(item.differences[0].message),
-    origin: `${parseResource(item.id).noun}, ${item.application}`,
+    origin: `${parseResource(item.id).noun} in ${item.application}`,
     firstHost: item.differences[0].hosts[0].name,
     review: withQuery(orgURL(org, "drift"), { open: item.id }),
   }));
@@ -138,20 +138,20 @@ function Attention({ org, states }) {
     return html`<a href=${hostsURL(org, row.q)}>${row.hosts === 1 ? row.firstHost : count(row.hosts, "host")}</a>`;
   };
   const cause = (row) => html`
-    <a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>
+    <a class="name" href=${row.review} title=${row.cause}>${row.cause}</a> <span class="muted">${row.origin}</span>
     ${row.error && html`<p class="mono muted" title=${row.error}>${row.error}</p>`}
   `;
   const columns = [
     { title: "Status", width: 100, cell: status },
     { title: "Cause", class: "cause truncate", cell: cause },
-    { title: "Hosts", class: "truncate optional", width: 128, cell: hostsLink },
+    { title: "Hosts", class: "truncate optional", width: 104, cell: hostsLink },
     {
       title: "Environment",
       class: "muted truncate optional",
       width: 104,
       value: (row) => (row.environments[1] ? "Multiple" : row.environments),
     },
-    { title: "Age", class: "num muted optional", width: 68, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
+    { title: "Age", class: "num muted optional", width: 60, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
     { title: "", class: "num optional", width: 76, cell: (row) => link(row.review, "Review") },
   ];
   return html`
@@ -205,7 +205,7 @@ function OpenRollouts({ org }) {
       <${ProgressBar} rollout=${rollout} />
       ${rollout.state !== "running" && html`<div class="small differs">${halt(rollout)}</div>`}
       <div class="row small muted">
-        <span class="truncate grow">${rollout.environment} ${rollout.actor && `started by ${rollout.actor}`}</span>
+        <span class="truncate grow">${[rollout.environment, rollout.actor && `started by ${rollout.actor}`].filter(Boolean).join(", ")}</span>
         ${rollout.counts.failed > 0 && html`<span class="removed">${number(rollout.counts.failed)} failed</span>`}
       </div>
     </a>

@@ -73,7 +73,7 @@ export default function Palette({ typed, onClose }) {
   const entries = [
     ...known.filter(({ label }) => ` ${label.toLowerCase()}`.includes(` ${q.toLowerCase()}`)),
     ...found.filter((entry) => entry.href),
-    ...(org && q ? [{ label: `Hosts that match ${q}`, href: hostsURL(org, q), kind: "Query" }] : []),
+    ...(org && q ? [{ label: `Hosts that match ${q}`, href: hostsURL(org, q), kind: "Selector" }] : []),
   ];
 
   function choose({ href, run }) {

@@ -56,7 +56,7 @@ function bulkButtons(org, selected, onDone) {
   return html`
     ${unique.length > 0 && button({ ...decision(org, "Accept", unique, onDone), label: `Accept ${unique.length}` }, "s")}
     ${button({ ...decision(org, "Reject", selected, onDone), label: `Reject ${selected.length}` }, "s")}
-    ${unique.length < selected.length && html`<span class="muted">Machines with a duplicate name are only accepted alone.</span>`}
+    ${unique.length < selected.length && html`<span class="muted">Accept machines with duplicate names one at a time.</span>`}
   `;
 }
 
@@ -77,7 +77,7 @@ function Discovery({ org, env }) {
   const description = "One per line, like 10.1.0.0/16. Do not include a proxy or load balancer: all machines behind it have its address.";
   const editRules = () =>
     openForm({
-      title: `Accept without a person in ${env}`,
+      title: `Accept automatically in ${env}`,
       fields: { autoAccept: { type: "array", items: { type: "string" }, pretty: "Networks", description } },
       initial: { autoAccept: data.autoAccept },
       request: ({ autoAccept = [] }) => ({ method: "PUT", path, body: { autoAccept } }),
@@ -97,7 +97,7 @@ function Discovery({ org, env }) {
       <${CommandLine} text=${data.line ?? `muster-agent run --discover ${data.discover} --trust ${data.trust}`} />
       ${data.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     </div>
-    <${Option} title="Accepted without a person" action=${{ label: "Edit networks", run: editRules }}>${data.autoAccept.join(", ") || "None"}<//>
+    <${Option} title="Accepted automatically" action=${{ label: "Edit networks", run: editRules }}>${data.autoAccept.join(", ") || "None"}<//>
     <${Option} title="Rejected" action=${data.rejected.length > 0 && { label: "Undo", run: undo }}>${count(data.rejected.length, "machine")}<//>
   `;
   return html`

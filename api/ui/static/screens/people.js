@@ -59,7 +59,7 @@ function AddPerson({ org, onClose }) {
   const all = { value: "", label: "All" };
   return html`
     <${Membership} title="Add person" org=${org} ...${form} onClose=${onClose}>
-      <${Field} label="User name" help="Somebody who is not in the organization yet gets an invitation." ...${bind("username")} />
+      <${Field} label="User name" help="Someone who is not in the organization yet receives an invitation." ...${bind("username")} />
       <${Field} label="Group" help=${groups[form.group]} options=${Object.keys(groups)} ...${bind("group")} />
       <${Field} label="Environment" options=${[all, ...environments]} ...${bind("env", { host: "" })} />
       ${form.env && html`<${Field} label="Host" options=${[all, ...hosts]} ...${bind("host")} />`}
@@ -113,7 +113,7 @@ function Invitations({ org }) {
     const run = () =>
       confirmWrite({
         title: `Confirm ${username}`,
-        text: `This account is newer than the invitation. Confirm it only if you meant ${fullname ?? username} (${email ?? "no mail address"}).`,
+        text: `This account is newer than the invitation. Confirm it only if you meant ${fullname ?? username} (${email ?? "no email address"}).`,
         verb: "Confirm",
         request: { method: "PUT", path: `${path}/_confirm` },
         command: command("group", "confirm", uuid, { org }),

@@ -15,7 +15,7 @@ const columns = [
 export default function PlatformImages({ org, path }) {
   const source = useData(`${path}/images`, { on: ["platform", "machine", "image", "machinework"] });
   const empty = html`
-    <${EmptyState} title="No images yet" text="An image is a disk from which new machines start. Create one in the tab Machine of a host."
+    <${EmptyState} title="No images yet" text="An image is a disk from which new machines start. Create one on a host's Machine tab."
       command=${command("machine", "image", "HOST", "NAME", { org })} />
   `;
   return html`<${List} source=${source} noun="image" columns=${columns} empty=${empty} />`;

@@ -20,14 +20,14 @@ const DRIVERS = {
   },
   AmazonEc2Driver: {
     label: "EC2",
-    text: "Creates instances on Amazon EC2. Afterwards set ec2.accessKey and ec2.secretKey on the platform.",
+    text: "Creates instances on Amazon EC2. Afterward, set ec2.accessKey and ec2.secretKey on the platform.",
     setting: ["ec2.region", "Region", "Like eu-west-1. You can set it later."],
   },
   PxeDriver: {
     label: "PXE",
-    text: "Installs physical machines that boot from the network. Afterwards set mac_address on each host. The operator of this site must allow it.",
+    text: "Installs physical machines that boot from the network. Afterward, set mac_address on each host. A cluster administrator must allow it.",
   },
-  [PROGRAM]: { label: "Program", text: "Creates machines with a program that the operator of this site has installed." },
+  [PROGRAM]: { label: "Program", text: "Creates machines with a program that a cluster administrator has installed." },
   FreeDriver: { label: "Free", text: "Creates no machine. You install it yourself, and its agent enrolls with the host's token." },
 };
 

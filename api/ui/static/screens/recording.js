@@ -85,7 +85,7 @@ function Player({ cast }) {
   `;
 }
 
-/** Recording reads the recording once, since each read is audited. */
+/** Recording reads the recording once, because each read is audited. */
 export default function Recording({ org, id }) {
   const request = { path: orgPath(org, "sessions", id, "recording"), reveal: true };
   const session = useData(orgPath(org, "sessions", "") + "?limit=1000").data?.items.find((item) => item.id === id);
@@ -96,12 +96,13 @@ export default function Recording({ org, id }) {
       (error) => setRead({ error }),
     );
   }, []);
+  const started = session?.began;
   const facts = session && [
     ["User", session.user],
     ["From", session.address],
     ["Environment", session.environment],
-    ["Began", html`<${Time} value=${session.began} />`],
-    ["End", session.ended ? sentence(session.reason) : "Still open. Reload the page to see what came since."],
+    ["Started", html`<${Time} value=${started} />`],
+    ["End", session.ended ? sentence(session.reason) : "Still open. Reload the page to see newer output."],
   ];
   return html`
     <${Page} title=${session ? `${session.account}@${session.host}` : "Recording"} command=${command("session", "play", id, { org })}>

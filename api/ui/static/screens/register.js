@@ -14,12 +14,12 @@ const Message = ({ title, children }) => html`<div class="form" role="status"><h
 
 function Registration() {
   if (!loginMethods.value.registration) {
-    return html`<${Message} title="Registration is closed">Ask the administrator of this site for an account.<//>`;
+    return html`<${Message} title="Registration is closed">Ask a cluster administrator for an account.<//>`;
   }
   const fields = {
     username: textField("User name", { required: true }),
     fullname: textField("Full name"),
-    email: textField("Mail address", { required: true }),
+    email: textField("Email address", { required: true }),
     password: newPassword("Password"),
   };
   const submit = (body) => post("/account/_register", body).then(() => navigate("/confirm"));
@@ -38,7 +38,7 @@ function Confirmation() {
   return html`
     <${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "confirm")}>
       <h1>Confirm your account</h1>
-      <p class="muted">Enter the token from your mail. If this site sends no mail, its administrator has the token.</p>
+      <p class="muted">Enter the token from your email. If this cluster doesn't send email, ask its administrator for the token.</p>
     <//>
   `;
 }

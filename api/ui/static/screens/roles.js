@@ -9,31 +9,38 @@ import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { button, menuColumn, textColumn } from "../parts/admin.js";
 import { deletion, editDocument, openForm } from "../parts/admin-form.js";
-import { AddFromLibrary } from "../parts/library.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { siteColumn } from "../parts/site.js";
 
 const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
-const choices = (pretty, description, known, chosen = []) => ({
+const choices = (pretty, description, names, enumNames = names) => ({
   type: "array",
   uniqueItems: true,
-  items: { type: "string", enum: [...new Set([...known, ...chosen])].sort() },
+  items: { type: "string", enum: names, enumNames },
   pretty,
   description,
 });
 
-/** Returns the fields of a role's form for its current values. `known` has the names of the applications and the other roles. */
+const union = (known, chosen = []) => [...new Set([...known, ...chosen])].sort();
+
+/** applicationChoices offers the organization's applications, and then the ones that only the library has. */
+function applicationChoices({ applications, library }, chosen = []) {
+  const onlyInLibrary = library.filter((name) => !applications.includes(name));
+  const own = union(applications, chosen).filter((name) => !onlyInLibrary.includes(name));
+  const labels = [...own, ...onlyInLibrary.map((name) => `${name} (library)`)];
+  const description = "They are installed in the order in which you select them. Library applications are copied to your organization.";
+  return { ...choices("Applications", description, [...own, ...onlyInLibrary], labels), numbered: true };
+}
+
+/** Returns the fields of a role's form for its current values. `known` has the names that it offers. */
 const fieldsOf = (known) => (value) => ({
   name: textField("Name", { required: true }),
   description: textField("Description"),
   q: textField("Selector", { required: true, code: true, description: "The hosts that have this role, such as tier=web env:Prod." }),
-  applications: {
-    ...choices("Applications", "They are installed in the order in which you select them.", known.applications, value.applications),
-    numbered: true,
-  },
+  applications: applicationChoices(known, value.applications),
   after: {
-    ...choices("After", "Roles whose hosts receive changes first.", known.roles, value.after),
+    ...choices("After", "Roles whose hosts receive changes first.", union(known.roles, value.after)),
     when: ({ after = [] }) => known.roles.length + after.length > 0,
   },
   labels: lines("Labels", "Labels to add to the hosts. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
@@ -55,11 +62,7 @@ const toDocument = ({ labels = [], applications = [], after = [], ...value }) =>
   labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
 });
 
-/** Returns the note of a role's form: the button that adds an application to the organization, and to the form. */
-const addingApplication = (org) => (value, setValue) => {
-  const onDone = (name) => setValue({ ...value, applications: [...(value.applications ?? []), name] });
-  return html`<${AddFromLibrary} org=${org} onDone=${onDone} />`;
-};
+const query = { library: true }; // lets a role name an application that only the library has
 
 const repeated = (flag, values) => values.map((value) => ({ [flag]: value }));
 
@@ -68,8 +71,7 @@ function addRole(org, known) {
     title: "Add role",
     verb: "Add role",
     fields: fieldsOf(known),
-    note: addingApplication(org),
-    request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
+    request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), query, body: toDocument(value) }),
     command: ({ name, q, applications = [], after = [], labels = [], description }) => {
       const flags = [...repeated("app", applications), ...repeated("after", after), ...repeated("label", labels)];
       return command("role", "create", name, ...flags, { q, description, org });
@@ -88,7 +90,7 @@ function actionsOf(org, { name }, known) {
           title: `Edit ${name}`,
           path,
           fields: fieldsOf({ ...known, roles: known.roles.filter((other) => other !== name) }),
-          note: addingApplication(org),
+          query,
           toForm,
           toDocument,
           command: () => line("edit"),
@@ -103,15 +105,16 @@ function actionsOf(org, { name }, known) {
   ];
 }
 
-/** Roles shows what the hosts that match a selector get. */
+/** Roles lists the roles, each with its hosts and what it assigns to them. */
 export default function Roles({ org }) {
   const roles = useData(orgPath(org, "roles", ""), { on: ["role", "setting", "application"] });
   const applications = useData(orgPath(org, "applications", ""), { on: ["application"] });
+  const library = useData(may("edit", org) && "/store/applications/", { on: [] });
   const usage = useData(fleetPath(org, { group: "role", limit: 1 }), onHosts).data;
   const hosts = (role) => usage?.groups?.find((group) => group.value === role.name)?.count ?? 0;
   const namesOf = (source) => source.data?.items.map(({ name }) => name) ?? [];
-  const known = { applications: namesOf(applications), roles: namesOf(roles) };
-  const add = may("edit", org) && roles.data && applications.data && { label: "Add role", run: () => addRole(org, known) };
+  const known = { applications: namesOf(applications), library: namesOf(library), roles: namesOf(roles) };
+  const add = may("edit", org) && roles.data && applications.data && library.data && { label: "Add role", run: () => addRole(org, known) };
   const hostsOf = (role) => hostsURL(org, term("role", role.name));
   const columns = [
     textColumn("Role", "name", { class: "name", href: hostsOf }),
@@ -120,8 +123,8 @@ export default function Roles({ org }) {
     { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
     roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
     { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
-    { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate" },
-    textColumn("Description", "description", { class: "muted truncate" }),
+    { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate optional" },
+    textColumn("Description", "description", { class: "muted truncate optional" }),
     siteColumn(roles.data?.items),
     add && menuColumn((role) => actionsOf(org, role, known)),
   ];

@@ -27,8 +27,8 @@ function describeActions({ counts, revisions }) {
       verb: `Retry ${count(counts.failed, "failed host")}`,
       text: "Runs the steps that failed or were skipped. No other host is affected.",
     },
-    pause: { verb: "Pause", text: "No further host begins until you resume. Running hosts finish." },
-    resume: { verb: "Resume", text: `Goes on with ${count(counts.pending, "pending host")}.` },
+    pause: { verb: "Pause", text: "No more hosts start until you resume. Running hosts finish." },
+    resume: { verb: "Resume", text: `Continues with ${count(counts.pending, "pending host")}.` },
     revert: {
       verb: "Revert",
       text: "Restores the configuration from before this rollout, and applies it to the hosts that it reached.",
@@ -38,7 +38,7 @@ function describeActions({ counts, revisions }) {
       text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.${kept}`,
       danger: true,
     },
-    kill: { verb: "Kill commands", text: "Kills the running commands with their child processes. No further host begins.", danger: true },
+    kill: { verb: "Kill commands", text: "Kills the running commands with their child processes. No more hosts start.", danger: true },
   };
 }
 
@@ -155,7 +155,7 @@ function Failures({ rows, ...table }) {
   const groups = [...Map.groupBy(rows, (row) => `${row.failure?.summary}\n${row.error}`)].sort(([, a], [, b]) => b.length - a.length);
   const group = ([key, same]) => html`
     <div key=${key}>
-      <p class="err">${same[0].failure && `${failureText(same[0].failure)}:\n`}${same[0].error}</p>
+      <p class="err">${same[0].failure && `${failureText(same[0].failure)}:\n`}${same[0].failure?.error ?? same[0].error}</p>
       <${HostTable} title="${count(same.length, "host")} with this error" rows=${same} ...${table} />
     </div>
   `;

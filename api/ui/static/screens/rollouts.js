@@ -71,7 +71,7 @@ export default function Rollouts({ org }) {
   const open = (env ? openInEnv : openAnywhere).data?.items ?? [];
   const rows = source.data && [...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values()];
   const empty = html`
-    <${EmptyState} title="No rollouts yet" text="A rollout is what one write does on all hosts that it affects."
+    <${EmptyState} title="No rollouts yet" text="A rollout delivers a change to all the hosts that it affects."
       command=${command("app", "install", "APPLICATION", { q: "*", org })}>
       <a class="btn primary" href=${hostsURL(org)}>Choose hosts</a>
     <//>

@@ -80,7 +80,7 @@ export default function Sessions({ org }) {
     { title: "", width: 56, cell: actions },
   ];
   const empty = html`
-    <${EmptyState} title="No sessions" text="A session is SSH through the agent, without an open port. Choose Terminal on the page of a host."
+    <${EmptyState} title="No sessions" text="A session is SSH through the agent, without an open port. Choose Terminal on a host's page."
       command=${command("ssh", "root@HOST", { org })} />
   `;
   return html`

@@ -59,7 +59,7 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
       onDone: close,
     });
   const buttons = ({ ready, submit }) => html`
-    <button type="button" class="btn" aria-disabled=${!ready} title="Hosts show “Not applied” until you apply their configuration"
+    <button type="button" class="btn" aria-disabled=${!ready} title="Hosts show “Not applied” until you reapply their configuration"
       onClick=${() => submit({ trigger_application_handler: "false" })}>Save only</button>
     ${existing && html`<button type="button" class="btn quiet danger end" onClick=${remove}>Delete setting</button>`}
   `;

@@ -1,4 +1,4 @@
-// The dialog that edits all settings of a level at once.
+// The dialog that edits all settings of a level together.
 import { html } from "../vendor/preact.js";
 import { useEdit } from "../draft.js";
 import { levelCommand } from "../levels.js";

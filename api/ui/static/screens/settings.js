@@ -172,7 +172,7 @@ export default function Settings({ org }) {
     <span class="muted">${level.label} ${name}</span>
     <${SiteTag} site=${site} />
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
-    ${waves && html`<span class="tag" title="How a write reaches the hosts of this environment">${wavesText(waves)}</span>`}
+    ${waves && html`<span class="tag" title="How a change reaches the hosts of this environment">${wavesText(waves)}</span>`}
     ${promoteFrom && html`<a class="link" href=${orgURL(org, "promotion")}>Promoted from ${promoteFrom}</a>`}
     ${isolated && html`<span class="tag" title="It only receives organization secrets that are shared with it">Isolated</span>`}
     ${gatesTexts(gates ?? {}).map((text) => html`<span class="tag">${text}</span>`)}

@@ -48,7 +48,7 @@ function connect(terminal, path, onReady, onEnd) {
     onEnd({ text: status === 426 ? "no WebSocket reaches the server: check the proxy in front of it" : message, failed: true });
   };
   return () => {
-    end ??= { text: "you have ended the session" };
+    end ??= { text: "you ended the session" };
     socket.close();
     disconnectRetry?.();
   };
@@ -137,7 +137,7 @@ export default function HostTerminal({ org, env, host }) {
     ${
       may("shell", org, env, host)
         ? html`<${Shell} path="${path}/terminal" account=${account} refused=${refusal("sessions")} requestAccess=${requestAccess} />`
-        : html`<${Card}><${EmptyState} text="A terminal needs the group users or admin at this host." /><//>`
+        : html`<${Card}><${EmptyState} text="You don't have permission to open a terminal on this host." /><//>`
     }
   `;
 }

@@ -15,9 +15,9 @@ import { Card, Facts, Page } from "../parts/page.js";
 import { SiteTabs } from "../parts/quota.js";
 import { confirmWrite } from "../parts/write.js";
 
-const profile = { fullname: textField("Full name"), email: textField("Mail address") };
+const profile = { fullname: textField("Full name"), email: textField("Email address") };
 const role = (user) => (user.admin ? "Administrator" : "User") + (user.disabled ? " (disabled)" : "");
-const admin = { type: "boolean", pretty: "Administrator of the site", description: "Manages users, organizations and the cluster." };
+const admin = { type: "boolean", pretty: "Cluster administrator", description: "Manages users, organizations and the cluster." };
 
 function addUser() {
   openForm({

@@ -1,7 +1,8 @@
 import { html } from "../vendor/preact.js";
-import { send } from "../api.js";
+import { orgPath, send } from "../api.js";
 import { formOf, textField } from "../schema.js";
 import { may } from "../session.js";
+import { apiCommand } from "../text.js";
 import { ownerColumn } from "../parts/access.js";
 import { button, OrganizationPage, textColumn } from "../parts/admin.js";
 import { showFailure, showOnce } from "../parts/admin-form.js";
@@ -51,24 +52,33 @@ function Details({ org, path, doc }) {
 
 const address = ({ protocol, serverName, port, path }) => `${protocol.toLowerCase()}://${serverName}${port ? `:${port}` : ""}${path}`;
 
+/** webhookCommand returns a call of `muster api`, because webhooks have no commands of their own. */
+function webhookCommand(verb, name, { org }) {
+  const file = { f: "webhook.yaml" };
+  if (verb === "list") return apiCommand("GET", orgPath(org, "webhooks", ""));
+  if (verb === "create") return apiCommand("POST", orgPath(org, "webhooks", ""), {}, file);
+  if (verb === "edit") return apiCommand("PUT", orgPath(org, "webhooks", name), {}, file);
+  if (verb === "run") return apiCommand("PUT", orgPath(org, "webhooks", name, "_run"));
+  return apiCommand(verb === "delete" ? "DELETE" : "GET", orgPath(org, "webhooks", name));
+}
+
 const kind = {
   noun: "webhook",
-  parent: "notification",
-  type: "webhook",
-  purpose: "A webhook sends the events of this organization to a program of yours.",
+  command: webhookCommand,
+  purpose: "A webhook sends this organization's events to your own program.",
   form,
   run: {
     label: "Send test",
     word: "run",
     text: "This calls the webhook once.",
-    onDone: ({ data }) => notify(`The receiver answered with status ${data.returnCode}.`),
+    onDone: ({ data }) => notify(`The receiver responded with status ${data.returnCode}.`),
   },
   columns: [pausedColumn, { title: "Address", value: address, class: "mono" }, textColumn("Events", "events"), ownerColumn],
   Header: OrganizationPage,
   Details,
 };
 
-/** Webhooks shows where events are sent, and what came of it. */
+/** Webhooks shows where events are sent, and the results. */
 export default function Webhooks(props) {
   return html`<${Collection} kind=${kind} ...${props} />`;
 }

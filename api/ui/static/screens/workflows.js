@@ -10,7 +10,7 @@ import { ownerColumn } from "../parts/access.js";
 import { TableCard, textColumn, timeColumn } from "../parts/admin.js";
 import { Collection } from "../parts/collection.js";
 import { Page } from "../parts/page.js";
-import { Run, RunState, useRuns } from "../parts/runs.js";
+import { countsText, Run, RunState, useRuns } from "../parts/runs.js";
 import { took } from "../parts/steps.js";
 import { Time } from "../parts/time.js";
 
@@ -35,29 +35,33 @@ function summaryOf({ steps = [], stages, comoditJob }) {
   return stages ? count(stages.length, "stage") : steps.map(nameOfStep).join(", ");
 }
 
-function RunTimes({ runs }) {
-  const inWords = (timeZone) => (run) => new Date(run).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
-  const columns = [
-    { title: "Your time", value: inWords(undefined) },
-    { title: "UTC", class: "muted", value: inWords("UTC") },
-  ];
-  return html`<${TableCard} title="Next runs" rows=${runs} columns=${columns} empty="It does not run again." />`;
+/** runTime returns the time of a scheduled run, by default in the browser's time zone. */
+const runTime = (time, timeZone = undefined) => new Date(time).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
+
+function NextRuns({ runs }) {
+  const columns = [{ title: "In your time zone", cell: (run) => html`<span title="${runTime(run, "UTC")} UTC">${runTime(run)}</span>` }];
+  return html`<${TableCard} title="Next runs" rows=${runs} columns=${columns} />`;
 }
 
 /** SchedulePreview asks the server, so that the page needs no second implementation of schedules. */
 function SchedulePreview({ org, schedule, at }) {
   const { data } = useData((schedule || at) && withQuery(orgPath(org, "_schedule"), { schedule, at }), { on: [] });
-  return data && html`<${RunTimes} runs=${data.runs} />`;
+  if (!data) return null;
+  const times = (data.runs ?? []).slice(0, 2).map((run) => runTime(run));
+  const text = times.length > 0 ? `Runs next on ${times.join(", then on ")} (your time zone).` : "This schedule has no future runs.";
+  return html`<p class="notice" role="status">${text}</p>`;
 }
 
 function Steps({ doc }) {
   const columns = [
-    { title: "Step", width: 120, value: nameOfStep },
+    { title: "Step", class: "nowrap", width: "16%", value: nameOfStep },
     { title: "Details", class: "mono anywhere", value: detailsOf },
-    { title: "On", class: "muted", value: (step) => step.host || "each host" },
+    { title: "On", class: "muted nowrap", value: (step) => step.host || "each host" },
   ];
-  const note = doc.on && `also run when ${doc.on.join(" or ")} changes`;
-  return html`<${TableCard} title="Steps" note=${note} rows=${doc.steps ?? []} columns=${columns} empty="It has no steps." />`;
+  const batch = doc.waves?.batch ?? "1";
+  const pace = { 1: "one host at a time", all: "on all hosts together" }[batch] ?? `in batches of ${batch}`;
+  const note = doc.on ? `${pace}, also when ${doc.on.join(" or ")} changes` : pace;
+  return html`<${TableCard} title="Steps" note=${note} rows=${doc.steps ?? []} columns=${columns} empty="This workflow has no steps." />`;
 }
 
 function Stages({ org, doc }) {
@@ -77,14 +81,17 @@ function Details({ org, path, doc }) {
     { title: "State", cell: RunState },
     textColumn("By", "actor", { class: "muted optional" }),
     timeColumn("Started", "created"),
-    { title: "Took", class: "num muted optional", value: (run) => took({ started: run.created, ended: run.ended }) },
-    { title: "Reason", class: "muted optional anywhere", value: (run) => sentence(run.reason) },
+    { title: "Duration", class: "num muted optional", value: (run) => took({ started: run.created, ended: run.ended }) },
+    { title: "Result", class: "muted optional anywhere", value: (run) => sentence(run.reason) || countsText(run.counts) },
   ];
   return html`
-    <div class="stack">
-      ${doc.stages ? html`<${Stages} org=${org} doc=${doc} />` : !doc.comoditJob && html`<${Steps} doc=${doc} />`}
-      <${TableCard} title="Runs" source=${runs} rowKey=${(run) => run.id ?? run.created} columns=${columns} empty="It has not run yet." />
-      ${doc.nextRuns && html`<${RunTimes} runs=${doc.nextRuns} />`}
+    <div class=${doc.nextRuns ? "cols aside" : ""}>
+      <div class="stack">
+        ${doc.stages ? html`<${Stages} org=${org} doc=${doc} />` : !doc.comoditJob && html`<${Steps} doc=${doc} />`}
+        <${TableCard} title="History" source=${runs} rowKey=${(run) => run.id ?? run.created} columns=${columns}
+          empty="This workflow has not run yet." />
+      </div>
+      ${doc.nextRuns && html`<${NextRuns} runs=${doc.nextRuns} />`}
     </div>
   `;
 }
@@ -98,20 +105,27 @@ function listOf(text = "") {
 const hasSteps = (form) => form.type === "steps";
 const hasStages = (form) => form.type === "stages";
 
+const waveField = { advanced: true, half: true, when: hasSteps };
+
 const fields = {
-  name: textField("Name", { required: true }),
-  type: textField("Runs", {
+  name: textField("Name", { required: true, half: true }),
+  type: textField("Type", {
+    half: true,
     enum: ["steps", "stages"],
     enumNames: ["Steps on each host", "Other workflows and webhooks"],
     select: true,
     when: (form) => !form.uuid,
   }),
-  hosts: textField("Hosts", { code: true, when: hasSteps, description: "A selector, evaluated at each run: role:web env:Prod." }),
+  hosts: textField("Hosts", {
+    code: true,
+    when: hasSteps,
+    description: "A selector, such as role:web env:Prod. Each run evaluates it again.",
+  }),
   steps: textField("Steps", {
     required: true,
     multiline: true,
     when: hasSteps,
-    description: `A YAML list of ${stepNames.join(", ")}.`,
+    description: `A YAML list, as in muster.yaml. The steps are ${stepNames.join(", ")}.`,
   }),
   stages: textField("Stages", {
     required: true,
@@ -119,16 +133,19 @@ const fields = {
     when: hasStages,
     description: "A YAML list, such as - {workflow: upgrade, hosts: env:Test} or - {webhook: smoke-tests}.",
   }),
-  batch: textField("Batch", { half: true, when: hasSteps, description: "Hosts that work together: 5, 10% or all. The default is 1." }),
-  maxFailures: { type: "integer", pretty: "Stop after failures", minimum: 0, half: true, when: hasSteps },
   schedule: textField("Schedule", {
     code: true,
-    description: "Such as daily 03:00, second tue 22:00 Europe/Berlin, or 0 3 * * sat. Leave it empty to run only on request.",
+    description: "Optional. For example “daily 03:00” (UTC), “second tue 22:00 Europe/Berlin” or “0 3 * * sat”.",
   }),
-  paused: { type: "boolean", pretty: "Pause the schedule", when: (form) => Boolean(form.schedule || form.at) },
-  at: textField("Run once at", { advanced: true, description: "With a schedule, when it starts: 2030-01-31T22:00:00Z." }),
+  paused: { type: "boolean", pretty: "Pause the schedule", when: (form) => Boolean(form.uuid && (form.schedule || form.at)) },
+  batch: textField("Batch", { ...waveField, description: "Hosts at a time: 5, 10% or all. The default is 1." }),
+  maxFailures: { ...waveField, type: "integer", pretty: "Stop after failures", minimum: 0, description: "The default is 1." },
+  at: textField("Run once at", {
+    advanced: true,
+    description: "A time such as 2030-01-31T22:00:00Z. With a schedule, this is when the schedule starts.",
+  }),
   deadline: textField("Deadline", { advanced: true, description: "How late a scheduled run may start. The default is 1h." }),
-  on: textField("Run when these settings change", { advanced: true, when: hasSteps, description: "Their keys, separated by spaces." }),
+  on: textField("Run when these settings change", { advanced: true, when: hasSteps, description: "Setting keys, separated by spaces." }),
   description: textField("Description", { advanced: true }),
 };
 
@@ -164,16 +181,25 @@ function LastRun({ organization, name, lastRun }) {
   return lastRun?.id ? html`<a href=${orgURL(organization, "workflows", name, lastRun.id)}>${state}</a>` : (state ?? "Never");
 }
 
+/** runFields asks for the hosts of one run. Stages and ComodIT's jobs name their own hosts. */
+function runFields(doc) {
+  if (!doc.steps) return {};
+  const hosts = hostsOf(doc);
+  const description = hosts ? `Leave it empty to run on ${hosts}.` : "A selector, such as role:web env:Prod.";
+  return { q: textField("Hosts", { code: true, required: !hosts, description }) };
+}
+
 const nextRunOf = (doc) => (doc.paused ? "Paused" : (doc.nextRuns?.[0] ?? ""));
 
 const kindIn = (org) => ({
   on: ["workflow", "schedule", "rollout", "change"],
   noun: "workflow",
-  type: "workflow",
   purpose: "A workflow runs steps on one host after another, such as patch, reboot and check. It can run on a schedule.",
+  example: { q: "env:Prod", patch: true, schedule: "second tue 22:00" },
   run: {
     label: "Run",
     word: "run",
+    fields: runFields,
     onDone: ({ data }) => data.id && navigate(orgURL(org, "workflows", data.workflow, data.id)),
   },
   form: {
@@ -184,12 +210,12 @@ const kindIn = (org) => ({
     toDocument,
   },
   columns: [
-    { title: "Does", value: summaryOf },
+    { title: "Steps", class: "optional", value: summaryOf },
     { title: "Hosts", class: "mono optional", value: hostsOf, href: (doc) => doc.hosts && hostsURL(org, doc.hosts) },
     { title: "Schedule", class: "optional", value: (doc) => doc.schedule ?? (doc.at ? "Once" : "") },
     { title: "Next run", value: nextRunOf, cell: (doc) => (doc.nextRuns ? html`<${Time} value=${doc.nextRuns[0]} />` : nextRunOf(doc)) },
     { title: "Last run", value: (doc) => sentence(doc.lastRun?.state), cell: LastRun },
-    ownerColumn,
+    { ...ownerColumn, class: "optional" },
   ],
   Header: (props) => html`<${Page} title="Workflows" ...${props} />`,
   Details,
