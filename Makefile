@@ -116,7 +116,7 @@ bench-web: build ## measure the web interface with 10,000 hosts (3 minutes); AGE
 	@scripts/setup-lab chromium-headless-shell
 	@MUSTER_TEST_AGED=$(AGED) go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./test/web
 
-web-pictures: setup build ## retake the screenshots in docs/how-to/web.md
+web-pictures: setup build ## retake the screenshots in docs/images
 	@scripts/setup-lab pngquant
 	@scripts/web-pictures
 
