@@ -11,6 +11,18 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
+// Limits of converting applications. The YAML library needs a few kilobytes of memory for each value, and any member of
+// an organization can send them.
+const (
+	maxConvertedBytes  = 1 << 20 // of YAML
+	maxConvertedValues = 50_000
+)
+
+func errTooLargeToConvert() error {
+	return model.Errorf(model.TooLarge,
+		"the application is too large to edit here: use muster app edit, or edit its files one at a time")
+}
+
 func previewEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.preview": {
@@ -55,12 +67,21 @@ func printYAML(request spec.ApplicationYAML) (any, error) {
 		return nil, err
 	}
 
+	if ordered.Count(doc) > maxConvertedValues {
+		return nil, errTooLargeToConvert()
+	}
+
 	text, err := appyaml.Print(doc)
 	return spec.ApplicationYAML{YAML: string(text)}, err
 }
 
 func expandYAML(request spec.ApplicationYAML) (any, error) {
-	app, err := appyaml.Read("", []byte(request.YAML), appyaml.Options{Name: request.Name})
+	if len(request.YAML) > maxConvertedBytes {
+		return nil, errTooLargeToConvert()
+	}
+
+	opts := appyaml.Options{Name: request.Name, MaxNodes: maxConvertedValues}
+	app, err := appyaml.Read("", []byte(request.YAML), opts)
 	if err != nil {
 		return nil, err
 	}

@@ -174,3 +174,14 @@ func TestApplicationYAMLIsConvertedInBothDirections(t *testing.T) {
 		{"POST", convert, `{"yaml": "files: [{path: /a, source: go.mod}]"}`, 400, "not read from a directory"},
 	})
 }
+
+func TestHugeApplicationsAreNotConverted(t *testing.T) {
+	t.Parallel()
+	const convert = inAcme + "/_yaml"
+	values := "[" + strings.Repeat("1,", 50_000) + "1]"
+	newSite(t).seed().play([]exchange{
+		{"POST", convert, `{"name": "a", "yaml": "description: ` + strings.Repeat("x", 1<<20) + `"}`, 413, "muster app edit"},
+		{"POST", convert, `{"name": "a", "yaml": "defaults: {a: ` + values + `}"}`, 400, "too large"},
+		{"POST", convert, `{"document": {"parameters": [{"key": "a", "value": ` + values + `}]}}`, 413, "muster app edit"},
+	})
+}

@@ -35,7 +35,7 @@ type Application struct {
 // Read expands an application's YAML. file is the name for messages, and may be empty. The error is Invalid, and lists
 // the first mistakes with their lines.
 func Read(file string, text []byte, opts Options) (*Application, error) {
-	m := yamldoc.Mistakes{MaxNodes: maxNodes}
+	m := yamldoc.Mistakes{MaxNodes: cmp.Or(opts.MaxNodes, maxNodes)}
 	node := m.Parse(file, text)
 	if m.Count() == 0 && node.Kind != "object" {
 		m.Add(node, "this is not an application: write KEY: VALUE on each line, such as packages: [nginx]")

@@ -29,6 +29,9 @@ type Options struct {
 	// with slashes. If ReadSource is nil, the application has no directory, and "source" is a mistake.
 	ReadSource func(name string) (file string, content []byte, err error)
 
+	// MaxNodes lowers the limit that Read puts on the size of the YAML, with its aliases resolved.
+	MaxNodes int
+
 	// Place is the application's path within a larger document, for messages.
 	Place string
 	// Extra has the shapes of additional top-level keys, which Expand checks and keeps.

@@ -19,10 +19,11 @@ func shortenHandlers(app *yamldoc.Node, omitTargets bool) bool {
 		}
 	}
 
+	runs := runActions(resources)
 	handlers := app.List("handlers")
 	end := len(handlers)
 	targets := map[string]bool{}
-	for end > 0 && notifyFor(handlers[end-1], resources) {
+	for end > 0 && notifyFor(handlers[end-1], resources, runs) {
 		end--
 		for _, action := range handlers[end].List("do") {
 			targets[action.Get("resource").Text()] = true
@@ -43,8 +44,8 @@ func shortenHandlers(app *yamldoc.Node, omitTargets bool) bool {
 }
 
 // notifyFor adds "notify" to the resources that trigger a handler. If "notify" cannot express the handler, it changes
-// nothing and returns false. resources has the application's resources by address.
-func notifyFor(handler *yamldoc.Node, resources map[string]*yamldoc.Node) bool {
+// nothing and returns false. resources has the application's resources by address, and runs is from runActions.
+func notifyFor(handler *yamldoc.Node, resources map[string]*yamldoc.Node, runs map[string]string) bool {
 	isOtherField := func(key string) bool { return key != "on" && key != "do" }
 	cannotNotify := func(trigger *yamldoc.Node) bool {
 		return resources[trigger.Text()] == nil || resources[trigger.Text()].Get("notify") != nil
@@ -59,7 +60,7 @@ func notifyFor(handler *yamldoc.Node, resources map[string]*yamldoc.Node) bool {
 	notify := handler.NewList()
 	size := 0
 	for _, action := range handler.List("do") {
-		text := actionText(action, resources)
+		text := actionText(action, runs)
 		size += len(text) * len(triggers)
 		if text == "" || size > maxNotifyBytes {
 			return false
@@ -83,22 +84,35 @@ func notifyFor(handler *yamldoc.Node, resources map[string]*yamldoc.Node) bool {
 const maxNotifyBytes = 1024
 
 // actionText returns a handler's action as "notify" writes it, or "" if it has no such form.
-func actionText(action *yamldoc.Node, resources map[string]*yamldoc.Node) string {
+func actionText(action *yamldoc.Node, runs map[string]string) string {
 	verb := action.Get("action").Text()
 	target := action.Get("resource").Text()
 	if service, ok := strings.CutPrefix(target, servicePrefix); ok && (verb == "reload" || verb == "restart") {
 		return verb + " " + service
 	}
 
-	name, ok := strings.CutPrefix(target, commandPrefix)
-	switch command := resources[target]; {
-	case !ok || verb != "execute" || command == nil:
+	if verb != "execute" {
 		return ""
-	case isPlainCommand(command):
-		return "run " + command.Get("attributes").Get("run").Text()
 	}
 
-	return "run " + name
+	return runs[target]
+}
+
+// runActions returns the action with which "notify" runs each command, by the command's address. Many handlers can run
+// the same long command, so each command is examined only once.
+func runActions(resources map[string]*yamldoc.Node) map[string]string {
+	runs := map[string]string{}
+	for address, resource := range resources {
+		switch name, isCommand := strings.CutPrefix(address, commandPrefix); {
+		case !isCommand:
+		case isPlainCommand(resource):
+			runs[address] = "run " + resource.Get("attributes").Get("run").Text()
+		default:
+			runs[address] = "run " + name
+		}
+	}
+
+	return runs
 }
 
 // isPlainCommand reports whether an item of "resources" is a command as "notify" adds it.

@@ -71,23 +71,60 @@ func (o *Object) Clone() *Object { return &Object{slices.Clone(o.keys), maps.Clo
 
 // MarshalJSON encodes the object with its keys in order.
 func (o *Object) MarshalJSON() ([]byte, error) {
-	out := []byte{'{'}
-	for i, key := range o.keys {
-		if i > 0 {
-			out = append(out, ',')
-		}
+	var out bytes.Buffer
+	enc := json.NewEncoder(&out)
+	enc.SetEscapeHTML(false)
+	err := encode(&out, enc, o)
+	return out.Bytes(), err
+}
 
-		var field bytes.Buffer
-		enc := json.NewEncoder(&field)
-		enc.SetEscapeHTML(false)
-		if err := errors.Join(enc.Encode(key), field.WriteByte(':'), enc.Encode(o.values[key])); err != nil {
-			return nil, err
-		}
-
-		out = append(out, field.Bytes()...)
+// encode appends a value to out, to which enc writes too. It descends into lists and objects itself, because enc would
+// scan and copy their contents again at each level.
+func encode(out *bytes.Buffer, enc *json.Encoder, value any) error {
+	if list, _ := value.([]any); list != nil {
+		return encodeElements(out, enc, list)
 	}
 
-	return append(out, '}'), nil
+	if object, _ := value.(*Object); object != nil {
+		return encodeMembers(out, enc, object)
+	}
+
+	return enc.Encode(value)
+}
+
+func encodeElements(out *bytes.Buffer, enc *json.Encoder, list []any) error {
+	out.WriteByte('[')
+	for i, item := range list {
+		if i > 0 {
+			out.WriteByte(',')
+		}
+
+		if err := encode(out, enc, item); err != nil {
+			return err
+		}
+	}
+
+	return out.WriteByte(']')
+}
+
+func encodeMembers(out *bytes.Buffer, enc *json.Encoder, o *Object) error {
+	out.WriteByte('{')
+	for i, key := range o.keys {
+		if i > 0 {
+			out.WriteByte(',')
+		}
+
+		if err := enc.Encode(key); err != nil {
+			return err
+		}
+
+		out.WriteByte(':')
+		if err := encode(out, enc, o.values[key]); err != nil {
+			return err
+		}
+	}
+
+	return out.WriteByte('}')
 }
 
 // Decode decodes one JSON document into the value types listed at Object. It rejects duplicate keys, invalid UTF-8 and
@@ -185,4 +222,21 @@ func decodeElements(dec *jsontext.Decoder) (any, error) {
 
 	_, err := dec.ReadToken()
 	return list, err
+}
+
+// Count returns the number of values in a decoded document, including its lists and objects.
+func Count(value any) int {
+	count := 1
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			count += Count(item)
+		}
+	case *Object:
+		for _, item := range value.values {
+			count += Count(item)
+		}
+	}
+
+	return count
 }

@@ -72,10 +72,12 @@ func DecodeText(text []byte) (any, error) {
 	return v, err
 }
 
-// jsonNumber matches a JSON number.
-func jsonNumber() *regexp.Regexp {
-	return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
-}
+var (
+	// jsonNumber matches a JSON number.
+	jsonNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)
+	// plainNumber matches the numbers that templates print as they are written.
+	plainNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?$`)
+)
 
 // fromYAML converts a YAML node to one of the value types listed at Object, expanding aliases. nodesLeft is the number
 // of nodes that may still be visited, and depth is the node's nesting level. Both are limited, because aliases can make
@@ -191,9 +193,6 @@ func mergeFromYAML(object *Object, source *yaml.Node, left *int, depth int) erro
 	return nil
 }
 
-// plainNumber matches the numbers that templates print as they are written.
-func plainNumber() *regexp.Regexp { return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?$`) }
-
 // ScalarFromYAML converts a YAML scalar to a JSON value. A scalar with an unknown tag becomes a string.
 //
 // It rejects a number that templates would print differently from how it was written, such as the version 1.10 or the
@@ -211,9 +210,9 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 
 		return b, nil
 	case "!!int", "!!float":
-		isJSON := jsonNumber().MatchString(n.Value)
+		isJSON := jsonNumber.MatchString(n.Value)
 		switch {
-		case plainNumber().MatchString(n.Value), isJSON && n.Style&yaml.TaggedStyle != 0:
+		case plainNumber.MatchString(n.Value), isJSON && n.Style&yaml.TaggedStyle != 0:
 			return json.Number(n.Value), nil
 		case !isJSON && strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob"):
 			return n.Value, nil // keep 0644 as a string: JSON has no such number, and YAML parsers disagree on it
@@ -229,7 +228,7 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 // NumberToYAML returns a JSON number as ScalarFromYAML accepts it.
 func NumberToYAML(number json.Number) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: number.String()}
-	if !plainNumber().MatchString(n.Value) {
+	if !plainNumber.MatchString(n.Value) {
 		n.Tag = "!!float"
 		n.Style = yaml.TaggedStyle
 	}

@@ -26,6 +26,15 @@ const (
 	maxMistakes     = 20
 )
 
+// Limits of the parser's work.
+const (
+	maxSearchedBytes = 256 << 10  // the largest file in which syntaxError searches for the exact line
+	maxCommentVisits = 10_000_000 // see checkParsingCost
+)
+
+// tagDirective matches %TAG after anything that YAML takes for the start of a line.
+var tagDirective = regexp.MustCompile(`(?:^|[\n\r\x{85}\x{2028}\x{2029}\x{feff}])%TAG`)
+
 // Mistakes collects the errors in one or more files, so that the user sees several at a time. The zero value is ready
 // to use.
 type Mistakes struct {
@@ -36,7 +45,8 @@ type Mistakes struct {
 
 	messages []string
 	count    int
-	nodes    int // read so far
+	nodes    int  // read so far
+	isFull   bool // a limit was exceeded, so nothing more is read
 }
 
 // Add records a mistake at the position of n.
@@ -66,6 +76,11 @@ func (m *Mistakes) Err() error {
 // Parse returns the document of a file. After a syntax error it is null.
 func (m *Mistakes) Parse(file string, text []byte) *Node {
 	empty := &Node{File: file, Line: 1, Kind: "null"}
+	if line, problem := checkParsingCost(text); problem != "" {
+		m.Add(&Node{File: file, Line: line}, "%s", problem)
+		return empty
+	}
+
 	docs, err := decodeYAML(text)
 	switch {
 	case err != nil:
@@ -80,6 +95,35 @@ func (m *Mistakes) Parse(file string, text []byte) *Node {
 	}
 
 	return empty
+}
+
+// checkParsingCost returns a line and a problem if the parser's work could be out of proportion to the size of text.
+// The other limits can't prevent that, because they apply after parsing.
+func checkParsingCost(text []byte) (line int, problem string) {
+	lineAt := func(offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }
+
+	// The parser copies the prefix of such a directive into each tag that uses it.
+	if found := tagDirective.FindIndex(text); found != nil {
+		return lineAt(found[1]), "the directive %TAG is not supported: remove it"
+	}
+
+	// At the end of each block, the parser looks at the preceding comments again. Each level of blocks needs one more of
+	// these characters in a row.
+	comments := bytes.Count(text, []byte("#"))
+	depth := 0
+	for i, c := range text {
+		if !strings.ContainsRune(" \t-?:", rune(c)) {
+			depth = 0
+			continue
+		}
+
+		depth++
+		if depth*comments > maxCommentVisits {
+			return lineAt(i), "the YAML is too deep for so many comments: use less indentation, or fewer comments"
+		}
+	}
+
+	return 0, ""
 }
 
 // decodeYAML returns the nonempty YAML documents in text.
@@ -110,6 +154,10 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 		from, _ = strconv.Atoi(found[1]) // it has only digits
 	}
 
+	if len(text) > maxSearchedBytes {
+		return from, problem
+	}
+
 	lines := bytes.SplitAfter(text, []byte("\n"))
 	from = min(from, len(lines))
 	return from + sort.Search(len(lines)-from, func(i int) bool {
@@ -122,11 +170,7 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 // so the number of nodes and the depth are limited. Problems are recorded in m, and the result is never nil.
 func (m *Mistakes) convert(file string, source *yaml.Node, depth int) *Node {
 	n := &Node{File: file, Line: source.Line, Kind: "null"}
-	maxNodes := cmp.Or(m.MaxNodes, defaultMaxNodes)
-	m.nodes += 1 + len(source.Value)/bytesPerNode
-	if m.nodes > maxNodes || depth > maxDepth {
-		m.nodes = maxNodes // ends all further work
-		m.Add(n, "the YAML is too large, or too deep: use fewer aliases")
+	if !m.reserve(n, 1+(len(source.Value)+len(source.Tag))/bytesPerNode, depth) {
 		return n
 	}
 
@@ -139,6 +183,10 @@ func (m *Mistakes) convert(file string, source *yaml.Node, depth int) *Node {
 	case yaml.SequenceNode:
 		n.Kind = "array"
 		for _, item := range source.Content {
+			if m.isFull {
+				break
+			}
+
 			n.Items = append(n.Items, m.convert(file, item, depth+1))
 		}
 	case yaml.MappingNode:
@@ -158,6 +206,18 @@ func (m *Mistakes) convert(file string, source *yaml.Node, depth int) *Node {
 	return n
 }
 
+// reserve counts nodes toward the limits, and reports whether they fit. Otherwise it records a mistake at n, and sets
+// isFull. Every loop must then stop, because an alias to an enclosing value repeats that value at each level.
+func (m *Mistakes) reserve(n *Node, nodes, depth int) bool {
+	m.nodes += nodes
+	if !m.isFull && (m.nodes > cmp.Or(m.MaxNodes, defaultMaxNodes) || depth > maxDepth) {
+		m.isFull = true
+		m.Add(n, "the YAML is too large, or too deep: use fewer aliases")
+	}
+
+	return !m.isFull
+}
+
 // convertFields fills n with the keys of the YAML mapping y, and reports duplicate keys. It resolves merge keys ("<<")
 // last, so that explicit keys take precedence wherever they appear.
 func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
@@ -166,7 +226,10 @@ func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
 	var merged []*Node
 	for pair := range slices.Chunk(y.Content, 2) {
 		key := pair[0]
-		m.nodes += len(key.Value) / bytesPerNode
+		if !m.reserve(n, (len(key.Value)+len(key.Tag))/bytesPerNode, depth) {
+			return
+		}
+
 		value := m.convert(n.File, pair[1], depth+1)
 
 		// Errors point to the key, because a nested value starts on a later line.
@@ -179,13 +242,17 @@ func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
 		case key.Kind != yaml.ScalarNode:
 			m.Add(value, "a key must be a string: quote a value that begins with {")
 		case first != nil:
-			m.Add(value, "the key %q is already in line %d: keep one", key.Value, first.Line)
+			m.Add(value, "the key %.200q is already in line %d: keep one", key.Value, first.Line)
 		default:
 			n.Set(key.Value, value)
 		}
 	}
 
 	for _, from := range merged { // "<<" adds the keys that are missing
+		if !m.reserve(from, len(from.Keys), depth) {
+			return
+		}
+
 		if from.Kind != "object" {
 			m.Add(from, "<< must refer to an object")
 		}

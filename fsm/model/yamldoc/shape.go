@@ -86,13 +86,14 @@ func (m *Mistakes) Check(n *Node, s *Shape, place string) {
 }
 
 func (m *Mistakes) checkParts(n *Node, s *Shape, place string) {
+	// The path is built for every value below n, so neither it nor a key may be copied in full.
+	place = place[:min(len(place), 400)]
 	item := cmp.Or(s.Item, &Shape{})
 	for i, child := range n.Items {
 		m.Check(child, item, place+"["+strconv.Itoa(i)+"]")
 	}
 
 	for _, key := range n.Keys {
-		// The path is built for every value below the key, so a long key must not be copied in full.
 		inner := strings.TrimPrefix(place+"."+key[:min(len(key), 80)], ".")
 		switch {
 		case s.Fields == nil:
