@@ -356,6 +356,22 @@ func TestStepFindsItsHostInTheEnvironmentOfTheRun(t *testing.T) {
 	})
 }
 
+// Otherwise, whoever may create a host in one of the run's environments could take the step over.
+func TestStepNeedsTheEnvironmentOfAHostOutsideOfTheRun(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	w.play([]exchange{
+		{"POST", inAcme + "/environments/", `{"name": "Edge"}`, 201, ""},
+		{"POST", inAcme + "/environments/Edge/hosts/", `{"name": "lb"}`, 201, ""},
+		{"POST", workflows, `{"name": "w", "hosts": "name:h00", "steps": [{"run": "drain", "host": "lb"}]}`, 201, ""},
+		{"PUT", workflows + "w/_run", "", 403, "write it as ENVIRONMENT/HOST"},
+
+		// The host is found now, and only lacks a machine.
+		{"PUT", workflows + "w", `{"steps": [{"run": "drain", "host": "Edge/lb"}]}`, 200, ""},
+		{"PUT", workflows + "w/_run", "", 400, "host Edge/lb: "},
+	})
+}
+
 func TestPowerStepsNeedNoAgentAndWaitForTheDriver(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1, withMachines)

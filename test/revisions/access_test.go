@@ -277,3 +277,24 @@ func TestHostListOmitsNamesThatAMachineCannotHave(t *testing.T) {
 	s.do(request{"PUT", s.p2.path(), object{"name": "p2;touch X;echo"}})
 	s.expectFile("lb", "L1 p1 p3", balancer)
 }
+
+func TestRunThatNeverEndsInOneEnvironmentDoesNotBlockTheWorkflowInAnother(t *testing.T) {
+	s := newShop(t)
+	s.write("POST", org+"/workflows/", object{"name": "fix", "hosts": "env:Prod", "steps": []string{"reapply"}})
+	s.join("dana", model.GroupOperators, staging)
+
+	restore := s.as("dana")
+	s.write("PUT", s.s1.path()+"/workflows/fix/_run", nil)
+	restore()
+
+	// Dana's machine never reports a result.
+	s.lead()
+	id := s.write("PUT", org+"/workflows/fix/_run", nil)
+	for _, m := range []*machine{s.p1, s.p2, s.p3} {
+		s.lead()
+		s.work(m)
+	}
+
+	s.lead()
+	s.expectState(id, model.RolloutSucceeded)
+}

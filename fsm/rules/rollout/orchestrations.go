@@ -233,7 +233,8 @@ func (w World) resolve(
 			if h == nil || !w.mayExecute(r, author, h) {
 				return nil, model.Errorf(model.Forbidden,
 					"step %d of workflow %q: there is no host %s on which %s may run commands, "+
-						"or several environments have one: check the name, and write it as ENVIRONMENT/HOST",
+						"or several environments have one: check the name, and write it as ENVIRONMENT/HOST "+
+						"unless it is in the environment of the run",
 					i+1, o.Name, row.Host, author.Name)
 			}
 
@@ -246,25 +247,19 @@ func (w World) resolve(
 	return all, ValidateOperations(r, o)
 }
 
-// hostNamed returns the host ENVIRONMENT/HOST, or nil. Without an environment, it prefers the environments of the run's
-// hosts, so that one workflow can serve several environments that each have their own load balancer. It returns nil if
-// that leaves several hosts.
+// hostNamed returns the host ENVIRONMENT/HOST, or nil. A name without an environment must match exactly one host in the
+// environments of the run's hosts, so that one workflow can serve several environments that each have their own load
+// balancer. It never refers to another environment, because a namesake elsewhere could then take over or block the
+// step.
 func hostNamed(r state.Reader, orgID, name string, runHosts []*model.HostRow) *model.HostRow {
-	var matches, nearby []*model.HostRow
+	var matches []*model.HostRow
 	for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
-		host, err := lookup.HostByName(r, orgID, env.ID, strings.TrimPrefix(name, env.Name+"/"))
-		if err != nil {
-			continue
+		hostName, isNamed := strings.CutPrefix(name, env.Name+"/")
+		host, err := lookup.HostByName(r, orgID, env.ID, hostName)
+		isInEnvironment := func(h *model.HostRow) bool { return h.EnvID() == env.ID }
+		if err == nil && (isNamed || slices.ContainsFunc(runHosts, isInEnvironment)) {
+			matches = append(matches, host)
 		}
-
-		matches = append(matches, host)
-		if slices.ContainsFunc(runHosts, func(h *model.HostRow) bool { return h.EnvID() == env.ID }) {
-			nearby = append(nearby, host)
-		}
-	}
-
-	if len(nearby) > 0 {
-		matches = nearby
 	}
 
 	if len(matches) != 1 {

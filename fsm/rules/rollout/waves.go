@@ -235,7 +235,7 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 		rows = rows[:1]
 	}
 
-	if len(rows) == 0 || s.hasBusySibling(r) {
+	if len(rows) == 0 || s.hasBusySibling(r, rows) {
 		return step{}
 	}
 
@@ -244,12 +244,24 @@ func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
 	return w.startHosts(r, s, &ro, rows)
 }
 
-// hasBusySibling reports whether another run of the same orchestration has hosts working on a wave. Such runs take
-// turns, so that their batch sizes do not add up.
-func (s status) hasBusySibling(r state.Reader) bool {
-	return s.Orchestration != nil && slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
+// hasBusySibling reports whether another run of the same orchestration has hosts working on a wave, in an environment
+// of the next wave's hosts. Such runs take turns, so that their batch sizes do not add up. Other environments don't
+// count, or a run that never ends in Dev would block the runs in Prod.
+func (s status) hasBusySibling(r state.Reader, wave []*model.RolloutHostRow) bool {
+	if s.Orchestration == nil {
+		return false
+	}
+
+	environments := map[string]bool{}
+	for _, row := range wave {
+		environments[row.EnvID] = true
+	}
+
+	isInTheWay := func(row *model.RolloutHostRow) bool { return environments[row.EnvID] }
+	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
 		func(ro *model.RolloutRow) bool {
-			return ro.ID != s.ID && ro.Wave > 0 && sameOrchestration(s.RolloutRow, ro) && load(r, ro).has(model.RolloutRunning)
+			isSibling := ro.ID != s.ID && ro.Wave > 0 && sameOrchestration(s.RolloutRow, ro)
+			return isSibling && slices.ContainsFunc(load(r, ro).in(model.RolloutRunning), isInTheWay)
 		})
 }
 
