@@ -310,3 +310,34 @@ func TestMessagesWaitWhileOrganizationIsSuspended(t *testing.T) {
 		t.Errorf("the suspension counted as failures: %+v", h.Failing)
 	}
 }
+
+func TestNoticeForAllPossibleChannelsFitsIntoOneCommit(t *testing.T) {
+	w := rulestest.New(t)
+	create := func(i int) rulestest.Write {
+		return func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.NotificationChannels().Create(tx, w.Org, w.Org, model.NotificationChannel{
+				Name:            fmt.Sprint("chat", i),
+				Channel:         "url",
+				Value:           `{"webHookUrl": "https://chat.example.org"}`,
+				NotifiableViews: []model.NotifiableView{{ActionType: model.NoticeError, Active: true}},
+			}, true))
+		}
+	}
+
+	const channels = 50
+	for i := range channels {
+		w.Do(create(i))
+	}
+
+	w.Refused(model.Conflict, "which is the maximum", create(channels))
+	w.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.NotificationChannels().Update(tx, w.Org, w.Org, "chat0", []byte(`{}`), true))
+	})
+
+	// JSON needs six bytes for each of these characters.
+	text := strings.Repeat("<", 1000)
+	w.Do(func(tx *state.Tx) error { return notify.Organization(tx, model.NoticeError, w.Org, text[:200], text) })
+	if got := len(state.Keys[model.Delivery](w.DB.Local(), model.AllDeliveries)); got != channels {
+		t.Errorf("%d notices are waiting, want %d", got, channels)
+	}
+}

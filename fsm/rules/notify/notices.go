@@ -2,6 +2,7 @@ package notify
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -11,6 +12,10 @@ import (
 const (
 	noticeDelay = 3 * time.Second // how long a notice waits for others, to be sent together
 	noticeText  = 500             // bytes per notice
+
+	// maxChannels limits an organization's channels. A notice is queued for each of them in the commit that causes it,
+	// which must not become too large.
+	maxChannels = 50
 )
 
 // Organization queues a notice for each of an organization's notification channels that subscribes to the action type.
@@ -64,8 +69,15 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 	return state.Put(tx, &d)
 }
 
-// PrepareChannel clears the failures of a channel that was created or updated.
+// PrepareChannel clears the failures of a channel that was created or updated. It returns a Conflict error if the
+// organization can't have another channel.
 func PrepareChannel(tx *state.Tx, n *model.NotificationRow) error {
+	channels := state.Keys[model.NotificationRow](tx, model.ObjectsOf(n.OrgID))
+	if len(channels) >= maxChannels && !slices.Contains(channels, n.ID) {
+		return model.Errorf(model.Conflict,
+			"the organization already has %d notifications, which is the maximum: delete or combine some", len(channels))
+	}
+
 	state.Delete[model.WebhookHealth](tx, n.ID)
 	return nil
 }
