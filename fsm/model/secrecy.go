@@ -30,6 +30,12 @@ func ParseSecrecy(schema json.RawMessage) *Secrecy {
 		return nil
 	}
 
+	// Planning asks about each secret many times, and nearly all secrets have one of these schemas.
+	switch string(schema) {
+	case `{"secret":true}`, `{"secret":true,"type":"string"}`, `{"type":"string","secret":true}`:
+		return &Secrecy{all: true}
+	}
+
 	var doc any
 	if json.Unmarshal(schema, &doc) != nil {
 		return nil

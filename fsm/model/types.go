@@ -29,10 +29,14 @@ type Type struct {
 
 // TypeNamed returns the type with a name, which may also be the workflow type.
 func TypeNamed(name string) (t Type, ok bool) {
-	for _, t := range append(Types(), WorkflowType()) {
+	for _, t := range Types() {
 		if t.Name == name {
 			return t, true
 		}
+	}
+
+	if workflow := WorkflowType(); workflow.Name == name {
+		return workflow, true
 	}
 
 	return Type{}, false

@@ -178,8 +178,9 @@ func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChai
 
 // resolve returns the effective settings, by key.
 func (c Chain) resolve(r state.Reader) []Effective {
-	var out []Effective
-	for _, key := range c.keys(r) {
+	keys := c.keys(r)
+	out := slices.Grow([]Effective(nil), len(keys))
+	for _, key := range keys {
 		if e, ok := resolveKey(r, c, key, nil); ok {
 			out = append(out, e)
 		}
