@@ -28,7 +28,7 @@ export default defineConfig({
     attrs: { disable: true }, // GitHub shows braces as they are
     languageAlias: { haproxy: "ini" },
     config(markdown) {
-      markdown.use(rewriteLinks).use(protectInlineCode).use(drawDiagrams);
+      markdown.use(rewriteLinks).use(adaptInlineCode).use(drawDiagrams);
     },
   },
 
@@ -70,11 +70,13 @@ function rewriteLinks(markdown) {
   };
 }
 
-/** Keeps Vue from evaluating {{ }} in inline code. */
-function protectInlineCode(markdown) {
+/** Keeps Vue from evaluating {{ }} in inline code, and marks code that is too long to stay on one line. */
+function adaptInlineCode(markdown) {
   const render = markdown.renderer.rules.code_inline;
   markdown.renderer.rules.code_inline = (tokens, index, ...rest) => {
-    tokens[index].attrSet("v-pre", "");
+    const code = tokens[index];
+    code.attrSet("v-pre", "");
+    if (/\S{30}/.test(code.content)) code.attrSet("class", "long");
     return render(tokens, index, ...rest);
   };
 }
