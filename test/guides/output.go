@@ -10,7 +10,7 @@ import (
 const (
 	idPattern = `[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-Za-z]{20,}|[0-9a-fA-F]{12,}`
 
-	datePattern     = `(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?\d{4}-\d\d-\d\d(?:T[\d:.]+Z)?`
+	datePattern     = `(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?\d{4}-\d\d-\d\d(?:T[\d:.]+(?:Z|\+0000))?`
 	timePattern     = `\d\d:\d\d(?::\d\d)?`
 	addressPattern  = `\d+\.\d+\.\d+\.\d+`
 	durationPattern = `(?:[\d.]+(?:ms|[smhd]))+|\d+ (?:second|minute|hour|day)s?`
