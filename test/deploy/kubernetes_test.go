@@ -67,6 +67,9 @@ func (s *kubeSite) install() {
 
 	s.signIn()
 	s.documented("{.data.admin-password}")
+	s.sh("openssl rand -hex 16 >passphrase")
+	s.documented("key export")
+	s.sh("grep 'BEGIN AGE ENCRYPTED FILE' muster.keys")
 	s.enroll("hub", "amqps://"+s.serviceIP("muster-bus")+":5671")
 	s.check(3)
 }

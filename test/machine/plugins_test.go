@@ -22,6 +22,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	for _, b := range pages.Written(t, "../..") {
 		switch {
 		case b.Page != "docs/integrations/plugins.md":
+		case strings.HasPrefix(b.Text, "muster platform "): // test/demoprovision runs the driver
 		case b.Kind == "text":
 			r.contains(printed, strings.TrimSpace(b.Text))
 		case strings.Contains(b.Text, "\nmuster "):
