@@ -59,7 +59,9 @@ func hostError(h model.RolloutHost) string {
 func effectText(task string) string {
 	// The task has changed something, so its condition was true.
 	task, _, _ = strings.Cut(task, ", if ")
-	task = strings.TrimSuffix(strings.TrimSuffix(task, " if it runs"), " if needed")
+	for _, condition := range []string{" if it runs", " if needed", " unless it ran before"} {
+		task = strings.TrimSuffix(task, condition)
+	}
 
 	for _, phrase := range [][2]string{
 		{"Update file ", "updated "},
