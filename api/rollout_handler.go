@@ -468,7 +468,7 @@ func restoreResponse(ctx context.Context, c *call) (spec.Restored, error) {
 	view, err := c.srv.cfg.Store.View(ctx)
 	if err != nil {
 		return out, model.Errorf(model.Unknown,
-			"the snapshot was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
+			"the backup was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
 	}
 
 	for _, ro := range rollout.ListOpen(view) {

@@ -66,7 +66,7 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 		return nil, err
 	}
 
-	w := &streamWriter{c: c, name: "muster.snapshot"}
+	w := &streamWriter{c: c, name: "muster.backup"}
 	if err := s.Save(context.WithoutCancel(c.req.Context()), w); err != nil {
 		if w.started {
 			c.srv.cfg.Log.Warn("sending a snapshot failed partway", "id", c.id, "error", err)

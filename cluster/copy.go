@@ -50,7 +50,7 @@ func (n *Node) checkNotOriginal(backup *state.View) error {
 		return nil
 	}
 
-	return model.Errorf(model.Conflict, "the snapshot is from this cluster, which can't become a copy of itself: "+
+	return model.Errorf(model.Conflict, "the backup is from this cluster, which can't become a copy of itself: "+
 		"restore it into a new cluster on spare nodes; nothing was changed")
 }
 

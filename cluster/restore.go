@@ -131,7 +131,7 @@ func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest)
 		BufferBytes: n.cfg.Timing.BufferBytes,
 	})
 	if err != nil {
-		return fmt.Errorf("creating a state for the snapshot: %w", err)
+		return fmt.Errorf("creating a state for the backup: %w", err)
 	}
 
 	closeBackup := func() { _ = backup.Close() } // the next start deletes what is left
@@ -155,7 +155,7 @@ func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest)
 			return &model.Error{
 				Code: model.Conflict,
 				Err:  err,
-				Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name +
+				Messages: []string{"the backup does not fit on the disk of " + n.cfg.Name +
 					": each node needs free space of twice its size; nothing was changed"},
 			}
 		}
@@ -165,20 +165,20 @@ func (n *Node) restore(ctx context.Context, r io.Reader, request restoreRequest)
 			return &model.Error{
 				Code:     model.Unavailable,
 				Err:      err,
-				Messages: []string{"the snapshot was not received completely; nothing was changed"},
+				Messages: []string{"the backup was not received completely; nothing was changed"},
 			}
 		}
 
 		var newer *state.SchemaError
 		if errors.As(err, &newer) {
-			return model.Errorf(model.Invalid, "the snapshot cannot be read by this version, and nothing was changed: %v", err)
+			return model.Errorf(model.Invalid, "the backup cannot be read by this version, and nothing was changed: %v", err)
 		}
 
-		return model.Errorf(model.Invalid, "the snapshot is damaged, and nothing was changed: %v", err)
+		return model.Errorf(model.Invalid, "the backup is damaged, and nothing was changed: %v", err)
 	}
 
 	if backup.Epoch() == 0 {
-		return model.Errorf(model.Invalid, "the snapshot is from a cluster that was not initialized; nothing was changed")
+		return model.Errorf(model.Invalid, "the backup is from a cluster that was not initialized; nothing was changed")
 	}
 
 	if err := n.checkBackup(backup.View(), request); err != nil {
@@ -420,7 +420,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		Size:    int64(size),
 	}
 
-	n.log.Warn("the cluster's state is being replaced by a snapshot", "epoch", epoch,
+	n.log.Warn("the cluster's state is being replaced by a backup", "epoch", epoch,
 		"backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
@@ -431,7 +431,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	// A failure is harmless as long as the new snapshot hasn't reached the disk.
 	switch stored, _ := n.disk.Snapshots.Newest(); {
 	case err == nil:
-		n.log.Warn("the cluster's state was replaced by a snapshot", "epoch", epoch)
+		n.log.Warn("the cluster's state was replaced by a backup", "epoch", epoch)
 		return nil
 	case grewErr != nil:
 		return grewErr
@@ -496,18 +496,18 @@ func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 		hint := "pass --key-file with the file that `muster cluster key export` wrote there"
 		if given != nil {
 			hint = "the key file has " + strings.Join(given.IDs(), ", ") +
-				" only: pass the key file of the cluster that the snapshot was taken from"
+				" only: pass the key file of the cluster that the backup was taken from"
 		}
 
 		return model.Errorf(model.Conflict,
-			"the snapshot is encrypted with the cluster key %s, which this cluster does not have: %s; nothing was changed",
+			"the backup is encrypted with the cluster key %s, which this cluster does not have: %s; nothing was changed",
 			strings.Join(missing, ", "), hint)
 	}
 
 	// Having the right key IDs doesn't prove that the data keys are intact, so decrypt each one.
 	if err := TryKeys(dataKeys, available); err != nil {
 		if errors.Is(err, seal.ErrAuth) || errors.Is(err, seal.ErrForm) {
-			return model.Errorf(model.Invalid, "the snapshot is damaged, and nothing was changed: %v", err)
+			return model.Errorf(model.Invalid, "the backup is damaged, and nothing was changed: %v", err)
 		}
 
 		return err

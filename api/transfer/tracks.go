@@ -63,7 +63,7 @@ func trackDifferences(r state.Reader, orgID string) (all []*trackDifference, err
 			own, _ := state.GetRow(d.released, name.Table, name.Key)
 			if sharedName(shared) != sharedName(own) && shared != nil && own != nil {
 				return nil, model.Errorf(model.Conflict, "cannot export while %s %q is still named %q in %s, because an "+
-					"import would make them two objects: run muster promote %s first, or save a snapshot instead",
+					"import would make them two objects: run muster promote %s first, or save a backup instead",
 					name.Table, sharedName(shared), sharedName(own), d.environment, model.ShellWord(d.environment))
 			}
 

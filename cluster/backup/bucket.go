@@ -219,7 +219,7 @@ func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) error {
 	}
 
 	if err != nil {
-		return errors.New("write the snapshot: " + err.Error())
+		return errors.New("write the backup: " + err.Error())
 	}
 
 	return nil

@@ -13,14 +13,14 @@ import (
 // shows the latest.
 func TestScheduledSnapshots(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, "n1", "--snapshot-every", "100ms", "--snapshot-keep", "3")
-	dir := filepath.Join(n.data, "snapshots")
+	n := newNode(t, "n1", "--local-backup-every", "100ms", "--local-backup-keep", "3")
+	dir := filepath.Join(n.data, "backups")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 
-	old := filepath.Join(dir, "muster-n1-20200101T000000.000Z.snapshot")
-	other := filepath.Join(dir, "muster-n2-20200101T000000.000Z.snapshot")
+	old := filepath.Join(dir, "muster-n1-20200101T000000.000Z.backup")
+	other := filepath.Join(dir, "muster-n2-20200101T000000.000Z.backup")
 	left := filepath.Join(dir, ".muster-n1-new-123")
 	others := filepath.Join(dir, ".muster-n1-new-new-123")
 	for _, path := range []string{old, other, left, others} {
@@ -71,7 +71,7 @@ func TestScheduledSnapshots(t *testing.T) {
 	}
 
 	files := mine()
-	if len(files) != 4 || !strings.HasSuffix(files[0], ".snapshot") { // the file of the day, and three checkpoints
+	if len(files) != 4 || !strings.HasSuffix(files[0], ".backup") { // the file of the day, and three checkpoints
 		t.Errorf("%d snapshots are kept: %v", len(files), files)
 	}
 

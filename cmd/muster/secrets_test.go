@@ -158,7 +158,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		}
 
 		text, err := os.ReadFile(path)
-		if d.Name() == "state.bin" || strings.HasSuffix(path, ".snapshot") {
+		if d.Name() == "state.bin" || strings.HasSuffix(path, ".backup") {
 			before += rowsOf(t, path, check)
 		} else if d.Name() == "rows" {
 			before += rowsOf(t, filepath.Dir(path), check)

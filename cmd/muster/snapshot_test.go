@@ -72,7 +72,7 @@ func TestSnapshotCommands(t *testing.T) {
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
 	if _, errs, code := muster(t, "backup", "verify", bad); code != exitFailed ||
-		!strings.Contains(errs, "the snapshot is damaged ") {
+		!strings.Contains(errs, "the backup is damaged ") {
 		t.Errorf("verify of a damaged one: status %d, %s", code, errs)
 	}
 

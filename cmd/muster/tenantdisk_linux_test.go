@@ -37,7 +37,7 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 	}
 
 	data := filepath.Join(disk, "data")
-	n := newNode(t, "n1", "--data", data, "--raft-snapshot-mib", "16", "--snapshot-every", "10s")
+	n := newNode(t, "n1", "--data", data, "--raft-snapshot-mib", "16", "--local-backup-every", "10s")
 	n.data = data
 	n.start().waitLogin(n.passwordFile())
 	var warnings []string
@@ -86,7 +86,7 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 
 	must(t, upload("modest", "small", 10<<10))
 	full := usedMiB()
-	checkpoints := filepath.Join(data, "snapshots", "*.checkpoint")
+	checkpoints := filepath.Join(data, "backups", "*.checkpoint")
 	before, _ := filepath.Glob(checkpoints)
 	poll.Until(t, "a checkpoint with the files", func() bool {
 		now, _ := filepath.Glob(checkpoints)

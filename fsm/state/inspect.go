@@ -85,7 +85,7 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 			l.records, l.info.Rows, l.last.table, l.last.key, bytesRead, c.Bytes)
 	}
 
-	return c, fmt.Errorf("the snapshot is damaged %s: %w", where, err)
+	return c, fmt.Errorf("the backup is damaged %s: %w", where, err)
 }
 
 // counter counts the bytes that are written to it.

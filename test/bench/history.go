@@ -94,7 +94,7 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 		Bin:   r.bin,
 		Dir:   r.dir,
 		Nodes: 1,
-		Args:  []string{"--pprof", l.pprof, "--snapshot-every", "0"},
+		Args:  []string{"--pprof", l.pprof, "--local-backup-every", "0"},
 	}); err != nil {
 		return err
 	}

@@ -76,7 +76,7 @@ func (r *run) withPair(
 			Bin:   r.bin,
 			Dir:   filepath.Join(r.dir, fmt.Sprint(2*pair+i)),
 			Admin: i == 1,
-			Args:  []string{"--raft-store", r.store, "--snapshot-every", "0"},
+			Args:  []string{"--raft-store", r.store, "--local-backup-every", "0"},
 		}
 
 		if both[i], err = startMusterWith(ctx, cfg); err != nil {

@@ -117,7 +117,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 // checkWaitReason checks that the client reports a host whose agent has not reported since a restore.
 func (r *rig) checkWaitReason(host string) {
 	r.t.Helper()
-	const why = "the agent has not reported yet what it did since the snapshot"
+	const why = "the agent has not reported yet what it did since the backup"
 	if out := r.muster("cluster", "status", "-o", "json"); !strings.Contains(out, `"agentsUnheard": 1`) {
 		r.t.Errorf("the status does not count the agent:\n%s", out)
 	}

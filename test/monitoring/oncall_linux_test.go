@@ -38,7 +38,7 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 		Dir:             dir,
 		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
 		BusPasswordFile: rabbittest.PasswordFile(t),
-		Args:            []string{"--snapshot-every", "2s", "--snapshot-keep", "2", "--webhook-allow", "127.0.0.1"},
+		Args:            []string{"--local-backup-every", "2s", "--local-backup-keep", "2", "--webhook-allow", "127.0.0.1"},
 	})
 
 	p := r.startPrometheus("prometheus.yml", "alerts.yml",
@@ -147,7 +147,7 @@ func instance(n *site.Node) string { return fmt.Sprintf("instance=%q", n.Admin) 
 
 // failBackups puts a file in the place of a node's directory of snapshots.
 func (p prometheus) failBackups(n *site.Node) {
-	dir := filepath.Join(n.Dir, "data", "snapshots")
+	dir := filepath.Join(n.Dir, "data", "backups")
 	p.noticed("MusterBackupFails", instance(n), func() {
 		p.wait("a file in the place of the directory", func() (bool, error) { // the node may create it again in between
 			_ = os.RemoveAll(dir)

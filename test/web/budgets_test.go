@@ -57,7 +57,7 @@ func BenchmarkBudgets(b *testing.B) {
 // startAgedFleet starts the node that make bench-scale ONLY=large KEEP=1 has left in dir. The benchmark adds hosts, so
 // it serves once.
 func startAgedFleet(t testing.TB, dir string) *Server {
-	s, _ := lab.Site(t, site.Config{Nodes: 1, Dir: dir, Args: []string{"--snapshot-every", "0"}})
+	s, _ := lab.Site(t, site.Config{Nodes: 1, Dir: dir, Args: []string{"--local-backup-every", "0"}})
 	s.Org = "fleet"
 	s.Do("POST", "{O}/environments/", `{"name": "Production"}`)
 	return s

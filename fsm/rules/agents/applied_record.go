@@ -218,7 +218,7 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
 		tasks := plan.AppliedTasks(tx, a)
 		for i := range tasks {
-			tasks[i].Fail = "the machine got changes that the restored snapshot lacks"
+			tasks[i].Fail = "the machine got changes that the restored backup lacks"
 		}
 
 		a.Compare = true

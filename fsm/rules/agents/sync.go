@@ -99,7 +99,7 @@ func BlockedReason(r state.Reader, hostID string) string {
 		return ""
 	}
 
-	const since = "the cluster was restored, and the agent has not reported yet what it did since the snapshot"
+	const since = "the cluster was restored, and the agent has not reported yet what it did since the backup"
 	if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
 		return since + ": waiting for its report"
 	}

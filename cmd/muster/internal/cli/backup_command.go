@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -33,7 +34,7 @@ func backupCommand() command {
 		short:  "Save, verify and restore backups of the whole cluster",
 		long: `Save, verify and restore backups of the whole cluster.
 
-A backup is a consistent snapshot of all data, including organizations, hosts, settings, users and
+A backup is a consistent copy of all data, including organizations, hosts, settings, users and
 history. Settings and secrets are encrypted with the cluster key, which is never part of a backup.
 Store a copy of that key separately: see muster cluster key export. Names and password hashes are
 not encrypted, so protect a backup as you would a password.
@@ -42,10 +43,10 @@ You must be a cluster administrator to save or restore a backup. The commands ve
 work without a server. Backups in S3 are encrypted as a whole, so you need --key-file to verify or
 restore them.
 
-To verify or restore one of a node's own snapshots, specify its directory in DATA/snapshots or
-DATA/cluster/raft/snapshots as FILE.`,
-		example: "  muster backup save muster.snapshot\n  muster backup verify muster.snapshot\n" +
-			"  muster backup restore muster.snapshot",
+Each node also saves local backups in DATA/backups. To verify or restore one, specify its file or
+directory as FILE. That also works for the directories in DATA/cluster/raft/snapshots.`,
+		example: "  muster backup save muster.backup\n  muster backup verify muster.backup\n" +
+			"  muster backup restore muster.backup",
 		sub: []command{
 			{
 				use:   "save FILE",
@@ -115,7 +116,7 @@ func saveSnapshot(s *session) error {
 		}
 
 		if sum, err = summarize(f.Name(), nil); err != nil {
-			return fmt.Errorf("the snapshot is incomplete, and was deleted: %w", err)
+			return fmt.Errorf("the backup is incomplete, and was deleted: %w", err)
 		}
 
 		return nil
@@ -187,7 +188,7 @@ func restoreSnapshot(s *session) error {
 		return err
 	}
 
-	s.note("the snapshot was restored; users and passwords now come from the snapshot")
+	s.note("the backup was restored; users and passwords now come from the backup")
 	if s.on("as-copy") {
 		s.note("this cluster is now a copy: it contacts no agents or other systems, and runs no scheduled workflows")
 	} else if keyring != nil && !keyring.Has(status.Key.ID) {
@@ -223,8 +224,8 @@ func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		r, err := cluster.OpenSnapshotDir(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, usagef("%s is not a snapshot: specify a file that muster backup save wrote, "+
-				"or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
+			return nil, usagef("%s is not a backup: specify a file that muster backup save wrote, "+
+				"or one of the entries of DATA/backups or DATA/cluster/raft/snapshots", path)
 		}
 
 		return r, err
@@ -232,7 +233,7 @@ func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, usageError(fmt.Errorf("reading the snapshot: %w", err))
+		return nil, usageError(fmt.Errorf("reading the backup: %w", err))
 	}
 
 	r, err := decryptBackup(f, keys)
@@ -319,13 +320,9 @@ func verifySnapshot(s *session) error {
 }
 
 func (s *session) printSummary(sum *summary, tables bool) error {
-	doc, err := json.Marshal(sum)
-	if err != nil {
-		return fmt.Errorf("printing: %w", err)
-	}
-
-	err = s.printOne(doc, columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
-		"SCHEMA", "schema", "BYTES", "bytes", "ROWS", "rows", "KEYS", "keys", "SHA256", "sha256"))
+	err := s.printOne(model.ToJSON(sum),
+		columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
+			"SCHEMA", "schema", "BYTES", "bytes", "ROWS", "rows", "KEYS", "keys", "SHA256", "sha256"))
 	if err != nil || !tables || !s.tabular() {
 		return err
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -100,12 +99,7 @@ func listBackups(s *session) error {
 		return err
 	}
 
-	var items []json.RawMessage
-	for _, o := range all {
-		items = append(items, model.ToJSON(o))
-	}
-
-	return s.printList(items, columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
+	return printStructs(s, all, columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
 }
 
 // fetchBackup downloads a backup from S3 to the file in the first argument, without contacting the cluster. The file is

@@ -58,7 +58,7 @@ the cluster and after each rotation. Store the key, its passphrase and the backu
 different places.`,
 		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n" +
 			"  muster cluster key rotate\n" +
-			"  muster backup verify muster.snapshot --key-file /media/safe/muster.keys",
+			"  muster backup verify muster.backup --key-file /media/safe/muster.keys",
 		sub: []command{
 			{
 				use:    "export FILE",

@@ -356,11 +356,11 @@ func (s *session) noteNextSteps(ro model.Rollout) {
 func (s *session) notePausedRollouts(response []byte) error {
 	var restored spec.Restored
 	if err := json.Unmarshal(response, &restored); err != nil {
-		return fmt.Errorf("the snapshot was restored, but the list of its paused rollouts is unreadable: %w", err)
+		return fmt.Errorf("the backup was restored, but the list of its paused rollouts is unreadable: %w", err)
 	}
 
 	if len(restored.Paused) > 0 {
-		s.note("these rollouts were open in the snapshot, and are paused; later changes of their hosts wait behind them:")
+		s.note("these rollouts were open in the backup, and are paused; later changes of their hosts wait behind them:")
 	}
 
 	for _, ro := range restored.Paused {

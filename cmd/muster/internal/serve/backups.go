@@ -24,42 +24,42 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// backups periodically writes snapshots of the cluster to this node's disk. Every node writes its own, so neither the
+// backups periodically writes backups of the cluster to this node's disk. Every node writes its own, so neither the
 // loss of a node nor a change of leader leaves a gap.
 //
-// Most snapshots are checkpoints: cheap directories that share their files with the live state through hard links.
-// Damage to a shared file would ruin all of them, so one snapshot a day is a self-contained file.
+// Most backups are checkpoints: cheap directories that share their files with the live state through hard links.
+// Damage to a shared file would ruin all of them, so one backup a day is a self-contained file.
 type backups struct {
 	dir          string
-	interval     time.Duration // 0: no snapshots
+	interval     time.Duration // 0: no backups
 	keep         int
-	age          time.Duration // older snapshots are deleted, except the newest; 0: no limit
+	age          time.Duration // older backups are deleted, except the newest; 0: no limit
 	probe        string        // a file of the node, to find out whether dir can have hard links to such files
 	name         string        // of this node
 	node         snapshotSaver
 	space        func(dir string) (free, total int64, err error)
 	size         func() int64 // returns the bytes of the state
 	isReclaiming func() bool  // reports whether the disk with the state is short of space
-	isPaused     func() bool  // reports whether the cluster is a copy, whose dir may have the original's snapshots
+	isPaused     func() bool  // reports whether the cluster is a copy, whose dir may have the original's backups
 	log          *slog.Logger
 	last         atomic.Pointer[spec.Backup]
 	local        func() *state.View // returns this node's state, which has the result of backups to S3
 }
 
-// snapshotSaver writes snapshots of the cluster.
+// snapshotSaver writes backups of the cluster.
 type snapshotSaver interface {
 	SaveSnapshot(ctx context.Context, w io.Writer) (state.SnapshotInfo, error)
 	SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotInfo, error)
 }
 
-// newBackups returns the snapshot schedule of node n, as configured by cfg. The initial status describes the newest
-// snapshot that is already on disk. Call run to start writing snapshots.
+// newBackups returns the backup schedule of node n, as configured by cfg. The initial status describes the newest
+// backup that is already on disk. Call run to start writing backups.
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{
-		dir:      cfg.SnapshotDir,
-		interval: cfg.SnapshotEvery,
-		keep:     cfg.SnapshotKeep,
-		age:      cfg.SnapshotAge,
+		dir:      cfg.LocalBackupDir,
+		interval: cfg.LocalBackupEvery,
+		keep:     cfg.LocalBackupKeep,
+		age:      cfg.LocalBackupAge,
 		name:     n.Name(),
 		node:     n,
 		space:    storage.DiskSpace,
@@ -72,10 +72,10 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 
 	b.size = func() int64 { return n.Stats().StateBytes }
 
-	// canLink tries to hard-link this file, to find out whether the snapshots share a file system with the state.
+	// canLink tries to hard-link this file, to find out whether the backups share a file system with the state.
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
-		b.dir = filepath.Join(cfg.Data, "snapshots")
+		b.dir = filepath.Join(cfg.Data, "backups")
 	}
 
 	if old := b.list(); len(old) > 0 {
@@ -87,13 +87,13 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 }
 
 const (
-	snapshotSuffix   = ".snapshot"
+	backupSuffix     = ".backup"
 	checkpointSuffix = ".checkpoint"
 	fileInterval     = 24 * time.Hour
 	backupTimeLayout = "20060102T150405.000Z"
 )
 
-// run writes snapshots at the configured interval until ctx ends. It returns immediately if snapshots are disabled.
+// run writes backups at the configured interval until ctx ends. It returns immediately if backups are disabled.
 func (b *backups) run(ctx context.Context) {
 	if b.interval <= 0 {
 		return
@@ -106,7 +106,7 @@ func (b *backups) run(ctx context.Context) {
 	_, _ = h.Write([]byte(b.name)) // a hash never fails
 	wait := time.Duration(h.Sum64() % uint64(b.interval/4+1))
 	if old := b.list(); len(old) > 0 {
-		// After a restart, continue the schedule from the newest snapshot.
+		// After a restart, continue the schedule from the newest backup.
 		wait = max(wait/4, b.interval-time.Since(old[len(old)-1].at))
 	}
 
@@ -142,7 +142,7 @@ const minOversized = 1 << 20
 
 // reclaim frees deleted data while the disk is short of space. Checkpoints keep the files of such data until they
 // expire, so it replaces those that are much larger than the state with a new one. Checkpoints from before the state
-// grew are kept, and so are all snapshot files.
+// grew are kept, and so are all backup files.
 func (b *backups) reclaim(ctx context.Context) error {
 	if !b.isReclaiming() || b.isPaused() || !b.canLink() {
 		return nil
@@ -178,8 +178,8 @@ func (b *backups) oversized(size int64) []snapshotFile {
 	})
 }
 
-// runOnce writes one snapshot, deletes old ones, records the result for the status, and returns the delay until the
-// next attempt, which is at most a minute after a failure. The snapshot is usually a checkpoint, which is a cheap
+// runOnce writes one backup, deletes old ones, records the result for the status, and returns the delay until the
+// next attempt, which is at most a minute after a failure. The backup is usually a checkpoint, which is a cheap
 // directory of hard links to the live state. It is a self-contained file if one is due or hard links don't work.
 func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *cmp.Or(b.last.Load(), &spec.Backup{})
@@ -190,7 +190,7 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 
 	// Log a full disk only once. The status keeps showing it.
 	if spaceErr != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
-		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", spaceErr)
+		b.log.Error("local backups are paused", "directory", b.dir, "error", spaceErr)
 	}
 
 	// If a file doesn't fit, fall back to a checkpoint, which needs far less space. Give up only if that isn't possible
@@ -208,13 +208,13 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 
 	if err != nil {
 		status.Error = err.Error()
-		b.log.Error("a scheduled snapshot failed and will be retried", "directory", b.dir, "error", err)
+		b.log.Error("a local backup failed and will be retried", "directory", b.dir, "error", err)
 		b.last.Store(&status)
 		return min(b.interval, time.Minute)
 	}
 
 	if err = b.prune(time.Now()); err != nil {
-		b.log.Error("old snapshots could not be removed", "directory", b.dir, "error", err)
+		b.log.Error("old backups could not be removed", "directory", b.dir, "error", err)
 	}
 
 	if err = cmp.Or(spaceErr, err); err != nil {
@@ -225,25 +225,25 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	return b.interval
 }
 
-// pausedPrefix begins the error in the status while snapshots are paused.
+// pausedPrefix begins the error in the status while backups are paused.
 const pausedPrefix = "paused: "
 
-// isFileDue reports whether the next snapshot should be a self-contained file: there is none, or the newest is a day
+// isFileDue reports whether the next backup should be a self-contained file: there is none, or the newest is a day
 // old, past the age limit, or dated in the future.
 func (b *backups) isFileDue(now time.Time) bool {
 	last := newestFile(b.list())
 	return last.path == "" || now.Sub(last.at) >= min(fileInterval, cmp.Or(b.age, fileInterval)) || last.at.After(now)
 }
 
-// canLink reports whether the snapshot directory can have hard links to the state's files. If not, a checkpoint would
+// canLink reports whether the backup directory can have hard links to the state's files. If not, a checkpoint would
 // be a full copy, with no advantage over a file.
 func (b *backups) canLink() bool {
 	link := filepath.Join(b.dir, b.tempPrefix()+"0")
 	return errors.Join(os.MkdirAll(b.dir, 0o700), os.Link(b.probe, link), os.Remove(link)) == nil
 }
 
-// checkSpace returns an error if writing a snapshot would nearly fill the disk. asFile selects a self-contained file
-// instead of a checkpoint (a directory of hard links). linked says that the snapshots share a disk with the state, in
+// checkSpace returns an error if writing a backup would nearly fill the disk. asFile selects a self-contained file
+// instead of a checkpoint (a directory of hard links). linked says that the backups share a disk with the state, in
 // which case a file must also leave the free space below which the cluster refuses new data.
 func (b *backups) checkSpace(asFile, linked bool) error {
 	free, total, err := b.space(b.dir)
@@ -255,7 +255,7 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 	need := int64(0)
 	reserve := int64(0)
 	if asFile {
-		what = "a snapshot file"
+		what = "a backup file"
 		need = b.size()
 	}
 
@@ -275,7 +275,7 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 	}
 
 	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: "+
-		"make room, or keep fewer (--snapshot-keep)",
+		"make room, or keep fewer (--local-backup-keep)",
 		pausedPrefix, b.dir, free>>20, what, need>>20)
 }
 
@@ -296,11 +296,11 @@ func (b *backups) write(ctx context.Context, asFile bool) (*spec.Backup, error) 
 	}
 
 	done := written.status()
-	b.log.Info("wrote a snapshot", "file", done.File, "bytes", done.Bytes, "index", index)
+	b.log.Info("wrote a backup", "file", done.File, "bytes", done.Bytes, "index", index)
 	return done, nil
 }
 
-// writeFile writes a snapshot as one file and verifies it.
+// writeFile writes a backup as one file and verifies it.
 func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, err error) {
 	f, err := os.CreateTemp(b.dir, b.tempPrefix()+"*") // mode 0600
 	if err != nil {
@@ -315,10 +315,10 @@ func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, 
 
 	written, err := inspect(f.Name())
 	if err != nil {
-		return snapshotFile{}, 0, fmt.Errorf("verify the snapshot: %w", err)
+		return snapshotFile{}, 0, fmt.Errorf("verify the backup: %w", err)
 	}
 
-	to := b.next(snapshotSuffix)
+	to := b.next(backupSuffix)
 	return to, written.Index, atomicfile.Commit(f, to.path)
 }
 
@@ -340,7 +340,7 @@ func (b *backups) writeCheckpoint(ctx context.Context) (_ snapshotFile, index ui
 	return to, info.Index, errors.Join(os.Chmod(dir, 0o700), os.Rename(dir, to.path), atomicfile.SyncDir(b.dir))
 }
 
-// inspect reads a whole snapshot and verifies it.
+// inspect reads a whole backup and verifies it.
 func inspect(path string) (*state.SnapshotContents, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -351,11 +351,11 @@ func inspect(path string) (*state.SnapshotContents, error) {
 	return state.Inspect(f, func(state.RawRow) error { return nil })
 }
 
-// next returns an unused path for a snapshot taken now, with the suffix end.
+// next returns an unused path for a backup taken now, with the suffix end.
 func (b *backups) next(end string) snapshotFile {
 	for now := time.Now().UTC(); ; now = now.Add(time.Millisecond) {
 		base := filepath.Join(b.dir, "muster-"+b.name+"-"+now.Format(backupTimeLayout))
-		if !exists(base+snapshotSuffix) && !exists(base+checkpointSuffix) {
+		if !exists(base+backupSuffix) && !exists(base+checkpointSuffix) {
 			return snapshotFile{base + end, now}
 		}
 	}
@@ -383,12 +383,12 @@ func (b *backups) removeUnfinished() {
 		}
 
 		if err := os.RemoveAll(filepath.Join(b.dir, f.Name())); err != nil {
-			b.log.Warn("an unfinished snapshot could not be deleted", "file", f.Name(), "error", err)
+			b.log.Warn("an unfinished backup could not be deleted", "file", f.Name(), "error", err)
 		}
 	}
 }
 
-// snapshotFile is a snapshot on disk.
+// snapshotFile is a backup on disk.
 type snapshotFile struct {
 	path string
 	at   time.Time
@@ -396,7 +396,7 @@ type snapshotFile struct {
 
 func (f snapshotFile) isCheckpoint() bool { return strings.HasSuffix(f.path, checkpointSuffix) }
 
-// status describes the snapshot. Its size is 0 if that cannot be read.
+// status describes the backup. Its size is 0 if that cannot be read.
 func (f snapshotFile) status() *spec.Backup {
 	var size int64
 	if f.isCheckpoint() {
@@ -408,7 +408,7 @@ func (f snapshotFile) status() *spec.Backup {
 	return &spec.Backup{File: f.path, Time: model.FormatTime(f.at), Bytes: uint64(size)}
 }
 
-// newestFile returns the newest snapshot in all that is a file instead of a checkpoint, or the zero value. all must be
+// newestFile returns the newest backup in all that is a file instead of a checkpoint, or the zero value. all must be
 // sorted oldest first.
 func newestFile(all []snapshotFile) (newest snapshotFile) {
 	for _, f := range all {
@@ -420,7 +420,7 @@ func newestFile(all []snapshotFile) (newest snapshotFile) {
 	return newest
 }
 
-// list returns this node's snapshots, the oldest first. It ignores files with other names.
+// list returns this node's backups, the oldest first. It ignores files with other names.
 func (b *backups) list() []snapshotFile {
 	files, err := os.ReadDir(b.dir)
 	if err != nil {
@@ -434,7 +434,7 @@ func (b *backups) list() []snapshotFile {
 			continue
 		}
 
-		for _, end := range []string{snapshotSuffix, checkpointSuffix} {
+		for _, end := range []string{backupSuffix, checkpointSuffix} {
 			if at, err := time.Parse(backupTimeLayout+end, rest); err == nil {
 				out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
 			}
@@ -445,7 +445,7 @@ func (b *backups) list() []snapshotFile {
 	return out
 }
 
-// prune deletes the snapshots that exceed b.keep or are older than b.age. It always keeps the newest snapshot and the
+// prune deletes the backups that exceed b.keep or are older than b.age. It always keeps the newest backup and the
 // newest self-contained file.
 func (b *backups) prune(now time.Time) error {
 	all := b.list()
@@ -459,13 +459,13 @@ func (b *backups) prune(now time.Time) error {
 	}
 
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("removing old snapshots: %w", err)
+		return fmt.Errorf("removing old backups: %w", err)
 	}
 
 	return nil
 }
 
-// remove deletes a snapshot. A checkpoint is renamed first, so that it is never seen incomplete.
+// remove deletes a backup. A checkpoint is renamed first, so that it is never seen incomplete.
 func (b *backups) remove(f snapshotFile) error {
 	if !f.isCheckpoint() {
 		return os.Remove(f.path)
@@ -475,7 +475,7 @@ func (b *backups) remove(f snapshotFile) error {
 	return errors.Join(os.Rename(f.path, unfinished), os.RemoveAll(unfinished))
 }
 
-// backupTargets returns the state of each target of scheduled snapshots that is configured, also before the first one.
+// backupTargets returns the state of each target of scheduled backups that is configured, also before the first one.
 func (m *server) backupTargets() (all []spec.Backup) {
 	b := m.backups.Load()
 	if b == nil {
@@ -497,12 +497,12 @@ func (m *server) backupTargets() (all []spec.Backup) {
 	return all
 }
 
-// warnings returns the problems with this node's API certificate and scheduled snapshots.
+// warnings returns the problems with this node's API certificate and scheduled backups.
 func (m *server) warnings() []string {
 	all := append(m.pair.warnings(), m.cfg.logs.warnings()...)
 	if b := m.backups.Load(); b != nil {
 		if last := b.last.Load(); last != nil && last.Error != "" {
-			all = append(all, "scheduled snapshots: "+last.Error)
+			all = append(all, "local backups: "+last.Error)
 		}
 	}
 

@@ -21,7 +21,7 @@ func TestPruneByAge(t *testing.T) {
 	dir := t.TempDir()
 	now := time.Date(2026, 1, 10, 0, 0, 0, 0, time.UTC)
 	for _, age := range []time.Duration{0, 24, 48, 72} {
-		name := "muster-n1-" + now.Add(-age*time.Hour).Format(backupTimeLayout) + snapshotSuffix
+		name := "muster-n1-" + now.Add(-age*time.Hour).Format(backupTimeLayout) + backupSuffix
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -86,22 +86,22 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 		}
 	}
 
-	turn(snapshotSuffix)
-	turn(snapshotSuffix, snapshotSuffix) // no hard link can be made
+	turn(backupSuffix)
+	turn(backupSuffix, backupSuffix) // no hard link can be made
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	turn(snapshotSuffix, checkpointSuffix)
-	turn(snapshotSuffix, checkpointSuffix, checkpointSuffix)
-	turn(snapshotSuffix, checkpointSuffix, checkpointSuffix)
+	turn(backupSuffix, checkpointSuffix)
+	turn(backupSuffix, checkpointSuffix, checkpointSuffix)
+	turn(backupSuffix, checkpointSuffix, checkpointSuffix)
 	yesterday := filepath.Join(b.dir,
-		"muster-n1-"+time.Now().UTC().Add(-fileInterval).Format(backupTimeLayout)+snapshotSuffix)
+		"muster-n1-"+time.Now().UTC().Add(-fileInterval).Format(backupTimeLayout)+backupSuffix)
 	if err := os.Rename(b.list()[0].path, yesterday); err != nil {
 		t.Fatal(err)
 	}
 
-	turn(checkpointSuffix, snapshotSuffix)
+	turn(checkpointSuffix, backupSuffix)
 }
 
 // While snapshots are paused the status shows the reason, and the log reports it once.
@@ -165,7 +165,7 @@ func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 		size:     sized(0),
 	}
 
-	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
+	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.backup", "file") // a directory with something in it
 	if err := os.MkdirAll(stuck, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 	}
 
 	last := b.last.Load()
-	if last == nil || last.File == "" || !strings.Contains(last.Error, "removing old snapshots") {
+	if last == nil || last.File == "" || !strings.Contains(last.Error, "removing old backups") {
 		t.Fatalf("the status is %+v", last)
 	}
 
@@ -211,7 +211,7 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 
 	all := b.list()
 	last := b.last.Load()
-	if len(all) != 3 || newestFile(all).path != "" || !strings.Contains(last.Error, "too little for a snapshot file") {
+	if len(all) != 3 || newestFile(all).path != "" || !strings.Contains(last.Error, "too little for a backup file") {
 		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
 	}
 

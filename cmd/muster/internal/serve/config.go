@@ -24,21 +24,21 @@ import (
 
 // config is the configuration of a node. See define for each setting.
 type config struct {
-	Name, Data, Advertise           string
-	HTTP, Cluster, Gossip           string
-	BusListen, Bus, BusPassword     string
-	BootstrapExpect                 int
-	Join, TokenFile                 string
-	RaftStore                       string
-	RaftMultiplier, RaftSnapshotMiB int
-	LogLevel, Pprof                 string
-	AdminListen                     string
-	SnapshotEvery, SnapshotAge      time.Duration
-	SnapshotKeep                    int
-	SnapshotDir                     string
-	Backup                          s3Config
-	Audit                           auditConfig
-	CertificateLife, GossipKeyLife  time.Duration // should be the same on all nodes
+	Name, Data, Advertise            string
+	HTTP, Cluster, Gossip            string
+	BusListen, Bus, BusPassword      string
+	BootstrapExpect                  int
+	Join, TokenFile                  string
+	RaftStore                        string
+	RaftMultiplier, RaftSnapshotMiB  int
+	LogLevel, Pprof                  string
+	AdminListen                      string
+	LocalBackupEvery, LocalBackupAge time.Duration
+	LocalBackupKeep                  int
+	LocalBackupDir                   string
+	Backup                           s3Config
+	Audit                            auditConfig
+	CertificateLife, GossipKeyLife   time.Duration // should be the same on all nodes
 
 	UnlockCommand, PreviousUnlockCommand string
 
@@ -105,7 +105,7 @@ func (c *config) define(s *settings) {
 	host, _ := os.Hostname()
 	s.StringVar(&c.Name, "name", strings.ToLower(host),
 		"name of this node; it must be unique in the cluster and cannot be changed later")
-	s.StringVar(&c.Data, "data", "/var/lib/muster", "`directory` for this node's state, keys and snapshots")
+	s.StringVar(&c.Data, "data", "/var/lib/muster", "`directory` for this node's state, keys and local backups")
 	s.address(&c.HTTP, "http", ":8000", "`address` on which to serve the REST API and the web interface")
 	s.address(&c.Cluster, "cluster", ":8001", "`address` on which to listen for other nodes (mutual TLS)")
 	s.address(&c.Gossip, "gossip", ":8002", "`address` on which to listen for gossip from other nodes (TCP and "+
@@ -135,14 +135,14 @@ func (c *config) define(s *settings) {
 			"CPUs are busy; higher values suit slow networks; use the same value on all nodes")
 	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a "+
 		"snapshot replaces it: lower values take less space and speed up restarts, but write more")
-	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0,
-		"how often to save a snapshot of the cluster to this node's disk; 0 disables snapshots")
-	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0,
-		"how many snapshots to keep; the newest single-file snapshot is always kept too")
-	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0,
-		"delete snapshots older than this, except the newest; 0 means no limit")
-	s.StringVar(&c.SnapshotDir, "snapshot-dir", "",
-		"`directory` for the snapshots, which contain secrets (default: snapshots in the data directory)")
+	s.duration(&c.LocalBackupEvery, "local-backup-every", time.Hour, 0, 0,
+		"how often to save a backup of the cluster to this node's disk; 0 disables local backups")
+	s.number(&c.LocalBackupKeep, "local-backup-keep", 24, 1, 0,
+		"how many local backups to keep; the newest single-file backup is always kept too")
+	s.duration(&c.LocalBackupAge, "local-backup-age", 0, 0, 0,
+		"delete local backups older than this, except the newest; 0 means no limit")
+	s.StringVar(&c.LocalBackupDir, "local-backup-dir", "",
+		"`directory` for the local backups, which contain secrets (default: backups in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day,
 		"how long a node's certificate is valid; it is renewed when a third is left, and a node that was offline until it "+
 			"expired must join again (24h to 43800h)")

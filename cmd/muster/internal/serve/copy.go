@@ -100,5 +100,5 @@ func describeCopy(status *spec.ClusterStatus, original string) {
 	status.CA.Agents = 0
 	status.Warnings = append(status.Warnings, "this cluster is a copy of the cluster "+original+": agents, jobs, "+
 		"webhooks, notifications, mail, platforms, backups and the audit export are paused; "+
-		"to make it act as the original, restore the original's snapshot without --as-copy")
+		"to make it act as the original, restore the original's backup without --as-copy")
 }

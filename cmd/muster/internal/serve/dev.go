@@ -300,7 +300,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c.Cluster = addr(1)
 		c.Gossip = addr(2)
 		c.BusListen = addr(3)
-		c.SnapshotEvery = 0
+		c.LocalBackupEvery = 0
 		c.Drain = 0
 		c.AgentPackages = d.packages
 		c.UIDir = d.uiDir

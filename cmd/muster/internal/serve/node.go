@@ -431,7 +431,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	iso := &bootISO{cfg: m.cfg, machines: machines}
 	m.handler.Store(new(installs.handler(iso.handler(withWeb(apiServer.Handler(), m.cfg.UIDir)))))
 	c.wg.Go(m.attachAdmin(coreCtx, node, policy))
-	snapshots := newBackups(m.cfg, node, m.log.With("part", "snapshots"))
+	snapshots := newBackups(m.cfg, node, m.log.With("part", "backups"))
 	m.backups.Store(snapshots)
 	c.wg.Go(func() { snapshots.run(coreCtx) })
 	c.wg.Go(func() { apiServer.RecordRefusals(m.stopping(coreCtx)) })

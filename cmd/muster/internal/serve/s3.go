@@ -29,7 +29,7 @@ const (
 // define registers the --backup-* settings and their validation in s.
 func (c *s3Config) define(s *settings) {
 	defaults := s3Config{Every: time.Hour, Keep: 168}
-	s.StringVar(&c.URL, "backup-url", "", "S3 bucket to which the leader uploads encrypted snapshots, "+
+	s.StringVar(&c.URL, "backup-url", "", "S3 bucket to which the leader uploads encrypted backups, "+
 		"the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
 	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "",
 		"`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")

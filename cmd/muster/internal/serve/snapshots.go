@@ -50,7 +50,7 @@ func (s snapshotAPI) Restore(ctx context.Context, options api.RestoreOptions, r 
 	if err := errors.Join(agents.RememberSecrets(ctx, s.n, s.n.Local(), ring),
 		s.n.RememberBusAuthorities(ctx, ring)); err != nil {
 		return model.Errorf(model.Unknown,
-			"the snapshot was restored, but agents with newer keys may not return: restore it again: %v", err)
+			"the backup was restored, but agents with newer keys may not return: restore it again: %v", err)
 	}
 
 	return nil
