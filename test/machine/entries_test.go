@@ -88,7 +88,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 		"resources": [` + strings.Join(entries, ",") + `]}`)
 	r.muster("setting", "set", "token", secret, "--host", host, "--detach")
 
-	r.contains(r.muster("app", "schema", "ini"), "key (string, required, id)", "collection: ini")
+	r.contains(r.muster("app", "schema", "ini"), "key (string, required, id)", "\nini:\n")
 
 	// A busy agent answers too late.
 	shown := r.waitMuster([]string{"app", "install", "shop", host, "--dry-run"}, "changed: ")

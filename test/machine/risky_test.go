@@ -55,7 +55,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 		"d", "#!/bin/sh\nip link set eth0 down\necho no way back >&2\nexit 1\n", "u", "#!/bin/sh\nip link set eth0 up\n")
 	r.muster("host", "create", "web2")
 	out = r.musterFails("app", "install", app, "-l", "web*", "--canary", host)
-	r.contains(out, "undone: task 2 failed", "no way back", "run `/opt/net/up`", "stopped", "1 failed, 1 pending")
+	r.contains(out, "undone: task 2 failed", "no way back", "run `/opt/net/up`", "stopped", "1 failed, 1 waiting")
 	r.sh("test ! -e /opt/net")
 }
 

@@ -27,12 +27,12 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	out := r.musterFails("app", "edit", "shop", "--upload", "conf="+r.local("broken", "exec sleep (\n"),
 		"--canary", host)
 	t.Log(out)
-	r.contains(out, "the canary failed", "1 failed, 1 pending", "shop")
+	r.contains(out, "the canary failed", "1 failed, 1 waiting", "shop")
 	canary.sh("! systemctl is-active shop")
 	r.expect(observe, untouched)
 	r.contains(r.muster("rollout", "show", "--change", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
 
-	r.muster("revert", regexp.MustCompile(`[0-9a-f]{12}`).FindString(out), "--yes")
+	r.muster("revert", regexp.MustCompile(`Rollout (\d+) to`).FindStringSubmatch(out)[1], "--yes")
 	canary.expect("systemctl is-active shop", "active")
 	r.expect(observe, untouched)
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
@@ -42,6 +42,6 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.waitDrift(1)
 	r.muster("drift", "reapply", "applications/shop/files/conf", "-l", "app:shop")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
-		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout",
+		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted",
 		"/etc/shop.sh of application shop has drifted", "/etc/shop.sh of application shop is in sync again"))
 }
