@@ -95,7 +95,7 @@ func libraryDoc(name string) (spec.Published, error) {
 		Description:   doc.Description,
 		Documentation: app.Guide(),
 		Definition:    model.ToJSON(doc),
-		Source:        app.Source,
+		Source:        app.Text(),
 		Publisher:     spec.Publisher{CompanyName: "Muster"},
 		Authorized:    []string{},
 	}, err

@@ -88,3 +88,16 @@ func (a Application) Guide() string {
 
 	return b.String()
 }
+
+// Text returns Source as it is shown to people. Its comment has a heading in place of Markdown's code fences.
+func (a Application) Text() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "# %s, from Muster's library. To configure it, use settings like these:\n#\n", a.Name)
+	for line := range strings.Lines(a.Source) {
+		if !strings.HasPrefix(line, "# ```") {
+			b.WriteString(line)
+		}
+	}
+
+	return b.String()
+}

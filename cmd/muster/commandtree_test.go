@@ -204,7 +204,7 @@ func checkOutcomes(t *testing.T, name string) (working, refused int) {
 		}
 
 		// The suggested commands must work as they are printed.
-		if suggested, ok := strings.CutPrefix(want, "muster "); ok {
+		if suggested, ok := strings.CutPrefix(want, "muster "); ok && strings.HasSuffix(got, "?") {
 			for suggestion := range strings.SplitSeq(suggested, " or muster ") {
 				if got := resolve(suggestion); !regexp.MustCompile(`^muster[a-z -]*$`).MatchString(got) {
 					t.Errorf("muster %s suggests muster %s: %s", line, suggestion, got)
@@ -253,6 +253,25 @@ func TestNoSynonymHidesACommand(t *testing.T) {
 		path := strings.Fields(cmd.CommandPath())[1:]
 		if got, err := cli.Normalize(all[0], append(path, "--help")); err != nil || !slices.Equal(got[:len(path)], path) {
 			t.Errorf("%s becomes %q: %v", cmd.CommandPath(), got, err)
+		}
+	}
+}
+
+func TestEverySynonymLeadsToValidCommands(t *testing.T) {
+	t.Parallel()
+	root := rootCommand(func(string) string { return "" })
+	for _, entry := range readLines(t, "../internal/cli/synonyms.txt") {
+		_, replacements, _ := strings.Cut(strings.Replace(entry, " = ", " -> ", 1), " -> ")
+		for replacement := range strings.SplitSeq(replacements, " or ") {
+			// Without its arguments, a command is suggested with its usage.
+			args := words(replacement)
+			if _, rest, _ := root.Find(args); len(rest) == 0 || args[0] == "help" {
+				continue
+			}
+
+			if got := resolve(replacement); !strings.HasPrefix(got, "muster") || strings.Contains(got, ":") {
+				t.Errorf("%s: %s", entry, got)
+			}
 		}
 	}
 }

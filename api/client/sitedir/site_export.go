@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -84,8 +85,9 @@ func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
 // because they are written separately.
 func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*ordered.Object, separate []*Object) {
 	docs = map[*Object]*ordered.Object{}
+	declared := t.parameterSchemas()
 	for _, o := range t.Objects {
-		doc := o.siteDocument()
+		doc := o.siteDocument(declared)
 		docs[o] = doc
 		switch {
 		case o.owner == nil:
@@ -114,10 +116,24 @@ func (t *Tree) nestDocuments(top, hosts *ordered.Object) (docs map[*Object]*orde
 	return docs, separate
 }
 
+// parameterSchemas returns the schemas of all parameters as JSON, by key.
+func (t *Tree) parameterSchemas() map[string][]string {
+	schemas := map[string][]string{}
+	for _, o := range t.Objects {
+		parameters, _ := o.Doc.Get("parameters").([]any)
+		for _, parameter := range parameters {
+			key, _ := field(parameter, "key").(string)
+			schemas[key] = append(schemas[key], string(model.ToJSON(field(parameter, "schema"))))
+		}
+	}
+
+	return schemas
+}
+
 // siteDocument converts the object's API document to the form used in a site. It omits the name, computed and empty
 // fields, and masked secrets. Settings become a map, in which each setting has its shortest form: a plain value,
-// !hosts, !sealed, or else !setting.
-func (o *Object) siteDocument() *ordered.Object {
+// !hosts, !sealed, or else !setting. declared is the result of parameterSchemas.
+func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	source := o.Doc.Clone()
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
 		source.RemoveValueForKey(key)
@@ -137,6 +153,11 @@ func (o *Object) siteDocument() *ordered.Object {
 	byKey := items(o.Doc, "settings")
 	for _, key := range itemNames(o.Doc, "settings") {
 		setting := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
+
+		// The API adds a parameter's schema to the settings with its key, and a site need not repeat that.
+		if slices.Contains(declared[key], string(model.ToJSON(setting.Get("schema")))) {
+			setting.RemoveValueForKey("schema")
+		}
 
 		// The encrypted text replaces the value. A schema with a single key only marks the setting as secret, which !sealed
 		// implies.

@@ -196,8 +196,7 @@ func clearDir(root *os.Root, replace bool) error {
 	}
 
 	if !replace && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isForeign(e.Name()) }) {
-		return model.Errorf(model.Conflict, "%s is not empty: choose another directory, or replace what it holds (--force)",
-			root.Name())
+		return model.Errorf(model.Conflict, "%s is not empty: specify a new or empty directory", root.Name())
 	}
 
 	layout := archive.NewLayout()

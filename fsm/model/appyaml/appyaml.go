@@ -27,6 +27,8 @@ const (
 // Application is an application that was read from text.
 type Application struct {
 	Document *ordered.Object // for the API; it has not been validated
+	// ImpliesFormat means that the text is YAML without "format", so Document has Muster's format by default.
+	ImpliesFormat bool
 
 	file string
 	node *yamldoc.Node // nil for JSON
@@ -41,6 +43,7 @@ func Read(file string, text []byte, opts Options) (*Application, error) {
 		m.Add(node, "this is not an application: write KEY: VALUE on each line, such as packages: [nginx]")
 	}
 
+	impliesFormat := node.Get("format") == nil
 	if m.Count() == 0 {
 		Expand(&m, node, opts)
 	}
@@ -49,7 +52,8 @@ func Read(file string, text []byte, opts Options) (*Application, error) {
 		return nil, err
 	}
 
-	return &Application{Document: node.Value().(*ordered.Object), file: file, node: node}, nil
+	doc := node.Value().(*ordered.Object)
+	return &Application{Document: doc, ImpliesFormat: impliesFormat, file: file, node: node}, nil
 }
 
 // ReadFile reads an application from the text of a file, or of standard input if file is "-". JSON is the API's

@@ -219,6 +219,14 @@ func (q *query) checkSpelling(family, name string) error {
 		}
 	}
 
-	q.warn(fmt.Sprintf("no host has the %s %.80q", family, name))
+	warning := fmt.Sprintf("no host has the %s %.80q", family, name)
+
+	// People who know kubectl write role=web, which compares a label, when they mean role:web.
+	builtInKeys := []string{keyRole, keyEnvironment, keyApplication, keyName, keyState, keyOS}
+	if family == keyLabel && slices.Contains(builtInKeys, canonicalKey(name)) {
+		warning += fmt.Sprintf(": to select hosts by their %s, write %s:VALUE with a colon", canonicalKey(name), name)
+	}
+
+	q.warn(warning)
 	return nil
 }

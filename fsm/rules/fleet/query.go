@@ -195,6 +195,14 @@ func (q *query) word(v selector.Value) (predicate, error) {
 		return nil, errors.New("a word is empty: use * for all hosts")
 	}
 
+	// These words mean something else in Ansible and kubectl.
+	switch v.Text {
+	case "all":
+		q.warn(`"all" matches only the hosts that have it in their names: to select all hosts, write *`)
+	case "in", "notin":
+		q.warn(`"in" and "notin" are not operators: write KEY=A,B or KEY!=A,B`)
+	}
+
 	q.doubts = unsafe
 	q.noteKey(keyWord)
 	word := strings.ToLower(v.Text)

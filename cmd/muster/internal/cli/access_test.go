@@ -93,7 +93,7 @@ webhooks:
 	sh.prints("workflow list", exitDone, "key first was deleted")
 	applyAs("second")
 	sh.prints("workflow show nightly -o jsonpath={.owner}", exitDone, "key second")
-	sh.prints("notification webhook show events -o jsonpath={.owner}", exitDone, "key second")
+	sh.prints("api GET organizations/{org}/webhooks/events -o jsonpath={.owner}", exitDone, "key second")
 }
 
 func TestApplyTakesOverOnlyWhatTheSiteDeclares(t *testing.T) {
@@ -101,7 +101,7 @@ func TestApplyTakesOverOnlyWhatTheSiteDeclares(t *testing.T) {
 	for _, name := range []string{"declared", "other"} {
 		sh.ok("workflow create " + name + " --step reboot -l name:web1 --at 2099-01-01T00:00:00Z --description leftover" +
 			sh.asBob())
-		sh.ok("notification webhook create " + name + " --hostname example.org --path /leftover --event host.*" + sh.asBob())
+		sh.ok(sh.createWebhook(name, "path: /leftover, events: [host.*]") + sh.asBob())
 		channel := sh.file("channel.yaml", `{channel: chat, value: "{}", description: leftover}`)
 		sh.ok("notification create " + name + " -f " + channel + sh.asBob())
 	}
@@ -117,11 +117,11 @@ notifications:
   declared: {channel: chat, value: "{}"}
 `)}})
 	sh.ok("apply " + dir + " --detach")
-	for _, noun := range []string{"workflow", "notification webhook", "notification"} {
-		sh.prints(noun+" show other -o jsonpath={.ownerProblem}", exitDone, "bob is disabled")
-		sh.prints(noun+" show declared -o jsonpath={.owner}", exitDone, "admin")
-		if out := sh.ok(noun + " show declared -o json"); strings.Contains(out, "leftover") || strings.Contains(out, "2099") {
-			t.Errorf("the %s has kept fields of its old owner: %s", noun, out)
+	for _, show := range []string{"workflow show ", "api GET organizations/{org}/webhooks/", "notification show "} {
+		sh.prints(show+"other -o jsonpath={.ownerProblem}", exitDone, "bob is disabled")
+		sh.prints(show+"declared -o jsonpath={.owner}", exitDone, "admin")
+		if out := sh.ok(show + "declared -o json"); strings.Contains(out, "leftover") || strings.Contains(out, "2099") {
+			t.Errorf("%sdeclared has kept fields of its old owner: %s", show, out)
 		}
 	}
 
@@ -134,7 +134,7 @@ func TestOffboardWarnsOfWhatTheSuccessorCannotRun(t *testing.T) {
 	sh.ok("group add readonly pat")
 	sh.ok("api-key create ci --group deployers" + sh.asBob())
 	sh.ok("workflow create nightly --step reboot -l name:web1 --at 2099-01-01T00:00:00Z" + sh.asBob())
-	sh.ok("notification webhook create events --hostname example.org --event host.*" + sh.asBob())
+	sh.ok(sh.createWebhook("events", "events: [host.*]") + sh.asBob())
 
 	// A job without arguments has no secret to rotate.
 	out := sh.ok("user offboard bob --transfer-to admin --dry-run")

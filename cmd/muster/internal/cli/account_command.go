@@ -92,16 +92,16 @@ func accountCommand() command {
 				route:  "account.register",
 				extra:  1,
 				flags: func(f *pflag.FlagSet) {
-					f.String("new-password-file", "", "`FILE` that contains the password for the new account")
+					f.String("new-password-file", "", "read the password from this `FILE` instead of asking for it")
 					f.String("email", "", "email `ADDRESS` to send the confirmation to")
 					f.String("fullname", "", "your full `NAME`")
 				},
 				request: func(s *session, op *client.Op) error {
-					if s.text("new-password-file") == "" || s.text("email") == "" {
-						return usagef("a new account needs a password and an email address: pass --new-password-file and --email")
+					if s.text("email") == "" {
+						return usagef("a new account needs an email address: pass --email")
 					}
 
-					password, err := readSecret(s.text("new-password-file"))
+					password, err := s.newPassword()
 					op.Body = map[string]any{
 						"username": s.args[0],
 						"password": password,

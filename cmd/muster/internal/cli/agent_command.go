@@ -16,7 +16,6 @@ import (
 )
 
 func agentCommand() command {
-
 	return command{
 		use:    "agent",
 		short:  "Accept machines that ask to join, and upgrade or re-enroll agents",

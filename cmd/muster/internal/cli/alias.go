@@ -1,12 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // pluralAnnotation is the annotation of a command with a plural alias, which runs its subcommand "list".
@@ -16,8 +17,8 @@ const pluralAnnotation = "plural"
 func verbAliases() map[string][]string {
 	return map[string][]string{
 		"list":   {"ls"},
-		"show":   {"get", "describe"},
-		"create": {"add"},
+		"show":   {"get", "describe", "info", "view"},
+		"create": {"add", "new"},
 		"edit":   {"update"},
 		"delete": {"rm", "remove"},
 		"remove": {"rm", "delete"},
@@ -47,38 +48,51 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
+// findCommand returns the command that the most words at the start name, which may be parent, and the remaining words.
+func findCommand(parent *cobra.Command, words []string) (*cobra.Command, []string) {
+	for len(words) > 0 && subcommand(parent, words[0]) != nil {
+		parent = subcommand(parent, words[0])
+		words = words[1:]
+	}
+
+	return parent, words
+}
+
 // Normalize rewrites a command line so that cobra can parse it. It resolves the aliases that change more than one word,
 // such as "get hosts" or "roles", and the synonyms of flags. It returns a usage error with the replacement for a
 // command that has moved, or that another tool has under that name.
 func Normalize(root *cobra.Command, args []string) ([]string, error) {
-	start := 0
-	for start < len(args) && isFlag(args[start]) {
-		start += flagLength(root.Flags(), args[start])
-	}
-
-	start = min(start, len(args))
-	end := start
-	for end < len(args) && !isFlag(args[end]) {
-		end++
-	}
-
-	words, err := resolveWords(root, args[start:end])
+	start := commandStart(root, args)
+	words, err := resolveWords(root, args[start:])
 	if err != nil {
 		return nil, err
 	}
 
-	if wantsList(root, words, args[end:]) {
+	if wantsList(root, words) {
 		words = slices.Insert(words, 1, "list")
 	}
 
 	// The result is never nil, for which cobra would read the arguments of the process.
-	args = append([]string{}, slices.Concat(args[:start], words, args[end:])...)
+	args = append([]string{}, slices.Concat(args[:start], words)...)
 	if cmd, _, err := root.Find(args); err == nil && !cmd.HasSubCommands() {
 		args = normalizeFlags(cmd, args)
 	}
 
 	return args, nil
 }
+
+// commandStart returns the index of the first argument after the global flags.
+func commandStart(root *cobra.Command, args []string) int {
+	start := 0
+	for start < len(args) && isFlag(args[start]) {
+		start += flagLength(root.Flags(), args[start])
+	}
+
+	return min(start, len(args))
+}
+
+// startsWithWord reports whether there is a first argument, and it is not a flag.
+func startsWithWord(args []string) bool { return len(args) > 0 && !isFlag(args[0]) }
 
 func isFlag(arg string) bool { return len(arg) > 1 && arg[0] == '-' }
 
@@ -104,87 +118,95 @@ func flagLength(flags *pflag.FlagSet, arg string) int {
 	return 1
 }
 
-// resolveWords returns the words of a command with Muster's own names, in Muster's order.
+// resolveWords returns a command line with Muster's own names, in Muster's order.
 func resolveWords(root *cobra.Command, typed []string) ([]string, error) {
-	words := nounFirst(root, slices.Clone(typed))
+	words, isSwapped := nounFirst(root, slices.Clone(typed))
 	entry, rest, found := findSynonym(root, words)
 	switch {
 	case !found:
 		return words, nil
-	case entry.isExact:
+	case entry.operator == runs:
 		return append(strings.Fields(entry.replacement), rest...), nil
+	case takesArguments(root, words[0]): // "patch status" may name a host: see withCommandAdvice
+		return words, nil
+	case isSwapped:
+		return nil, unknownCommand(typed[:2], entry.advice(root, rest))
 	}
 
-	return nil, unknownCommand(typed[:max(len(typed)-len(rest), 1)], completeSuggestion(root, entry.replacement, rest))
+	return nil, unknownCommand(typed[:len(entry.words)], entry.advice(root, rest))
 }
 
-// nounFirst turns kubectl's order, as in "delete host web1", into "host delete web1". "get" without a name lists.
-func nounFirst(root *cobra.Command, words []string) []string {
-	verbs := []string{"get", "describe", "create", "edit", "delete", "label", "list", "ls", "show"}
-	if len(words) < 2 || !slices.Contains(verbs, words[0]) {
-		return words
+// takesArguments reports whether name is a top-level command without subcommands.
+func takesArguments(root *cobra.Command, name string) bool {
+	cmd := subcommand(root, name)
+	return cmd != nil && !cmd.HasSubCommands()
+}
+
+// nounFirst turns kubectl's order, as in "delete host web1" or "delete host/web1", into "host delete web1". It also
+// swaps words that Muster doesn't have, such as "get nodes", so that the suggestion for the noun applies.
+func nounFirst(root *cobra.Command, words []string) (_ []string, isSwapped bool) {
+	if len(words) < 2 || subcommand(root, words[0]) != nil {
+		return words, false
 	}
 
-	group := subcommand(root, words[1])
-	if words[0] == "get" && group != nil && group.Name() == "events" {
-		return words[1:]
+	if entry, _, _ := findSynonym(root, words); len(entry.words) > 1 {
+		return words, false
 	}
 
 	verb := words[0]
-	if verb == "get" && len(words) == 2 {
+	noun, name, hasName := strings.Cut(words[1], "/")
+	rest := words[2:]
+	if hasName {
+		rest = append([]string{name}, rest...)
+	}
+
+	isReading := slices.Contains([]string{"get", "describe", "show", "list", "ls"}, verb)
+	if isReading && slices.Contains([]string{"events", "logs", "status", "version"}, noun) {
+		return append([]string{noun}, rest...), true
+	}
+
+	if isReading && !startsWithWord(rest) && (verb == "get" || strings.HasSuffix(noun, "s")) {
 		verb = "list"
 	}
 
-	if group == nil || subcommand(group, verb) == nil {
-		return words
+	swapped := append([]string{noun, verb}, rest...)
+	entry, _, _ := findSynonym(root, swapped)
+	switch group := subcommand(root, noun); {
+	case group == nil && entry.operator == explains && isCommonVerb(noun): // "change list" starts with its noun
+	case group == nil:
+		// An exact synonym must cover the verb too, or the verb would become an argument.
+		isSwapped = len(entry.words) > 1 || (len(entry.words) == 1 && entry.operator != runs && isCommonVerb(verb))
+	case group.HasSubCommands():
+		swapped[0] = group.Name()
+		isSwapped = subcommand(group, verb) != nil || len(entry.words) > 1 || isCommonVerb(verb)
 	}
 
-	return append([]string{group.Name(), verb}, words[2:]...)
+	if !isSwapped {
+		return words, false
+	}
+
+	return swapped, true
 }
 
-// wantsList reports whether a command line omits the subcommand "list", as "muster roles" and "muster drift" do. rest
-// has the arguments from the first flag on.
-func wantsList(root *cobra.Command, words, rest []string) bool {
-	if len(words) == 0 || slices.Contains(rest, "--help") || slices.Contains(rest, "-h") {
+// wantsList reports whether a command line omits the subcommand "list", as "muster roles" and "muster drift" do.
+func wantsList(root *cobra.Command, args []string) bool {
+	if len(args) == 0 || slices.Contains(args, "--help") || slices.Contains(args, "-h") {
 		return false
 	}
 
-	group := subcommand(root, words[0])
-	if group == nil {
+	group := subcommand(root, args[0])
+	if found, _, _ := root.Find(args); group == nil || found != group {
 		return false
 	}
 
-	if found, _, _ := root.Find(slices.Concat(words, rest)); found != group {
-		return false
+	hasWord := startsWithWord(args[1:])
+	if args[0] == "drift" || args[0] == "audit" {
+		return !hasWord
 	}
 
-	plural := group.Annotations[pluralAnnotation]
-	isPlural := plural != "" && words[0] != group.Name() && strings.HasSuffix(words[0], "s")
-	return isPlural || (len(words) == 1 && (words[0] == "drift" || words[0] == "audit"))
-}
-
-// flagAliases returns the exact synonyms of flags, most of which come from Ansible, Terraform and kubectl. An alias
-// works in each command that has the flag, unless the command has a flag of that name itself.
-func flagAliases() map[string]string {
-	return map[string]string{
-		"--organization": "--org",
-		"--environment":  "--env",
-		"--application":  "--app",
-		"--hosts":        "--selector",
-		"--auto-approve": "--yes",
-		"-y":             "--yes",
-		"-C":             "--dry-run",
-		"--cron":         "--schedule",
-		"--filename":     "--file",
-		"--watch":        "--follow",
-		"-w":             "--follow",
-		"-f":             "--follow",
-		"--tail":         "--lines",
-		"--sort-by":      "--sort",
-		"--become-user":  "--as",
-		"--verbose":      "--debug",
-		"-v":             "--debug",
-	}
+	// In "hosts provision web1", the second word is a verb and not a selector.
+	isPlural := group.Annotations[pluralAnnotation] != "" && args[0] != group.Name() && strings.HasSuffix(args[0], "s")
+	return isPlural && !(hasWord && len(commandsMeant(group, args[1])) > 0)
 }
 
 // normalizeFlags returns the arguments of cmd with each alias of a flag replaced.
@@ -203,6 +225,13 @@ func normalizeFlags(cmd *cobra.Command, args []string) []string {
 			continue
 		}
 
+		// A flag such as --role web stands for a term of the selector, so its value changes too.
+		if term, length := selectorTerm(cmd, args[i:]); length > 0 {
+			out = append(out, "--selector="+term)
+			i += length - 1
+			continue
+		}
+
 		replacement := normalizeFlag(cmd, flags, args[i])
 		out = append(out, replacement...)
 		if len(replacement) == 1 && flagLength(flags, replacement[0]) == 2 && i+1 < len(args) {
@@ -214,36 +243,63 @@ func normalizeFlags(cmd *cobra.Command, args []string) []string {
 	return out
 }
 
+// selectorTerm returns the term for which the flag at the start of args stands, and the number of arguments that the
+// flag and its value take. That number is 0 for other flags.
+func selectorTerm(cmd *cobra.Command, args []string) (term string, length int) {
+	name, value, hasValue := strings.Cut(args[0], "=")
+	if !strings.HasPrefix(name, "--") || cmd.Flag(name[2:]) != nil {
+		return "", 0
+	}
+
+	entry, _ := findFlagSynonym(cmd, name, runs)
+	key, isTerm := strings.CutSuffix(strings.TrimPrefix(entry.replacement, "--selector="), ":VALUE")
+	switch {
+	case !isTerm:
+	case hasValue:
+		return model.Term(key, strings.Split(value, ",")...), 1
+	case startsWithWord(args[1:]):
+		return model.Term(key, strings.Split(args[1], ",")...), 2
+	}
+
+	return "", 0
+}
+
 // normalizeFlag returns the arguments that replace one argument that starts with a dash.
 func normalizeFlag(cmd *cobra.Command, flags *pflag.FlagSet, arg string) []string {
 	name, value, hasValue := strings.Cut(arg, "=")
 	suffix := strings.TrimPrefix(arg, name)
-	aliases := flagAliases()
+	takesSelector := strings.Contains(cmd.Use, selectorArgument)
 
-	// Terraform writes long flags with one dash.
-	if len(name) > 3 && name[1] != '-' && lookUpFlag(flags, cmp.Or(aliases["-"+name], "-"+name)) != nil {
-		name = "-" + name
+	// Terraform writes long flags with one dash. Among the terms of a selector, -role=web is an exclusion instead.
+	if len(name) > 3 && name[1] != '-' {
+		_, hasSynonym := findFlagSynonym(cmd, "-"+name, runs, suggests, explains)
+		if flags.Lookup(name[1:]) != nil || (hasSynonym && !(takesSelector && hasValue)) {
+			name = "-" + name
+		}
 	}
 
-	isSiteCommand := cmd.Parent() == cmd.Root() && slices.Contains([]string{"apply", "plan", "validate"}, cmd.Name())
-	switch alias := aliases[name]; {
-	case name == "--dry-run" && (value == "client" || value == "server"): // as in kubectl
+	if name == "--dry-run" && (value == "client" || value == "server") { // as in kubectl
 		return []string{name}
-	case lookUpFlag(flags, name) != nil:
-		return []string{name + suffix}
-	case isSiteCommand && (name == "-f" || name == "--filename"): // kubectl's name for DIR
-		if hasValue {
-			return []string{value}
-		}
+	}
 
+	if lookUpFlag(flags, name) != nil {
+		return []string{name + suffix}
+	}
+
+	alias, isAlias := findFlagSynonym(cmd, name, runs)
+	hasOwnValue := strings.Contains(alias.replacement, "=")
+	switch {
+	case alias.replacement == "ARGUMENT" && hasValue:
+		return []string{value}
+	case alias.replacement == "ARGUMENT":
 		return nil
-	case alias != "" && lookUpFlag(flags, alias) != nil:
-		return []string{alias + suffix}
-	case strings.Contains(cmd.Use, selectorArgument) && isNegatedTerm(flags, arg):
+	case isAlias && !strings.HasSuffix(alias.replacement, ":VALUE") && !(hasValue && hasOwnValue):
+		return []string{alias.replacement + suffix}
+	case takesSelector && isNegatedTerm(flags, name+suffix):
 		return []string{" " + arg} // the space keeps it from being parsed as a flag
 	}
 
-	return []string{arg}
+	return []string{name + suffix}
 }
 
 // isNegatedTerm reports whether an argument that starts with a dash is a selector term, such as -state:ready, and not a

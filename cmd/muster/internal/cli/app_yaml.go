@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -33,6 +34,23 @@ func (s *session) decodeEditedApplication(text []byte) (*ordered.Object, error) 
 
 	s.application = app
 	return app.Document, nil
+}
+
+// checkKeepsFormat returns a usage error if an update would convert an application from ComodIT's format, although the
+// text that the command has read doesn't ask for that. The same text means something else in the two formats.
+func (s *session) checkKeepsFormat(update client.Op) error {
+	if s.application == nil || !s.application.ImpliesFormat {
+		return nil
+	}
+
+	var current struct{ Format int }
+	show := client.Op{Name: "applications.show", Params: update.Params, Query: withParam(nil, "obfuscate")}
+	if err := s.cl.Direct().Call(s.ctx, show, &current); err != nil || current.Format == model.Format2 {
+		return err
+	}
+
+	return usagef(`application %s is in ComodIT's format: add the line "format: 1" to keep that, or "format: %d" to `+
+		"convert the application", update.Params["app"], model.Format2)
 }
 
 // withApplicationLines adds positions to the server's errors about the application that the command has read, if any.

@@ -110,3 +110,14 @@ resources: [{collection: sysctl, attributes: {key: a.b, value: 0}}, {collection:
 		t.Errorf("the host had %d changes, and now has %d", before, changes())
 	}
 }
+
+func TestFileConvertsComodITsFormatOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("app create -f " + sh.file("old.json", `{"name": "old"}`))
+	sh.expect("app edit -f "+sh.file("old.yaml", "packages: [at]"), exitUsage, `add the line "format: 1"`)
+	sh.ok("app edit -f " + sh.file("old.yaml", "format: 2\npackages: [at]"))
+	if got := sh.ok("app show old"); got != "name: old\npackages: [at]\n" {
+		t.Errorf("after the conversion: %s", got)
+	}
+}

@@ -81,15 +81,34 @@ var hostWord = regexp.MustCompile(` \[?HOST\b(\.\.\.)?\]?`)
 // checkArgumentCount returns a usage error if there are fewer or more arguments than a usage line allows.
 func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 	words := argumentsOf(use)
-	required, _, _ := strings.Cut(use, "[")
-	switch path := cmd.CommandPath(); {
+	required, _, _ := strings.Cut(strings.ReplaceAll(use, "[=", "="), "[")
+	path := cmd.CommandPath()
+	advice := "see " + path + " --help"
+	switch {
 	case len(args) < len(argumentsOf(required)):
-		return usagef("%s needs %s: see %[1]s --help", path, strings.Join(words, " "))
+		if hostPosition(required) >= 0 && hasVisibleFlag(cmd, "selector") {
+			advice = "to select hosts in place of HOST, pass -l SELECTOR; " + advice
+		}
+
+		return usagef("%s needs %s: %s", path, strings.Join(argumentsOf(required), " "), advice)
 	case len(args) > len(words) && !strings.Contains(use, "..."):
-		return usagef("%s does not take the argument %q: see %[1]s --help", path, args[len(words)])
+		advice = "the usage is " + cmd.Parent().CommandPath() + " " + use
+		switch {
+		case path == "muster token create": // in most tools, this creates a named API token
+			advice = "this command enrolls hosts; for the token of a program, run muster api-key create NAME"
+		case hasVisibleFlag(cmd, "host"):
+			advice += "; to name a host, pass --host"
+		}
+
+		return usagef("%s does not take the argument %q: %s", path, args[len(words)], advice)
 	}
 
 	return nil
+}
+
+func hasVisibleFlag(cmd *cobra.Command, name string) bool {
+	f := cmd.Flags().Lookup(name)
+	return f != nil && !f.Hidden
 }
 
 // checkVariantFlags returns a usage error for a flag that only another variant of the command takes.

@@ -34,14 +34,14 @@ func TestAuditCommand(t *testing.T) {
 		t.Errorf("behind the last comes %s", rest)
 	}
 
-	sh.ok("notification webhook create h --hostname hooks.example.org --event host.*")
-	sh.expect("notification webhook deliveries h", exitDone, "found.")
+	sh.ok("notification create h --url https://hooks.example.org --on drift")
+	sh.expect("notification deliveries h", exitDone, "found.")
 
 	for line, code := range map[string]int{
-		"audit list --limit 0":                           exitUsage,
-		"audit list --since soon":                        exitFailed,
-		"audit list extra":                               exitUsage,
-		"notification webhook deliveries h --limit 2000": exitUsage,
+		"audit list --limit 0":                   exitUsage,
+		"audit list --since soon":                exitFailed,
+		"audit list extra":                       exitUsage,
+		"notification deliveries h --limit 2000": exitUsage,
 	} {
 		if _, errs, got := sh.run(line); got != code {
 			t.Errorf("muster %s: %d, %s", line, got, errs)

@@ -170,9 +170,9 @@ func (c command) execute(s *session) error {
 		return err
 	}
 
-	host, err := c.takeHosts(s)
+	err := c.takeHosts(s)
 	if err != nil {
-		return err
+		return s.suggestHost(err)
 	}
 
 	s.isWaiting = c.isWaiting(s)
@@ -211,7 +211,7 @@ func (c command) execute(s *session) error {
 
 	// Each of these handles one kind of error and passes the others on: an unknown host gets a suggestion, and a plan or a
 	// stored request is printed.
-	return s.reportStored(s.printPlan(s.suggestHost(host, err)))
+	return s.reportStored(s.printPlan(s.suggestHost(err)))
 }
 
 // isWaiting reports whether the command waits for the work that it starts or shows.

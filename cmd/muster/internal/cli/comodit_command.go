@@ -13,7 +13,6 @@ import (
 )
 
 func comoditCommand() command {
-
 	return command{
 		use:     "comodit",
 		short:   "Import and export ComodIT's JSON directory layout",

@@ -36,6 +36,11 @@ func (s *session) siteDirectory() (string, error) {
 		return "", usagef("%s has ComodIT's layout, and is not a site: use muster comodit import %[1]s", dir)
 	}
 
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return "", usagef("%s is a file, but a site is a directory with a %s: specify the directory; for a single "+
+			"application, use muster app create -f %[1]s or muster app edit -f %[1]s", dir, sitedir.SiteFile)
+	}
+
 	return "", usagef("%s is not a site, because it has no %s: specify the directory of a site, or create one with "+
 		"muster init", dir, sitedir.SiteFile)
 }

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/muster-hq/muster/api/client"
 )
 
@@ -101,6 +103,16 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 		return nil, err
 	}
 
+	// These flags choose who logs in, so the context still names the server.
+	if apiRoot == "" && len(s.given("user", "context")) > 0 {
+		stored, err := s.loginAt("")
+		if err != nil {
+			return nil, err
+		}
+
+		apiRoot = stored.root()
+	}
+
 	cfg := client.Config{
 		URL:       apiRoot,
 		User:      s.connectionValue("user"),
@@ -123,6 +135,8 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 	case s.hasAPIKey() && (given("user") || given("password-file")):
 		return nil, usagef("both an API key and a user are specified: omit --user and --password-file, or unset " +
 			"MUSTER_API_KEY and MUSTER_API_KEY_FILE")
+	case given("user") && passwordFile == "":
+		return nil, usagef("--user is the Muster user to log in as, and needs --password-file%s", userFlagAdvice(s.cmd))
 	case keyFile != "":
 		cfg.AppKey, err = readSecret(keyFile)
 	case s.hasAPIKey():
@@ -153,6 +167,20 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 	}
 
 	return s.newClient(cfg)
+}
+
+// userFlagAdvice says how to name another kind of user, because --user has that meaning in most tools.
+func userFlagAdvice(cmd *cobra.Command) string {
+	switch {
+	case hasVisibleFlag(cmd, "as"):
+		return ": for an account on the host, pass --as"
+	case hasVisibleFlag(cmd, "actor"):
+		return ": to filter by user, pass --actor"
+	case cmd.Name() == "ssh":
+		return ": for an account on the host, write ACCOUNT@HOST"
+	}
+
+	return ""
 }
 
 // hasAPIKey reports whether the command authenticates with an API key. The token itself has a variable but no flag,

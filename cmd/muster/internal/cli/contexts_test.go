@@ -208,6 +208,17 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 	sh.ok("account show --invitations" + as)
 }
 
+func TestUserFlagKeepsTheServerOfTheContext(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	server := serverOf(sh.env["MUSTER_SERVER"])
+	asAdmin := " --user admin --password-file " + sh.env["MUSTER_PASSWORD_FILE"]
+	sh.env = map[string]string{"XDG_CONFIG_HOME": sh.dir}
+	sh.ok("login " + server + asAdmin)
+	sh.ok("org list" + asAdmin)
+	sh.expect("audit list --user bob", exitUsage, "pass --actor")
+}
+
 // The token of a registration is read from the first line of standard input.
 func TestConfirmRegistration(t *testing.T) {
 	if got, err := askSecret(t.Context(), strings.NewReader("secret token\r\nmore\n"), io.Discard, "Token"); err != nil ||

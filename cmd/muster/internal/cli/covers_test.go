@@ -70,8 +70,8 @@ func uncovered() map[string]string {
 // isOnlyForMusterAPI reports whether a route has no command because only ComodIT needs it, or because a command edits
 // the whole object instead.
 func isOnlyForMusterAPI(route spec.Route) bool {
-	// The workflow commands replace these routes of ComodIT.
-	if regexp.MustCompile(`^(host\.)?(orchestrations|pipelines|jobs)\.`).MatchString(route.Name) {
+	// The workflow and notification commands replace these routes of ComodIT. Sites can also declare webhooks.
+	if regexp.MustCompile(`^(host\.)?(orchestrations|pipelines|jobs|webhooks)\.`).MatchString(route.Name) {
 		return true
 	}
 
@@ -128,6 +128,8 @@ func commandLines(file string) map[string]string {
 
 	nounLines(lines, "applicationkeys", "api-key", all+" reset")
 	nounLines(lines, "roles", "role", all)
+	lines["roles.create"] += " -l x=y"
+	lines["applicationkeys.create"] += " --group readonly"
 	lines["fleet.hosts.list"] = "host list app:x"
 	lines["fleet.drift.list"] = "drift list"
 	lines["fleet.search"] = "search x"
@@ -135,7 +137,6 @@ func commandLines(file string) map[string]string {
 	lines["fleet.suggest"] = "__complete host list app:"
 	lines["fleet.ansible"] = "host list app:x -o ansible"
 	lines["fleet.prometheus"] = "host list app:x -o prometheus"
-	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	lines["notifications.create"] += " --url https://example.org --on drift"
 	lines["store.list@application"] = "library list"
@@ -363,10 +364,9 @@ func siteLines(lines map[string]string, file string) {
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
 		"host.drift.revoke": "drift waive e/h x --revoke", "host.drift.ask": "drift ask e/h x",
 		"waivers.list": "drift list --waived", "questions.list": "drift list --questions",
-		"host.drift.reapply":       "drift reapply h --env e",
-		"audit.export":             "audit export",
-		"webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x",
-		"notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"host.drift.reapply": "drift reapply h --env e",
+		"audit.export":       "audit export",
+		"notifications.run":  "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"shares.list": "secret list --shared", "shares.add": "secret share x --with e",
 		"shares.remove":        "secret share x --revoke --with e",
 		"environments.isolate": "env edit e --isolated", "environments.unisolate": "env edit e --isolated=false",

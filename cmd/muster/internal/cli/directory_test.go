@@ -37,7 +37,7 @@ func (sh *shell) fill() *shell {
 			sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
 		"workflow create roll --on domain -f " +
 			sh.file("o.yaml", "steps: [{handler: {app: web, name: again}}]\nhostGroups: [G]\n"),
-		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
+		sh.createWebhook("hook", "token: planted-secret"),
 		"notification create chat --url https://chat.example.org/in --on failed",
 	} {
 		sh.ok(line)
@@ -196,7 +196,7 @@ func TestImportConflicts(t *testing.T) {
 		{"apply", "is not a site"},
 		{"apply " + more, "use muster comodit import"},
 		{"plan " + more, "use muster comodit import"},
-		{"comodit export x --org", "flag needs an argument"},
+		{"comodit export x --org", "--org needs a value"},
 	} {
 		if _, errs, code := sh.run(c.line); code != exitUsage || !strings.Contains(errs, c.want) {
 			t.Errorf("muster %s: %d %s", c.line, code, errs)
@@ -230,8 +230,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		t.Errorf("after it was done: %s", got)
 	}
 
-	sh.ok("notification webhook create hook -f " + sh.file("w.yaml",
-		"serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
+	sh.ok(sh.createWebhook("hook", "token: planted-secret, headers: [{name: A, value: planted-secret, secret: true}]"))
 	_, errs, code := sh.run("comodit export " + out)
 	for _, left := range []string{
 		"applications/vault parameters/Password",
@@ -246,7 +245,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	sh.ok("comodit import " + out + " --org copy")
 	for _, line := range []string{
 		"api GET organizations/{org}/applications/vault/parameters/Password --org copy",
-		"notification webhook show hook --org copy -o json --show-secrets",
+		"api GET organizations/{org}/webhooks/hook --org copy",
 	} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
 			t.Errorf("%s: %s", line, got)
@@ -275,7 +274,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "o")
-	sh.ok("notification webhook create hook --hostname example.org --event *")
+	sh.ok(sh.createWebhook("hook", "events: ['*']"))
 	sh.ok("workflow create night --step reboot -l name:web1 --at 2050-01-01T00:00:00Z")
 	sh.ok("comodit export " + dir)
 	for range 2 { // repeating it is not a conflict
@@ -284,15 +283,15 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 			t.Fatalf("import: %d %s", code, errs)
 		}
 
-		if got := sh.ok("notification webhook show hook --org copy -o jsonpath={.paused}") +
+		if got := sh.ok("api GET organizations/{org}/webhooks/hook --org copy -o jsonpath={.paused}") +
 			sh.ok("workflow show night --org copy -o jsonpath={.paused}"); got != "true\ntrue\n" ||
 			(errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}
 
-	sh.ok("notification webhook edit hook --paused=false --org copy")
-	if got := sh.ok("notification webhook show hook --org copy -o json"); strings.Contains(got, "paused") {
+	sh.ok("api PUT organizations/{org}/webhooks/hook --org copy -f " + sh.file("start.yaml", "paused: false"))
+	if got := sh.ok("api GET organizations/{org}/webhooks/hook --org copy -o json"); strings.Contains(got, "paused") {
 		t.Errorf("enabled again: %s", got)
 	}
 }

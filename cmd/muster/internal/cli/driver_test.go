@@ -48,7 +48,6 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"api POST organizations/{org}/hostgroups --field name=G -f " + sh.file("g.yaml",
 			"hosts: [{environment: Dev, host: web1}]\n") + " -o json",
 			`"canonicalName": "Dev/web1"`},
-		{"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\n") + " -o name", "hook\n"},
 		{"notification create chat --url https://chat.example.org/in --on failed -o name", "chat\n"},
 		{"org create full --populate -o name", "full\n"},
 		{"platform list --org full -o name", "Demo Platform\n"},

@@ -85,7 +85,7 @@ func (n noun) editInEditor(s *session) error {
 		// A PlanError carries the result of a dry run, so it counts as success.
 		case sendErr == nil, errors.As(sendErr, &plan):
 			return errors.Join(sendErr, os.RemoveAll(dir))
-			// Editing again can only fix invalid text, not a conflict or an unreachable server.
+		// Editing again can only fix invalid text, not a conflict or an unreachable server.
 		case exitStatus(sendErr) != exitUsage && model.CodeOf(sendErr) != model.Invalid:
 			return fmt.Errorf("%w; your text is kept in %s", sendErr, path)
 		}
@@ -96,13 +96,17 @@ func (n noun) editInEditor(s *session) error {
 
 // send sends the text as the new document, and prints the response.
 func (n noun) send(s *session, op client.Op, text []byte) error {
-	decode := decodeEdited
+	decode := func(text []byte) (*ordered.Object, error) { return decodeDocument("the text", text) }
 	if n.Name == "application" {
 		decode = s.decodeEditedApplication
 	}
 
 	doc, err := decode(text)
 	if err != nil {
+		return err
+	}
+
+	if err := s.checkKeepsFormat(op); err != nil {
 		return err
 	}
 
@@ -114,20 +118,6 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	op.Body = fields
 	op.Strict = true
 	return command{columns: n.columns}.print(s, op)
-}
-
-func decodeEdited(text []byte) (*ordered.Object, error) {
-	value, err := ordered.DecodeYAML(text)
-	if err != nil {
-		return nil, usageError(err)
-	}
-
-	doc, ok := value.(*ordered.Object)
-	if !ok {
-		return nil, usagef("the text must be one YAML object, with a line such as \"name: web\" for each field")
-	}
-
-	return doc, nil
 }
 
 // refusalLines is the number of lines in the comment that editor writes when it reopens refused text.

@@ -15,7 +15,8 @@ type emptyList struct {
 func emptyLists() map[string]emptyList {
 	add := func(items, command string) emptyList { return emptyList{items, "To add one: muster " + command} }
 	return map[string]emptyList{
-		"agent list":              {"machines that wait to be accepted", "To let machines ask: muster agent discovery on"},
+		"agent list": {"machines that wait to be accepted",
+			"To let machines ask: muster agent discovery on. For enrolled agents: muster host list -o wide"},
 		"api-key list":            add("API keys", "api-key create NAME"),
 		"app list":                {"applications", "To add one: muster library add NAME, or muster app create -f FILE"},
 		"approval list":           {"requests", "To require approval in an environment: muster env gates --help"},
@@ -27,7 +28,7 @@ func emptyLists() map[string]emptyList {
 		"env list":                add("environments", "env create NAME"),
 		"group list":              {"groups", "To grant access: muster group add GROUP USER"},
 		"host list":               {"hosts", "To add one, run the line that muster token create prints on its machine."},
-		"inventory list":          {"documents", "To collect one: muster inventory run COMMAND"},
+		"inventory list":          {"documents", "To collect one: muster inventory run COMMAND. For hosts: muster host list"},
 		"inventory runs":          {"runs", "To start one: muster inventory run COMMAND"},
 		"inventory view list":     {"views", "To add one, see muster inventory view --help"},
 		"library list":            {"applications", "The library is part of the server."},
@@ -37,7 +38,7 @@ func emptyLists() map[string]emptyList {
 		"org list":                add("organizations", "org create NAME"),
 		"platform list":           add("platforms", "platform create NAME"),
 		"revision list":           {"revisions", "Every change to the desired state adds one, such as muster apply."},
-		"role list":               add("roles", "role create NAME"),
+		"role list":               add("roles", "role create NAME -l SELECTOR"),
 		"rollout list":            {"rollouts", "Every change to hosts starts one, such as muster app install."},
 		"secret list":             {"secrets at this level", "To add one: muster secret set KEY"},
 		"session list":            {"sessions", "To start one: muster ssh HOST"},
@@ -60,17 +61,18 @@ func (s *session) noteEmptyList() {
 	case s.firstPassed(filters) != "" || (len(s.args) > 0 && s.cmd.Name() == "list"):
 		s.note("No %s match.", list.items)
 	case command == "setting list" || command == "secret list":
-		s.note("No %s found. %s%s", list.items, list.hint, s.levelArguments())
+		s.note("No %s found. %s%s", list.items, list.hint,
+			s.levelArguments("env", "role", "host", "app", "platform", "distribution"))
 	default:
 		s.note("No %s found. %s", list.items, list.hint)
 	}
 }
 
-// levelArguments returns the flags with which the user chose a level, each after a space. Without them, a suggested
-// command would change the whole organization.
-func (s *session) levelArguments() string {
+// levelArguments returns the flags that the user has passed among names, each after a space. Without them, a
+// suggested command would act on another level.
+func (s *session) levelArguments(names ...string) string {
 	var b strings.Builder
-	for _, flag := range []string{"env", "role", "host", "app", "platform", "distribution"} {
+	for _, flag := range names {
 		if s.cmd.Flags().Changed(flag) {
 			fmt.Fprintf(&b, " --%s %s", flag, quoteWord(s.peek(flag)))
 		}

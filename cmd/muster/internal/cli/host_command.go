@@ -44,6 +44,7 @@ func hostCommand() command {
 
 	create := hosts.create().withFlags(settingFlag)
 	create.waits = waitsForAll
+	create.run = createHost
 	create.long = `Create a host that has no machine yet. You can then create its machine with muster machine provision.
 
 You don't need this command for a server that already exists. Run muster token create instead, and
@@ -129,6 +130,17 @@ restore only the resources that have drifted, use muster drift reapply.`,
 			},
 		},
 	}
+}
+
+// createHost creates a host. People also try this command to add a server, so it says how to do that.
+func createHost(s *session) error {
+	err := hostNoun().createObject(s)
+	if err == nil && s.tabular() && len(s.given("platform", "file")) == 0 {
+		s.note("To enroll an existing server as this host: muster token create --host %s%s",
+			quoteWord(s.args[0]), s.levelArguments("env"))
+	}
+
+	return err
 }
 
 // cloneHostVariant declares "muster host create --from".

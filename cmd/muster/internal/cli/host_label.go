@@ -11,13 +11,13 @@ import (
 
 func hostLabel() command {
 	return command{
-		use:   "label HOST LABEL...",
-		short: "Add labels to a host (KEY=VALUE), or remove them (KEY-)",
+		use:   "label HOST... LABEL...",
+		short: "Add labels to hosts (KEY=VALUE), or remove them (KEY-)",
 		route: "hosts.update",
 		extra: 1,
 		waits: waitsForAll,
 		example: `  muster host label web1 tier=web zone=eu-1
-  muster host label web1 zone-
+  muster host label web1 web2 zone-
   muster host label -l 'web*' tier=web --dry-run`,
 		send: func(s *session, op client.Op) error {
 			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
@@ -27,6 +27,16 @@ func hostLabel() command {
 				})
 		},
 	}
+}
+
+// firstLabel returns the index of the first label in the arguments HOST... LABEL..., which have at least one of each.
+func firstLabel(args []string) int {
+	i := 1
+	for i < len(args)-1 && !strings.Contains(args[i], "=") && !strings.HasSuffix(args[i], "-") {
+		i++
+	}
+
+	return i
 }
 
 // labelArguments returns the labels after HOST. They are separated by spaces or commas.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -12,10 +13,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// takeHosts brings the hosts on the command line into the one form that later code handles, and returns the name of a
-// single host, or "". HOST becomes the first argument, which is empty if there is a selector. Several hosts become a
-// selector, and ENVIRONMENT/HOST becomes the bare name plus --env.
-func (c command) takeHosts(s *session) (string, error) {
+// takeHosts brings the hosts on the command line into the one form that later code handles. HOST becomes the first
+// argument, which is empty if there is a selector. Several hosts become a selector, and ENVIRONMENT/HOST becomes the
+// bare name plus --env.
+func (c command) takeHosts(s *session) error {
 	flags := s.cmd.Flags()
 	position := hostPosition(c.use)
 	switch {
@@ -26,40 +27,43 @@ func (c command) takeHosts(s *session) (string, error) {
 			s.args = slices.Insert(s.args, 0, "")
 		}
 
-		return "", nil
+		return nil
 	case position >= len(s.args):
-		return "", nil
+		return nil
 	}
 
 	hosts := s.args[position : position+1]
-	if argumentsOf(c.use)[position] == "HOST..." {
+	switch {
+	case strings.HasSuffix(c.use, "HOST... LABEL..."):
+		hosts = s.args[:firstLabel(s.args)]
+	case argumentsOf(c.use)[position] == "HOST...":
 		hosts = s.args[position:]
 	}
 
 	others := slices.Concat(s.args[:position], s.args[position+len(hosts):])
 	if len(hosts) > 1 {
 		s.args = append([]string{""}, others...)
-		return "", s.selectHosts(hosts)
+		return s.selectHosts(hosts)
 	}
 
 	name, err := s.splitHost(hosts[0])
 	s.args = append([]string{name}, others...)
-	return name, err
+	return err
 }
 
 // splitHostFlag applies splitHost to --host, if the command also has --env.
-func (s *session) splitHostFlag() (string, error) {
+func (s *session) splitHostFlag() error {
 	given := s.peek("host")
 	if given == "" || s.cmd.Flags().Lookup("env") == nil {
-		return "", nil
+		return nil
 	}
 
 	name, err := s.splitHost(given)
 	if err != nil || name == given {
-		return name, err
+		return err
 	}
 
-	return name, s.cmd.Flags().Set("host", name)
+	return s.cmd.Flags().Set("host", name)
 }
 
 // splitHost returns the bare name of HOST or ENVIRONMENT/HOST, and sets --env to the environment.
@@ -163,24 +167,52 @@ func qualifiedNames(hosts []model.HostSummary) (names []string) {
 	return names
 }
 
-// suggestHost adds a suggestion to a "no host" error: to use --selector if name looks like a selector, or the hosts
-// with that name in other environments. It returns other errors unchanged.
-func (s *session) suggestHost(name string, err error) error {
-	if s.cl == nil || model.CodeOf(err) != model.NotFound ||
-		!strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
+// unknownHost matches the name in the error about a host that doesn't exist.
+var unknownHost = regexp.MustCompile(`no host "([^"]+)"`)
+
+// suggestHost adds a suggestion to a "no host" error: the hosts with that name in other environments, or the selector
+// that the name stands for in Ansible. It returns other errors unchanged.
+func (s *session) suggestHost(err error) error {
+	if s.cl == nil || model.CodeOf(err) != model.NotFound {
 		return err
 	}
 
-	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("selector") != nil {
-		return fmt.Errorf("%w: for several hosts, pass -l '%s' instead", err, name)
-	}
-
-	found, _ := s.hostsNamed(name) // the first error matters
-	if len(found) == 0 {
+	match := unknownHost.FindStringSubmatch(err.Error())
+	if match == nil {
 		return err
 	}
 
-	return fmt.Errorf("%w: did you mean %s?", err, someHosts(qualifiedNames(found)))
+	name := match[1]
+	if found, _ := s.hostsNamed(name); len(found) > 0 { // the first error matters
+		return fmt.Errorf("%w: did you mean %s?", err, someHosts(qualifiedNames(found)))
+	}
+
+	if query := s.selectorMeantBy(name); query != "" && s.cmd.Flags().Lookup("selector") != nil {
+		return fmt.Errorf("%w: for several hosts, pass -l %s instead", err, quoteWord(query))
+	}
+
+	return err
+}
+
+// selectorMeantBy returns the selector for a word that someone wrote in place of a host's name, or "".
+func (s *session) selectorMeantBy(word string) string {
+	switch {
+	case word == "all":
+		return "*"
+	case strings.ContainsAny(word, "*?:="):
+		return word
+	case strings.Contains(word, ","):
+		return "name:" + word
+	}
+
+	for _, k := range []kind{kindOfParam("role"), kindOfParam("env")} {
+		names, _ := s.listNames(client.Op{Name: k.route + ".list", Params: map[string]string{"org": s.org}}) // only a hint
+		if slices.Contains(names, word) {
+			return model.Term(k.flag, word)
+		}
+	}
+
+	return ""
 }
 
 // printList prints objects in the selected format. With -o name, it prints a host as

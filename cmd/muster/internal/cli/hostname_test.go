@@ -39,7 +39,25 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("env create Prod")
+	sh.ok("role create front -l tier=web")
 	for line, want := range map[string]string{
+		"host list -l role=front":                 "write role:VALUE",
+		"host list all":                           "to select all hosts, write *",
+		"host list tier in (a,b)":                 "write KEY=A,B",
+		"run all -- id":                           "pass -l '*'",
+		"run web1,web2 -- id":                     "pass -l name:web1,web2",
+		"run web* uptime":                         "muster run -l 'web*' -- uptime",
+		"reboot front":                            "pass -l role:front",
+		"reboot Prod web1":                        "pass -l env:Prod",
+		"patch list":                              "muster inventory packages --updates",
+		"patch":                                   "pass -l SELECTOR",
+		"setting list web1":                       "pass --host",
+		"host create web7 --env Prod":             "muster token create --host web7 --env Prod",
+		"api-key create ci":                       "pass --group",
+		"token create ci":                         "muster api-key create",
+		"role create cache":                       "pass -l SELECTOR",
+		"help drain":                              "muster host pause HOST",
+		"apply -f " + sh.file("web.yaml", ""):     "muster app create -f",
 		"host show web1 --env Prod":               "did you mean Dev/web1?",
 		"host show Dev/web1 --env Prod":           "omit --env",
 		"app install web web* --env Dev --detach": "pass -l 'web*'",
@@ -59,5 +77,14 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)
 		}
+	}
+}
+
+func TestSeveralHostsAreLabeledByName(t *testing.T) {
+	t.Parallel()
+	e, hosts := shop(t, 3)
+	e.expectWhile(hosts.Settle, "host label h00 h02 rack=7 zone-", exitDone, "")
+	if got := e.ok("host list rack=7 --sort name -o name"); got != "Dev/h00\nDev/h02\n" {
+		t.Errorf("the labeled hosts are %q", got)
 	}
 }

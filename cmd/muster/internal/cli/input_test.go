@@ -144,9 +144,9 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	sh.ok("app install web web1 --env Dev --detach")
 	printed := sh.ok("setting set greeting" + sh.secretFile() + " --detach")
 	sh.ok("api POST organizations/{org}/applications/web/parameters --field name=P --field key=p" + sh.secretFile())
-	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "{serverName: example.org, token: planted}"))
+	sh.ok("notification create chat --url https://example.org/planted --on drift")
 	for _, line := range []string{
-		"notification webhook show hook -o json", "notification webhook edit hook --hostname example.net -o json",
+		"notification show chat -o json", "notification edit chat --description d -o json",
 		"setting list", "setting show greeting", "setting list --all", "setting explain greeting", "setting list --effective",
 		"setting explain greeting --host Dev/web1 --app web", "org show acme -o json",
 		"org edit acme --description d -o json", "app list -o yaml",

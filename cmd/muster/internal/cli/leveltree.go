@@ -33,17 +33,7 @@ func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, col
 		return fmt.Errorf("reading the tree: %w", err)
 	}
 
-	var items []json.RawMessage
-	for _, row := range rows(tree) {
-		item, err := json.Marshal(row)
-		if err != nil {
-			return fmt.Errorf("printing the tree: %w", err)
-		}
-
-		items = append(items, item)
-	}
-
-	return s.printList(items, cols)
+	return printStructs(s, rows(tree), cols)
 }
 
 func rowsOf[T any](env, host, of string, objects []T) (rows []treeRow) {

@@ -54,7 +54,7 @@ application to a role or install it on one host.`,
 				flags: func(f *pflag.FlagSet) { f.String("name", "", "`NAME` for the copy (default: the name in the library)") },
 				send: func(s *session, op client.Op) error {
 					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
-					return s.writeCopy(op, "added")
+					return s.writeCopy(op, "Added application %s from the library")
 				},
 			},
 			{
@@ -98,8 +98,7 @@ func listLibrary(s *session) error {
 		var names []string
 		for _, c := range copies {
 			if c.Library == app.Name {
-				names = append(names,
-					c.Name+map[bool]string{true: " (edited)"}[c.Edited]+map[bool]string{true: " (outdated)"}[c.CanPull])
+				names = append(names, describeCopy(c))
 			}
 		}
 
@@ -111,6 +110,19 @@ func listLibrary(s *session) error {
 	}
 
 	return printStructs(s, rows, columns("NAME", "name", "COPIES", "copies", "DESCRIPTION", "description"))
+}
+
+func describeCopy(c spec.Purchased) string {
+	text := c.Name
+	if c.Edited {
+		text += " (edited)"
+	}
+
+	if c.CanPull {
+		text += " (outdated)"
+	}
+
+	return text
 }
 
 func showLibrary(s *session, op client.Op) error {
@@ -127,9 +139,9 @@ func showLibrary(s *session, op client.Op) error {
 	return err
 }
 
-// writeCopy sends a request that creates or updates the organization's copy of a library application, and reports it
-// with verb.
-func (s *session) writeCopy(op client.Op, verb string) error {
+// writeCopy sends a request that creates or updates the organization's copy of a library application, and confirms it
+// with a format for the copy's name.
+func (s *session) writeCopy(op client.Op, format string) error {
 	var doc spec.Purchased
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
@@ -139,7 +151,8 @@ func (s *session) writeCopy(op client.Op, verb string) error {
 		return s.printOne(model.ToJSON(doc), columns("NAME", "name"))
 	}
 
-	s.note("%s: %s application %s from the library", op.Params["org"], verb, oneLine(doc.Name))
+	s.reported = true
+	s.note(format, oneLine(doc.Name))
 	return nil
 }
 
@@ -153,13 +166,9 @@ func updateFromLibrary(s *session, op client.Op) error {
 		return err
 	}
 
-	if !s.tabular() {
-		return s.writeCopy(op, "updated")
-	}
-
 	// CanPull means that the library has a newer version.
-	if !old.CanPull && !old.Edited {
-		return s.writeCopy(op, "nothing differs for")
+	if !s.tabular() || (!old.CanPull && !old.Edited) {
+		return s.writeCopy(op, "Application %s already matches the library")
 	}
 
 	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
@@ -183,5 +192,5 @@ func updateFromLibrary(s *session, op client.Op) error {
 		}
 	}
 
-	return s.writeCopy(op, "updated")
+	return s.writeCopy(op, "Upgraded application %s from the library")
 }

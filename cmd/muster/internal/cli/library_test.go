@@ -22,9 +22,9 @@ func (sh *shell) prints(line string, status int, parts ...string) {
 
 func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.prints("library show node-exporter", 0, "# settings:", "packages: [prometheus-node-exporter]")
-	sh.prints("library add node-exporter --name metrics", 0, "added application metrics")
-	sh.prints("library upgrade metrics --detach", 0, "nothing differs")
+	sh.prints("library show node-exporter", 0, "settings like these:\n#\n# settings:", "packages: [prometheus-node-exporter]")
+	sh.prints("library add node-exporter --name metrics", 0, "Added application metrics")
+	sh.prints("library upgrade metrics --detach", 0, "already matches")
 	sh.ok("app edit metrics --upload defaults=" + sh.file("defaults", "ARGS=mine\n") + " --detach")
 	sh.prints("library list", 0, "metrics (edited)")
 	sh.prints("library upgrade metrics --detach", exitConflict, "ARGS=mine", "+", "was edited", "--force")
@@ -64,4 +64,18 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 	e.ok("plan --detailed-exitcode " + dir)
 	e.file("site/applications/node-exporter.yaml", "format: 2\n")
 	e.prints("validate "+e.folder, exitUsage, "library.yaml:1", "keep one")
+}
+
+func TestExportOmitsTheSchemaThatASettingHasFromItsParameter(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("role create web -l tier=web --app nginx")
+	sh.ok("setting set nginx_connections=2048 --role web")
+	dir := filepath.Join(sh.dir, "export")
+	sh.ok("export " + dir)
+	if text, _ := os.ReadFile(filepath.Join(dir, "muster.yaml")); !strings.Contains(string(text), "nginx_connections: 2048") {
+		t.Errorf("the site is\n%s", text)
+	}
+
+	sh.ok("plan --detailed-exitcode " + dir)
 }

@@ -13,7 +13,7 @@ import (
 
 func loginCommand() command {
 	return command{
-		use:    "login",
+		use:    "login [URL]",
 		short:  "Log in to a Muster server",
 		access: offline,
 		raw:    true,
@@ -30,7 +30,7 @@ With --user, you log in with a password instead. Muster asks for it, or reads it
 or --password-file, and never stores it.
 
 To keep several logins, name each one with --context. The new login becomes the current context.`,
-		example: "  muster login --server https://muster.example.org\n" +
+		example: "  muster login https://muster.example.org\n" +
 			"  muster login --no-browser\n" +
 			"  muster login --user anna --password-file /run/anna.pw --expires 720h",
 		flags: func(f *pflag.FlagSet) {
@@ -87,9 +87,17 @@ func logIn(s *session) error {
 	return nil
 }
 
-// loginServer returns the root of the API at which to log in: the first node in --server, or else the server that the
-// named context has.
+// loginServer returns the root of the API at which to log in: the argument, the first node in --server, or else the
+// server that the named context has.
 func (s *session) loginServer(context string) (string, error) {
+	if len(s.args) > 0 {
+		if s.peek("server") != "" {
+			return "", usagef("specify URL or --server, not both")
+		}
+
+		return rootOf(s.args[0]), nil
+	}
+
 	if first, _, _ := strings.Cut(s.value("server"), ","); first != "" {
 		return rootOf(strings.TrimSpace(first)), nil
 	}

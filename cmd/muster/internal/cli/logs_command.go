@@ -1,7 +1,8 @@
 package cli
 
 import (
-	"strconv"
+	"fmt"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -22,6 +23,7 @@ the shell permission and is recorded like any other SSH session.`,
 			f.StringArrayP("unit", "u", nil, "show only the lines of this systemd `UNIT`; may be repeated")
 			f.BoolP("follow", "f", false, "keep printing new lines")
 			f.UintP("lines", "n", 100, "`NUMBER` of recent lines to show")
+			f.String("since", "", "show all lines since this `TIME`, such as 1h, yesterday or 2026-01-31")
 			f.String("as", "root", "read the journal as this `ACCOUNT`")
 		},
 	}
@@ -35,8 +37,21 @@ func printJournal(s *session, op client.Op) error {
 		return err
 	}
 
+	since, err := parseTime(s.text("since"), time.Now())
+	if err != nil {
+		return err
+	}
+
 	// -nT tells ssh to read no input and to allocate no terminal.
-	arguments := []string{"-nT", "journalctl", "--no-pager", "--lines=" + strconv.FormatUint(uint64(lines), 10)}
+	arguments := []string{"-nT", "journalctl", "--no-pager"}
+	if !since.IsZero() {
+		arguments = append(arguments, fmt.Sprintf("--since=@%d", since.Unix()))
+	}
+
+	if since.IsZero() || s.cmd.Flags().Changed("lines") {
+		arguments = append(arguments, fmt.Sprintf("--lines=%d", lines))
+	}
+
 	for _, unit := range s.list("unit") {
 		arguments = append(arguments, quoteWord("--unit="+unit))
 	}

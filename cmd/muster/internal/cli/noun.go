@@ -249,6 +249,10 @@ func (n noun) editObject(s *session) error {
 		return err
 	}
 
+	if err := s.checkKeepsFormat(op); err != nil {
+		return err
+	}
+
 	if s.text("file") != "" {
 		if err := n.resetMissingFields(s, op, doc); err != nil {
 			return err

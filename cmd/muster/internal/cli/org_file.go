@@ -258,8 +258,8 @@ func importOrganization(s *session) (err error) {
 func (s *session) notePaused(paths []string) {
 	if len(paths) > 0 {
 		s.note("paused, so that the copy does not act like the original: %s", oneLine(strings.Join(paths, ", ")))
-		s.note("to start them: muster workflow edit NAME --paused=false, muster notification webhook edit NAME " +
-			"--paused=false, muster notification edit NAME --paused=false")
+		s.note("to start them, pass --paused=false to muster workflow edit or muster notification edit; for a webhook, " +
+			"run: echo 'paused: false' | muster api PUT organizations/{org}/webhooks/NAME -f -")
 	}
 }
 

@@ -432,15 +432,8 @@ func documentsOf[T any](values []T) []json.RawMessage {
 }
 
 // printStructs is printList for values that are not encoded yet.
-func printStructs[T any](s *session, list []T, cols []column) (err error) {
-	items := make([]json.RawMessage, len(list))
-	for i, item := range list {
-		if items[i], err = json.Marshal(item); err != nil {
-			return fmt.Errorf("printing: %w", err)
-		}
-	}
-
-	return s.printList(items, cols)
+func printStructs[T any](s *session, list []T, cols []column) error {
+	return s.printList(documentsOf(list), cols)
 }
 
 // printOwnerProblems explains below a table why some of its objects have stopped, because a column would cut that off.

@@ -31,6 +31,13 @@ func roleNoun() noun {
 				list:  true,
 			},
 		},
+		complete: func(_ *session, doc map[string]any, verb string) error {
+			if verb == "create" && doc["q"] == nil {
+				return usagef("a role needs a selector for its hosts: pass -l SELECTOR, such as -l tier=web")
+			}
+
+			return nil
+		},
 	}
 }
 

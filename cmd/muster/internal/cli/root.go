@@ -12,6 +12,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,7 +147,7 @@ func run(ctx context.Context, root *cobra.Command, args []string) error {
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		return err
+		return withCommandAdvice(root, args[commandStart(root, args):], err)
 	}
 
 	return refuseHelpOfProgram(cmd)
@@ -174,8 +175,9 @@ func refuseUnknownTopics(root *cobra.Command) {
 	}
 
 	help.Args = func(_ *cobra.Command, args []string) error {
-		if _, rest, err := root.Find(args); err != nil || len(rest) > 0 {
-			return usagef("there is no command or topic %q: muster --help lists them", strings.Join(args, " "))
+		if _, rest := findCommand(root, args); len(rest) > 0 {
+			return usagef("there is no command or topic %q: %s", strings.Join(args, " "),
+				cmp.Or(adviceForCommand(root, args), "muster --help lists them"))
 		}
 
 		return nil

@@ -138,10 +138,8 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 		if err != nil {
 			return nil, err
 		}
-	case len(c.Argv) == 0 && len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
-		return nil, usagef("write -- before the program, as in muster run web1 -- uptime; for an inventory command, "+
-			"use muster inventory run %s",
-			model.ShellWord(hosts[len(hosts)-1]))
+	case len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
+		return nil, missingDashError(s)
 	case len(c.Argv) == 0:
 		return nil, usagef("the command is missing: write it after --, as in muster run -l env:Prod -- df -h, or pass " +
 			"--script FILE")
@@ -161,6 +159,30 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 	}
 
 	return hosts, nil
+}
+
+// missingDashError returns the error for arguments without "--", which could be hosts or a program.
+func missingDashError(s *session) error {
+	target := quoteWord(s.args[0])
+	program := s.args[1:]
+	if query := s.peek("selector"); query != "" {
+		target = "-l " + quoteWord(query)
+		program = s.args
+	} else if len(program) > 0 && strings.ContainsAny(s.args[0], "*?:=") {
+		target = "-l " + target
+	}
+
+	if len(program) == 0 {
+		return usagef("specify the hosts, --, and the program, as in muster run web1 -- uptime; for an inventory "+
+			"command, use muster inventory run %s", target)
+	}
+
+	line := strings.Join(program, " ")
+	if strings.ContainsAny(line, "|;&<>$") {
+		line = "sh -c " + quoteWord(line)
+	}
+
+	return usagef("write -- before the program: did you mean muster run %s -- %s?", target, line)
 }
 
 // selectCommandHosts sets the hosts of a request from their names or from --selector.

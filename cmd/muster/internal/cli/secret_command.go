@@ -15,7 +15,6 @@ import (
 )
 
 func secretCommand() command {
-
 	return command{
 		use:    "secret",
 		short:  "Store passwords and keys, encrypt them for Git, and share them",
@@ -57,7 +56,7 @@ Other users on this machine can see a command's arguments, so omit the value. Mu
 it, or reads it from standard input.`,
 				example: `  muster secret set db_password --generate --role db
   muster secret set nginx_key --env Prod < example.org.key`,
-				aliases: []string{"create", "update"},
+				aliases: []string{"create", "add", "update"},
 				route:   "settings.bulk",
 				level:   settingLevel,
 				extra:   2,
@@ -75,6 +74,7 @@ it, or reads it from standard input.`,
 			{
 				use:     "delete KEY",
 				short:   "Delete a secret from one level",
+				aliases: []string{"unset"},
 				route:   "settings.delete",
 				level:   settingLevel,
 				oneHost: true,

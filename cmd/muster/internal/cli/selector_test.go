@@ -17,6 +17,22 @@ func TestNegatedTermsAreNotFlags(t *testing.T) {
 	}
 }
 
+func TestFlagsOfOtherToolsAreRewritten(t *testing.T) {
+	root := Root("test", func(string) string { return "" })
+	for line, want := range map[string]string{
+		"patch --role web,db --serial 2": "patch --selector=role:web,db --batch 2",
+		"run --host web1 -- id --role x": "run web1 -- id --role x",
+		"hosts --status=failed -json":    "hosts list --selector=state:failed --output=json",
+		"reboot --all --wait":            "reboot --selector=* --detach=false",
+		"setting list --role web":        "setting list --role web",
+		"describe host/web1":             "host describe web1",
+	} {
+		if got, err := Normalize(root, strings.Fields(line)); strings.Join(got, " ") != want {
+			t.Errorf("%s becomes %q: %v", line, got, err)
+		}
+	}
+}
+
 func TestEnvironmentNarrowsAllAlternatives(t *testing.T) {
 	if got := bothSelectors("a or b", "env:x"); got != "(a or b) env:x" {
 		t.Errorf("the selector is %s", got)

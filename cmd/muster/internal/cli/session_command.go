@@ -36,7 +36,7 @@ func sessionCommand() command {
 				long: `List the SSH sessions of the last 90 days, newest first. You see your own sessions, and all sessions
 on the hosts that you administer. Sessions on deleted hosts are included.`,
 				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
-					"USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
+					"USER", "user", "STARTED", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("open", false, "list only sessions that are still open")
 					limitFlag(f)

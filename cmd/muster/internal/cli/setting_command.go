@@ -18,7 +18,6 @@ import (
 )
 
 func settingCommand() command {
-
 	return command{
 		use:    "setting",
 		short:  "Set the variables that applications use, for the organization, a role or a host",
@@ -104,7 +103,7 @@ func setSettingCommand() command {
 	return command{
 		use:     "set KEY[=VALUE] [VALUE]",
 		short:   "Set a setting, and update the hosts that use it",
-		aliases: []string{"create", "update"},
+		aliases: []string{"create", "add", "update"},
 		route:   "settings.bulk",
 		level:   settingLevel,
 		extra:   2,

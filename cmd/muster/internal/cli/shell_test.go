@@ -99,6 +99,12 @@ func (sh *shell) file(name, content string) string {
 	return path
 }
 
+// createWebhook returns a command line that creates a webhook with additional fields in YAML.
+func (sh *shell) createWebhook(name, fields string) string {
+	file := sh.file("webhook.yaml", "{name: "+name+", serverName: example.org, "+fields+"}")
+	return "api POST organizations/{org}/webhooks -f " + file
+}
+
 // run runs a command line, which is split at spaces.
 func (sh *shell) run(line string) (stdout, stderr string, code int) {
 	sh.t.Helper()

@@ -155,8 +155,7 @@ notifications: {mail: {channel: mail, value: '{"to": "ops@example.org"}'}}
 environments:`)
 	e.ok("apply " + e.folder + " --detach")
 	for _, line := range []string{
-		"org show acme", "notification webhook list", "notification webhook show chat",
-		"notification list", "app list --host Dev/h00",
+		"org show acme", "notification list", "app list --host Dev/h00",
 	} {
 		if got := e.ok(line); !strings.Contains(got, "SITE") {
 			t.Errorf("muster %s:\n%s", line, got)

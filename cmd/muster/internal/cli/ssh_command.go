@@ -79,7 +79,7 @@ func runSSH(s *session) error {
 		return err
 	}
 
-	return s.suggestHost(params["host"], s.execSSH(account, params, s.args[1:]))
+	return s.execSSH(account, params, s.args[1:])
 }
 
 // destination parses an SSH destination, and returns the account, which may be "", and the host's path parameters. It

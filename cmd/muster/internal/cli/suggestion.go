@@ -1,89 +1,107 @@
 package cli
 
 import (
-	_ "embed"
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// synonyms lists commands that Muster doesn't have under that name, with their replacements.
-//
-//go:embed synonyms.txt
-var synonyms string
+// maxSuggestions is how many commands are suggested for an unknown one.
+const maxSuggestions = 3
 
-// synonym is a line of synonyms.txt.
-type synonym struct {
-	words       []string
-	replacement string
-	isExact     bool // the replacement runs, instead of being suggested
+func unknownCommand(words []string, advice string) error {
+	return usagef("unknown command %q: %s", strings.Join(words, " "), advice)
 }
 
-func allSynonyms() (all []synonym) {
-	for line := range strings.Lines(synonyms) {
-		words, replacement, isExact := strings.Cut(line, " = ")
-		if !isExact {
-			words, replacement, _ = strings.Cut(line, " -> ")
-		}
-
-		if replacement != "" && !strings.HasPrefix(line, "#") {
-			all = append(all, synonym{strings.Fields(words), strings.TrimSpace(replacement), isExact})
-		}
-	}
-
-	return all
+func didYouMean(suggestions ...string) string {
+	return "did you mean " + strings.Join(suggestions, " or ") + "?"
 }
 
-// findSynonym returns the synonym that matches the most words at the start of a command, and the remaining words.
-func findSynonym(root *cobra.Command, words []string) (best synonym, rest []string, found bool) {
-	if len(words) == 0 {
-		return best, nil, false
+// refuseUnknownCommand is the argument check of a command that only groups subcommands, where any argument is an
+// unknown subcommand.
+func refuseUnknownCommand(group *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
 	}
 
-	words = slices.Clone(words)
-	if cmd := subcommand(root, words[0]); cmd != nil {
-		words[0] = cmd.Name()
-	}
-
-	for _, entry := range allSynonyms() {
-		n := len(entry.words)
-		if n > len(best.words) && n <= len(words) && slices.Equal(entry.words, words[:n]) {
-			best = entry
-		}
-	}
-
-	return best, words[len(best.words):], best.words != nil
+	words := append(strings.Fields(group.CommandPath())[1:], args[0])
+	return unknownCommand(words, cmp.Or(searchTree(group, args), "see "+group.CommandPath()+" --help"))
 }
 
-// completeSuggestion returns a complete command line that starts with replacement. If that is a group of commands, the
-// next words that the user typed choose among them.
-func completeSuggestion(root *cobra.Command, replacement string, next []string) string {
-	cmd := root
-	for word := range strings.FieldsSeq(replacement) {
-		if cmd = subcommand(cmd, word); cmd == nil {
-			return "muster " + replacement // it has its arguments already
+// withCommandAdvice adds advice to the error of a line such as "patch list", whose argument may be a guessed
+// subcommand. Such a line runs first, because a host may have that name.
+func withCommandAdvice(root *cobra.Command, args []string, err error) error {
+	entry, rest, found := findSynonym(root, args)
+	isMistake := exitStatus(err) == exitUsage || model.CodeOf(err) == model.NotFound
+	if !found || !isMistake || errors.Is(err, errNoTerminal) {
+		return err
+	}
+
+	sentence := err.Error()
+	if !strings.HasSuffix(sentence, "?") {
+		sentence += "."
+	}
+
+	words := strings.Join(args[:len(entry.words)], " ")
+	return &statusError{
+		status: exitStatus(err),
+		err:    fmt.Errorf("%s Also, %q is not a command: %s", sentence, words, entry.advice(root, rest)),
+	}
+}
+
+// advice says what to do instead of the synonym's command. next has the words that the user typed after it.
+func (s synonym) advice(root *cobra.Command, next []string) string {
+	if s.operator == explains {
+		return s.replacement
+	}
+
+	var suggestions []string
+	for replacement := range strings.SplitSeq(s.replacement, " or ") {
+		words := strings.Fields(replacement)
+		switch cmd, arguments := findCommand(root, words); {
+		case len(arguments) > 0:
+			suggestions = append(suggestions, "muster "+replacement)
+		case cmd.HasSubCommands():
+			return cmp.Or(adviceForCommand(root, append(words, next...)), didYouMean(suggestionFor(cmd, nil)))
+		default:
+			suggestions = append(suggestions, suggestionFor(cmd, nil))
 		}
 	}
 
-	return suggestionFor(cmd, next)
+	return didYouMean(suggestions...)
+}
+
+// adviceForCommand says which command some words may stand for, or returns "".
+func adviceForCommand(root *cobra.Command, words []string) string {
+	if entry, rest, found := findSynonym(root, words); found {
+		return entry.advice(root, rest)
+	}
+
+	cmd, rest := findCommand(root, words)
+	if cmd.HasSubCommands() && startsWithWord(rest) {
+		return searchTree(cmd, rest)
+	}
+
+	return didYouMean(suggestionFor(cmd, nil))
 }
 
 // suggestionFor returns the usage of cmd, or of the subcommand that the next words name.
 func suggestionFor(cmd *cobra.Command, next []string) string {
-	for cmd.HasSubCommands() {
-		next = append(next, "list")
-		sub := subcommand(cmd, next[0])
-		if sub == nil {
+	cmd, _ = findCommand(cmd, next)
+	if cmd.HasSubCommands() {
+		if subcommand(cmd, "list") == nil {
 			return cmd.CommandPath() + " --help"
 		}
 
-		cmd = sub
-		next = next[1:]
+		cmd = subcommand(cmd, "list")
 	}
 
 	if strings.Contains(cmd.Use, " -- PROGRAM") {
@@ -91,33 +109,31 @@ func suggestionFor(cmd *cobra.Command, next []string) string {
 	}
 
 	required, _, _ := strings.Cut(cmd.Use, " [")
+	if cmd.Name() == "create" || cmd.Name() == "edit" { // their argument is optional only with a file
+		required = strings.NewReplacer("[", "", "]", "").Replace(cmd.Use)
+	}
+
 	return cmd.Parent().CommandPath() + " " + strings.NewReplacer("[=VALUE]", "=VALUE", "...", "").Replace(required)
 }
 
-// unknownCommand returns the error for a command that doesn't exist, with at least one suggestion.
-func unknownCommand(words []string, suggestions ...string) error {
-	return usagef("unknown command %q: did you mean %s?", strings.Join(words, " "), strings.Join(suggestions, " or "))
-}
-
-// maxSuggestions is how many commands are suggested for an unknown one.
-const maxSuggestions = 3
-
-// refuseUnknownCommand is the argument check of a command that only groups subcommands, where any argument is an
-// unknown subcommand. The error suggests commands with that name elsewhere in the tree, or else one with a similar
-// name.
-func refuseUnknownCommand(group *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-
-	found := commandsNamed(group, args[0])
+// searchTree says what someone may mean who types args after group, if the first is not a subcommand. It returns "" if
+// nothing fits.
+func searchTree(group *cobra.Command, args []string) string {
+	found := commandsMeant(group, args[0])
 	if len(found) == 0 {
+		if advice := cmp.Or(adviceForOwnedNoun(group, args), adviceForCompound(group, args[0])); advice != "" {
+			return advice
+		}
+
 		found = similarCommands(group, args[0])
 	}
 
-	words := append(strings.Fields(group.CommandPath())[1:], args[0])
+	if len(found) == 0 && group.HasParent() {
+		return adviceForName(group, args)
+	}
+
 	if len(found) == 0 || len(found) > maxSuggestions {
-		return usagef("unknown command %q: see %s --help", strings.Join(words, " "), group.CommandPath())
+		return ""
 	}
 
 	var suggestions []string
@@ -125,22 +141,68 @@ func refuseUnknownCommand(group *cobra.Command, args []string) error {
 		suggestions = append(suggestions, suggestionFor(cmd, args[1:]))
 	}
 
-	return unknownCommand(words, suggestions...)
+	return didYouMean(suggestions...)
 }
 
-// commandsNamed returns the commands that someone may mean who types name after group. The same verb in another group
-// usually acts on something else, so that counts only among the groups whose commands act on hosts.
-func commandsNamed(group *cobra.Command, name string) []*cobra.Command {
-	found := descendantsNamed(group, name)
-	aboutHosts := []string{"host", "machine", "agent"}
-	if len(found) > 0 || !slices.Contains(aboutHosts, group.Name()) {
-		return found
+// nearVerbs returns verbs of Muster, each followed by the words that people use in its place. If a group has several
+// verbs for a word, the first is suggested.
+func nearVerbs() []string {
+	return []string{
+		"list all find search query",
+		"show status inspect detail details cat read print display dump",
+		"list status",
+		"create init register make define generate issue",
+		"edit set modify change rename configure",
+		"set edit put write store modify change",
+		"delete del destroy drop purge revoke unregister deregister",
+		"run start trigger execute exec launch",
+		"cancel stop abort kill withdraw",
+		"kill stop terminate close",
+		"pause hold",
+		"resume continue unpause",
+		"retry rerun restart",
+		"approve accept",
+		"accept approve sign",
+		"reject deny decline",
+		"disable lock deactivate suspend block",
+		"enable unlock activate",
+		"rotate renew regenerate",
+		"history log logs",
+		"use switch select",
+	}
+}
+
+// isCommonVerb reports whether a word is a verb that several groups of commands could have.
+func isCommonVerb(word string) bool {
+	verbs := strings.Fields(strings.Join(nearVerbs(), " "))
+	for _, aliases := range verbAliases() {
+		verbs = append(verbs, aliases...)
 	}
 
-	return slices.DeleteFunc(descendantsNamed(group.Root(), name), func(cmd *cobra.Command) bool {
-		isTopLevel := cmd.Parent() == cmd.Root()
-		return hostPosition(cmd.Use) < 0 || (!isTopLevel && !slices.Contains(aboutHosts, cmd.Parent().Name()))
-	})
+	return slices.Contains(verbs, word)
+}
+
+// commandsMeant returns the commands that someone may mean who types a verb after group. The same verb in another group
+// usually acts on something else, so that counts only among the groups whose commands act on hosts.
+func commandsMeant(group *cobra.Command, verb string) []*cobra.Command {
+	found := descendantsNamed(group, verb)
+	aboutHosts := []string{"host", "machine", "agent"}
+	if len(found) == 0 && slices.Contains(aboutHosts, group.Name()) {
+		found = slices.DeleteFunc(descendantsNamed(group.Root(), verb), func(cmd *cobra.Command) bool {
+			isTopLevel := cmd.Parent() == cmd.Root()
+			return hostPosition(cmd.Use) < 0 || (!isTopLevel && !slices.Contains(aboutHosts, cmd.Parent().Name()))
+		})
+	}
+
+	for _, line := range nearVerbs() {
+		words := strings.Fields(line)
+		cmd := subcommand(group, words[0])
+		if len(found) == 0 && cmd != nil && group.HasParent() && slices.Contains(words, verb) {
+			found = append(found, cmd)
+		}
+	}
+
+	return found
 }
 
 // descendantsNamed returns the visible commands below parent that have a name.
@@ -158,6 +220,53 @@ func descendantsNamed(parent *cobra.Command, name string) (found []*cobra.Comman
 	}
 
 	return found
+}
+
+// adviceForOwnedNoun handles lines such as "env hosts" and "role setting set", where Muster names the owner in a flag.
+func adviceForOwnedNoun(owner *cobra.Command, args []string) string {
+	cmd, _ := findCommand(owner.Root(), args)
+	if cmd.HasSubCommands() {
+		cmd = subcommand(cmd, "list")
+	}
+
+	if cmd == nil || !hasVisibleFlag(cmd, owner.Name()) {
+		return ""
+	}
+
+	placeholder := strings.ToUpper(kindOfParam(owner.Name()).name)
+	return didYouMean(suggestionFor(cmd, nil) + " --" + owner.Name() + " " + cmp.Or(placeholder, "NAME"))
+}
+
+// adviceForCompound handles words such as list-hosts and set-password, by trying the noun before the verb.
+func adviceForCompound(group *cobra.Command, word string) string {
+	verb, noun, _ := strings.Cut(word, "-")
+	if noun == "" || strings.Contains(noun, "-") {
+		return ""
+	}
+
+	path := strings.Fields(group.CommandPath())[1:]
+	words := append(slices.Clone(path), noun, verb)
+	entry, _, _ := findSynonym(group.Root(), words)
+	if subcommand(group, noun) == nil && len(entry.words) <= len(path) {
+		return adviceForOwnedNoun(group, []string{noun, verb})
+	}
+
+	return adviceForCommand(group.Root(), words)
+}
+
+// adviceForName handles an object's name in place of the verb, as in "host web1" or "role web show".
+func adviceForName(group *cobra.Command, args []string) string {
+	if cmd, _ := findCommand(group, args[1:]); cmd != group {
+		return didYouMean(suggestionFor(cmd, nil))
+	}
+
+	// A word without digits or punctuation may be a verb that Muster lacks.
+	show := subcommand(group, "show")
+	if show == nil || startsWithWord(args[1:]) || !strings.ContainsAny(args[0], "0123456789./") {
+		return ""
+	}
+
+	return didYouMean(show.Parent().CommandPath() + " " + show.Name() + " " + quoteWord(args[0]))
 }
 
 // similarCommands returns the subcommands whose names differ from name by a typing error.
@@ -179,66 +288,6 @@ func isTypoOf(typed string) func(name string) bool {
 	}
 }
 
-// flagAdvice says what to do instead of passing a flag that a command doesn't have.
-type flagAdvice struct {
-	typed  string // the flags to which it applies
-	needs  string // a flag that the command must have, or the path of the command, or "" for all commands
-	advice string
-}
-
-// allFlagAdvice returns the advice for former flags and for the flags of other tools. The first match counts.
-func allFlagAdvice() []flagAdvice {
-	return []flagAdvice{
-		{"-O", "--org", "did you mean --org?"},
-		{"-E -e -n --namespace", "--env", "did you mean --env?"},
-		{"-E --env --environment", "muster context set", "a context has no environment: pass --env to each command"},
-		{"-E --env --environment", "muster env gates", "did you mean muster env gates ENVIRONMENT?"},
-		{"--limit", "--max-runtime", "did you mean --selector for the hosts, or --max-runtime for the time?"},
-		{"--target", "--only", "did you mean --only?"},
-		{"-q --query --limit --target --field-selector", "--selector", "did you mean --selector?"},
-		{"--all", "muster host list", "omit it, because this lists all hosts"},
-		{"--all", "muster rollout list", "omit it, because this also lists what has ended"},
-		{"--all", "--selector", "did you mean --selector '*'?"},
-		{"-A --all-namespaces --no-environment", "",
-			"omit it, because a command covers the organization unless you pass --env"},
-		{"--wait", "--detach", "omit it, because the command waits unless you pass --detach"},
-		{"--wait", "--wait-offline", "did you mean --wait-offline?"},
-		{"--wait", "--follow", "did you mean --follow?"},
-		{"--no-wait --async --background", "--detach", "did you mean --detach?"},
-		{"--api", "--server", "did you mean --server, without /api?"},
-		{"--appkey-file --api-key", "--server", "set MUSTER_API_KEY or MUSTER_API_KEY_FILE instead"},
-		{"--secret --generate --length", "muster setting set", "did you mean muster secret set KEY?"},
-		{"--hostgroup", "--role", "did you mean --role? For ComodIT's host groups, use muster api"},
-		{"--install", "--app", "did you mean --app?"},
-		{"--move-to", "muster host edit", "did you mean muster host move HOST ENVIRONMENT?"},
-		{"--label", "muster host edit", "did you mean muster host label HOST KEY=VALUE?"},
-		{"--pending", "muster host list", "did you mean muster agent list?"},
-		{"--show-labels", "muster host list", "did you mean -o wide?"},
-		{"--site", "muster export", "omit it, because muster export always writes a site"},
-		{"--force --only --with-secrets", "muster export", "did you mean muster comodit export DIR?"},
-		{"--schema", "--json-schema", "did you mean --json-schema?"},
-		{"--host", "muster run", "did you mean muster run HOST -- PROGRAM?"},
-		{"-m -a --module-name --args", "muster run", "did you mean muster run HOST -- PROGRAM?"},
-		{"--list --graph", "muster inventory", "did you mean muster host list?"},
-		{"--forks --serial --parallelism --max-unavailable", "--batch", "did you mean --batch?"},
-		{"--check --diff", "--dry-run", "did you mean --dry-run?"},
-		{"--dry-run --check --diff", "muster plan", "omit it, because muster plan changes nothing"},
-		{"-e --extra-vars --var --set", "muster apply",
-			"put the value into muster.yaml, or run muster setting set KEY=VALUE"},
-		{"--action --arg --command --run", "--step", "did you mean --step, as in --step reboot or --step 'run: uptime'?"},
-		{"--timezone --tz --every --monthly --weekly --daily", "--schedule",
-			"did you mean --schedule, as in --schedule 'monthly 03:00 Europe/Berlin'?"},
-		{"--schedule --cron --every", "muster patch",
-			"did you mean muster workflow create NAME -l SELECTOR --patch --schedule WHEN?"},
-		{"--schedule --cron --every", "muster reboot",
-			"did you mean muster workflow create NAME -l SELECTOR --step reboot --schedule WHEN?"},
-		{"--date", "--schedule", "did you mean --at?"},
-		{"--enabled --disabled", "--schedule", "did you mean --paused?"},
-		{"--json", "--output", "did you mean -o json?"},
-		{"--format", "--output", "did you mean --output?"},
-	}
-}
-
 // flagError returns the error for a wrong flag, with advice if there is any. If the command is unknown too, that is the
 // cause, and is reported instead.
 func flagError(cmd *cobra.Command, err error) error {
@@ -246,8 +295,14 @@ func flagError(cmd *cobra.Command, err error) error {
 		return refuseUnknownCommand(cmd, args)
 	}
 
-	if missing, ok := errors.AsType[*pflag.ValueRequiredError](err); ok && missing.GetFlag().Name == "check" {
-		return usagef("--check needs the command of a health check: to preview a change, pass --dry-run")
+	if missing, ok := errors.AsType[*pflag.ValueRequiredError](err); ok {
+		name := missing.GetFlag().Name
+		if name == "check" {
+			return usagef("--check needs the command of a health check: to preview a change, pass --dry-run")
+		}
+
+		_, help := pflag.UnquoteUsage(missing.GetFlag())
+		return usagef("--%s needs a value: %s", name, help)
 	}
 
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
@@ -260,27 +315,39 @@ func flagError(cmd *cobra.Command, err error) error {
 		typed = "-" + letters
 	}
 
-	return usagef("unknown flag %s: %s", typed, adviceFor(cmd, typed))
+	return usagef("unknown flag %s: %s", typed, adviceForFlag(cmd, typed))
 }
 
-// adviceFor says what to do about an unknown flag.
-func adviceFor(cmd *cobra.Command, typed string) string {
-	for _, a := range allFlagAdvice() {
-		applies := a.needs == "" || a.needs == cmd.CommandPath() || lookUpFlag(cmd.Flags(), a.needs) != nil
-		if applies && slices.Contains(strings.Fields(a.typed), typed) {
-			return a.advice
-		}
+// adviceForFlag says what to do about an unknown flag.
+func adviceForFlag(cmd *cobra.Command, typed string) string {
+	switch entry, _ := findFlagSynonym(cmd, typed, suggests, explains); entry.operator {
+	case explains:
+		return entry.replacement
+	case suggests:
+		return didYouMean(entry.replacement)
 	}
 
+	// The flag may be named after an argument, as in "role show --role web".
+	name := strings.TrimLeft(typed, "-")
+	isArgument := func(word string) bool {
+		return name == "name" || strings.EqualFold(strings.TrimSuffix(word, "..."), name) || kindOfWord(word).flag == name
+	}
+
+	if slices.ContainsFunc(argumentsOf(cmd.Use), isArgument) {
+		return "specify the value as an argument, as in " + cmd.Parent().CommandPath() + " " + cmd.Use
+	}
+
+	// A flag is similar if it has a typing error, or a word more or less, such as --security-only.
 	var similar []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden && isTypoOf(strings.TrimLeft(typed, "-"))(f.Name) {
+		isExtension := strings.HasPrefix(name, f.Name+"-") || strings.HasPrefix(f.Name, name+"-")
+		if !f.Hidden && (isTypoOf(name)(f.Name) || isExtension) {
 			similar = append(similar, "--"+f.Name)
 		}
 	})
 
 	if len(similar) == 1 {
-		return "did you mean " + similar[0] + "?"
+		return didYouMean(similar[0])
 	}
 
 	return "see " + cmd.CommandPath() + " --help"

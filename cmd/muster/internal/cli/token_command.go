@@ -13,7 +13,6 @@ import (
 )
 
 func tokenCommand() command {
-
 	return command{
 		use:    "token",
 		short:  "Enroll existing servers as hosts, using enrollment tokens",

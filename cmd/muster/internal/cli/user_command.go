@@ -57,13 +57,8 @@ func showUserCommand() command {
 
 // credentialCommands returns the commands with which cluster administrators create users and manage their logins.
 func credentialCommands() []command {
-	password := func(f *pflag.FlagSet) { f.String("new-password-file", "", "`FILE` that contains the new password") }
-	read := func(s *session) (string, error) {
-		if s.text("new-password-file") == "" {
-			return "", usagef("the new password is missing: put it in a file, and pass --new-password-file")
-		}
-
-		return readSecret(s.text("new-password-file"))
+	password := func(f *pflag.FlagSet) {
+		f.String("new-password-file", "", "read the new password from this `FILE` instead of asking for it")
 	}
 
 	return []command{
@@ -80,7 +75,7 @@ func credentialCommands() []command {
 				f.Bool("admin", false, "make the user a cluster administrator, who manages users, organizations and the cluster")
 			},
 			request: func(s *session, op *client.Op) error {
-				secret, err := read(s)
+				secret, err := s.newPassword()
 				op.Body = map[string]any{
 					"username": s.args[0],
 					"password": secret,
@@ -93,12 +88,13 @@ func credentialCommands() []command {
 			},
 		},
 		{
-			use:   "password NAME",
-			short: "Set a user's password",
-			route: "users.password",
-			flags: password,
+			use:     "password NAME",
+			short:   "Set a user's password",
+			aliases: []string{"passwd"},
+			route:   "users.password",
+			flags:   password,
 			request: func(s *session, op *client.Op) error {
-				secret, err := read(s)
+				secret, err := s.newPassword()
 				if err != nil {
 					return err
 				}
@@ -143,8 +139,32 @@ func credentialCommands() []command {
 	}
 }
 
+// newPassword returns the password in --new-password-file. Without that flag, it asks twice on the terminal.
+func (s *session) newPassword() (string, error) {
+	if file := s.text("new-password-file"); file != "" {
+		return readSecret(file)
+	}
+
+	const hint = "put it in a file, and pass --new-password-file"
+	if !isTerminal(s.cmd.InOrStdin()) {
+		return "", usagef("the new password is missing: %s", hint)
+	}
+
+	password, err := s.ask("New password for "+s.args[0], "password", hint)
+	if err != nil {
+		return "", err
+	}
+
+	repeated, err := s.ask("Repeat the password", "password", hint)
+	if err == nil && repeated != password {
+		err = usagef("the passwords differ, so nothing was changed: try again")
+	}
+
+	return password, err
+}
+
 func sessionColumns() []column {
-	return columns("ID", "uuid", "KIND", "kind", "LOGIN", "method", "MFA", "mfa", "FROM", "address", "BEGAN",
+	return columns("ID", "uuid", "KIND", "kind", "LOGIN", "method", "MFA", "mfa", "FROM", "address", "STARTED",
 		"created", "ENDS", "expires", "WHAT", "description")
 }
 

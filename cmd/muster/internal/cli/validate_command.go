@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -49,7 +48,12 @@ func validateSite(s *session) error {
 		return err
 	}
 
-	tree, err := s.readSite(cmp.Or(append(s.args, ".")...), nil)
+	dir, err := s.siteDirectory()
+	if err != nil {
+		return err
+	}
+
+	tree, err := s.readSite(dir, nil)
 	if err != nil {
 		return err
 	}
@@ -64,7 +68,7 @@ func (s *session) readSite(dir string, getenv func(string) string) (*sitedir.Tre
 	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		for _, text := range all.Messages {
-			s.note("%s", oneLine(text))
+			_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), oneLine(text)) // also with --quiet
 		}
 
 		return nil, usagef("the site has %d mistakes, which are listed above; nothing was done", len(all.Messages))
