@@ -53,7 +53,7 @@ func TestHostileYAMLIsReadWithinBounds(t *testing.T) {
 			"defaults: " + repeat("{<<: ", 90) + "{" + numbered("%d: a,", 20_000) + repeat("}", 91), "too large",
 		},
 		"late syntax error":          {"a:\n" + repeat("  - a\n", 50_000) + "  b: 1", "this is not YAML"},
-		"comments after deep blocks": {"a:\n" + repeat("- ", 2000) + "a\n" + repeat("#\n #\n", 5000), "so many comments"},
+		"comments after deep blocks": {"a:\n" + repeat("- ", 2000) + "a\n" + repeat("#\n #\n", 5000), "this many comments"},
 		"many numbers":               {"defaults: {a: [" + repeat("1,", 20_000) + "]}", ""},
 		"long paths": {
 			"defaults: " + repeat("{"+long[:80]+": ", 90) + "[" + repeat("a, ", 20_000) + "]" + repeat("}", 90), "",

@@ -119,7 +119,7 @@ func checkParsingCost(text []byte) (line int, problem string) {
 
 		depth++
 		if depth*comments > maxCommentVisits {
-			return lineAt(i), "the YAML is too deep for so many comments: use less indentation, or fewer comments"
+			return lineAt(i), "the YAML is too deep for this many comments: use less indentation, or fewer comments"
 		}
 	}
 
