@@ -308,7 +308,7 @@ func TestDiffMasksPresentAndFormerSecrets(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ template, found, want string }{
 		{"port 80\npw=${pw}\n", "port 81\npw=hunter2\n", "-port 80\n+port 81\n pw=********\n"},
-		{"pw=${pw}\n", "pw=hunter2\n", "(as described)\n@@ -1 +1 @@\n-pw=********\n+pw=********\n"}, // words:allow
+		{"pw=${pw}\n", "pw=hunter2\n", "(desired)\n@@ -1 +1 @@\n-pw=********\n+pw=********\n"},
 		{"pw=${pw}\n", "pw=hunter2\n# was hunter1 once\n", "+# was ******** once\n"},
 		{"pw=${pw}\n", "# pw = 'hunter9'\n", "+# pw = '********\n"},
 		{"key ${pw?upper_case}\n", "key HUNTER1\nmore\n", "+key ********\n+more\n"},

@@ -58,7 +58,7 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 			"file %s reads settings that you may not see: ask a member of the organization's group users", declared.Path)
 	}
 
-	versions := &FileVersions{Path: declared.Path, desired: version{"as described", content, err == nil}} // words:allow
+	versions := &FileVersions{Path: declared.Path, desired: version{"desired", content, err == nil}}
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, declared.Path}]
 	if err != nil && !applied {
 		return nil, model.Errorf(model.Invalid, "file %s: %v", declared.Path, err)

@@ -154,8 +154,14 @@ func restoreSnapshot(s *session) error {
 	}
 
 	shortID := status.Cluster[:min(8, len(status.Cluster))]
-	if err := s.confirm(shortID, fmt.Sprintf("This replaces all data in the cluster %s (%s) with the backup from %s.",
-		shortID, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
+	effect := fmt.Sprintf("all data in the cluster %s (%s) with the backup from %s.",
+		shortID, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))
+	if s.on("dry-run") {
+		_, err := fmt.Fprintln(s.w, "This would replace "+effect)
+		return err
+	}
+
+	if err := s.confirm(shortID, "This replaces "+effect); err != nil {
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -431,11 +432,7 @@ func explain(s *session, op client.Op) error {
 		return err
 	}
 
-	var doc struct {
-		Candidates []json.RawMessage `json:"candidates"`
-		Problem    string            `json:"problem"`
-	}
-
+	var doc model.Explanation
 	if err := json.Unmarshal(response, &doc); err != nil {
 		return fmt.Errorf("reading the explanation: %w", err)
 	}
@@ -444,7 +441,32 @@ func explain(s *session, op client.Op) error {
 		s.note("%s", oneLine("warning: "+doc.Problem))
 	}
 
+	var rows []json.RawMessage
+	for _, candidate := range doc.Candidates {
+		candidate.From = sourceOf(candidate.From, doc.Key)
+		if candidate.Counts {
+			candidate.Why = "applies"
+		}
+
+		if candidate.Final {
+			candidate.Why += " (final)"
+		}
+
+		rows = append(rows, model.ToJSON(candidate))
+	}
+
 	_, _ = fmt.Fprintln(s.w)
-	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind",
-		"FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))
+	return s.printList(rows, columns("VALUE", "value", "KIND", "kind", "SOURCE", "from", "RESULT", "why"))
+}
+
+// sourceOf shortens the path of a setting to its owner within the organization, such as "roles/web".
+func sourceOf(path, key string) string {
+	path = strings.TrimSuffix(path, "/settings/"+key)
+	rest, ok := strings.CutPrefix(path, "organizations/")
+	if !ok {
+		return path
+	}
+
+	_, owner, _ := strings.Cut(rest, "/")
+	return cmp.Or(owner, "organization")
 }
