@@ -46,16 +46,29 @@ export default defineConfig({
     editLink: { pattern: `${repositoryURL}/edit/main/docs/:path` },
     search: {
       provider: "local",
-      options: { detailedView: true, miniSearch: { searchOptions: { combineWith: "AND", boostDocument: searchWeight } } },
+      options: {
+        detailedView: true,
+        // VitePress sends the source of these functions to the browser, so they can't use anything else in this file.
+        miniSearch: {
+          options: { processTerm: searchTerm },
+          searchOptions: { combineWith: "AND", boostDocument: searchWeight },
+        },
+      },
     },
   },
 });
 
+/** Removes a plural's "s", so that a search for "permission" ranks "permissions" just as high. */
+function searchTerm(word) {
+  return word.toLowerCase().replace(/(\w{3})s$/, "$1");
+}
+
 /**
- * Returns how much a section counts in search results. Without weights, the long generated reference would crowd out
- * the guides. VitePress sends this function's source to the browser, so it can't use anything else in this file.
+ * Returns how much a section counts in search results. Without weights, the long generated reference and the headings
+ * that quote error messages would crowd out the guides' steps.
  */
-function searchWeight(url) {
+function searchWeight(url, term, section) {
+  if (section.titles.includes("Troubleshooting")) return 1;
   if (/\/(guides|explanation)\//.test(url)) return 3;
   if (/\/(develop\/|reference\/(cli\/|library\/|api))/.test(url)) return 0.3;
   return 1;
