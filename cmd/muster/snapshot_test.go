@@ -89,6 +89,10 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Errorf("without confirmation: status %d, %s", code, errs)
 	}
 
+	if out := fresh.do(first, "backup", "restore", file, "--dry-run", "--yes"); !strings.Contains(out, "would replace") {
+		t.Errorf("a dry run printed %q", out)
+	}
+
 	if _, errs, code := muster(t, fresh.as(first, "backup", "restore", bad, "--yes")...); code !=
 		exitFailed || !strings.Contains(errs, "damaged") {
 		t.Errorf("a damaged one: status %d, %s", code, errs)

@@ -301,9 +301,12 @@ type Rollout struct {
 	Hosts       int           `json:"hosts"`              // number of hosts
 	Counts      RolloutCounts `json:"counts"`
 	Waves       Waves         `json:"waves,omitzero"`
-	Wave        int           `json:"wave,omitempty"`       // number of the current wave
-	Reverts     string        `json:"reverts,omitempty"`    // id of the rollout that it undoes
-	ReplacedBy  string        `json:"replacedBy,omitempty"` // id of the rollout that replaced it
+	// ByEnvironment is whether environments that have waves of their own use those instead.
+	ByEnvironment bool `json:"byEnvironment,omitempty"`
+
+	Wave       int    `json:"wave,omitempty"`       // number of the current wave
+	Reverts    string `json:"reverts,omitempty"`    // id of the rollout that it undoes
+	ReplacedBy string `json:"replacedBy,omitempty"` // id of the rollout that replaced it
 	// Actions are the actions that the caller can take now: pause, resume, cancel, retry or revert.
 	Actions []string `json:"actions"`
 

@@ -217,6 +217,10 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 
+	doc.ByEnvironment = slices.ContainsFunc(visible.rows, func(row *model.RolloutHostRow) bool {
+		return visible.WavesIn(row.EnvID) != visible.Waves
+	})
+
 	// Cause says where the request was made.
 	if v.mayRead(visible.Cause.EnvID, visible.Cause.HostID) {
 		doc.Request = visible.Cause.Request

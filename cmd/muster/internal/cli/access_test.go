@@ -70,6 +70,10 @@ func TestOffboardPrintsItsReportWhateverTheContext(t *testing.T) {
 	sh.prints("workflow list", exitDone, "user bob is disabled")
 	sh.ok("user enable bob")
 
+	if got, status := sh.runWithInput(pipeWithYes(t), "user offboard bob"); status != exitUsage {
+		t.Errorf("offboarding without confirmation: exit status %d, %s", status, got)
+	}
+
 	sh.prints("user offboard bob --transfer-to admin", exitDone, append(listed, "transferred to admin", "TOKEN")...)
 	sh.prints("env list"+sh.asBob(), exitFailed, "no organization")
 }

@@ -28,8 +28,8 @@ func appRenderCommand() command {
 		use:   "render [APPLICATION] [FILE]",
 		short: "Preview an application, one of its files or a template with a host's settings",
 		long: `Show an application as the host in --host would receive it, whether or not it is installed there.
-With FILE, print that file as it would be written on the host. Nothing is saved, and secrets are
-masked.
+With FILE, print that file of an installed application as it would be written on the host. Nothing
+is saved, and secrets are masked.
 
 With --template, render a local template with the settings of a host, or of an application on that
 host. To render it without a server, pass the settings in a JSON file with --data instead of --host.

@@ -322,7 +322,12 @@ func verifySnapshot(s *session) error {
 		sum.KeyFile = s.text("key-file")
 	}
 
-	return errors.Join(s.printSummary(sum, s.on("tables")), err)
+	if err := errors.Join(s.printSummary(sum, s.on("tables")), err); err != nil {
+		return err
+	}
+
+	s.note("The backup is intact.")
+	return nil
 }
 
 func (s *session) printSummary(sum *summary, tables bool) error {

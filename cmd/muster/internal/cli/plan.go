@@ -134,8 +134,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 
 	fmt.Fprintf(b, "%s would receive changes.\n", hostCount(p.Count))
 	if p.Waves != (model.Waves{}) {
-		fmt.Fprintf(b, "waves: %s\n",
-			oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
+		fmt.Fprintln(b, wavesText(p.Waves, p.ByEnvironment))
 	}
 
 	for _, why := range p.Gates {
@@ -346,4 +345,14 @@ func withoutCommonEnvironment(hosts []string) []string {
 	}
 
 	return short
+}
+
+// wavesText describes the waves of a plan or a rollout.
+func wavesText(waves model.Waves, byEnvironment bool) string {
+	text := "waves: " + oneLine(waves.String())
+	if byEnvironment {
+		text += ", except in environments that have their own"
+	}
+
+	return text
 }

@@ -432,7 +432,7 @@ func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []strin
 	}
 
 	if p.Waves != (model.Waves{}) {
-		lines = append(lines, "waves: "+p.Waves.String())
+		lines = append(lines, wavesText(p.Waves, p.ByEnvironment))
 	}
 
 	causes := failureCauses(failed)

@@ -36,6 +36,7 @@ read or set, and the hosts where they had root access.`,
 			},
 			route: "members.offboard",
 			send:  offboard,
+			asks:  true,
 		},
 		{
 			use:     "disable NAME",
