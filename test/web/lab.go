@@ -34,6 +34,10 @@ type Lab struct {
 
 	stopBrowser, stopServer func()
 
+	// signIn is held from the creation of a sign-in code until its use. Once the shared administrator has reached the
+	// limit of sessions, a new code replaces the unused code of another test.
+	signIn sync.Mutex
+
 	commands sync.Map // the command lines that were checked
 }
 

@@ -61,6 +61,9 @@ func (s *Server) Browser() *Page {
 func (s *Server) Open(path string) *Page {
 	s.t.Helper()
 	p := s.Browser()
+	s.lab.signIn.Lock()
+	defer s.lab.signIn.Unlock()
+
 	var answer struct{ Code string }
 	must(s.t, json.Unmarshal([]byte(s.Do("POST", "/account/_signin_code", nil)), &answer))
 	p.Go(path + "#code=" + answer.Code)

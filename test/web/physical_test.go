@@ -40,7 +40,7 @@ func TestUnknownMachineBecomesAHostInTheBrowser(t *testing.T) {
 	p.See("52:54:00:ab:cd:01", "Unknown", "SN-4711", vendor)
 	inspect(p, "unknown-machines")
 	p.Click("Create host")
-	p.See("Describe the host of 52:54:00:ab:cd:01")
+	p.See("Add a host for 52:54:00:ab:cd:01")
 	p.Fill("Name", "web-01")
 	p.See("1 host will be created")
 	p.Click("Create host")

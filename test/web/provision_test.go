@@ -159,6 +159,7 @@ func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 	p.Wait(`document.querySelector(".form-footer").getBoundingClientRect().bottom < innerHeight`)
 	p.Axe()
 	p.Click("Review the settings")
+	p.Click("Show 18 defaults")
 	p.See("vm_memory", "This host has no machine yet")
 	p.Click("Overview")
 	p.Click("Open its machine")

@@ -87,7 +87,8 @@ export const HostOutput = ({ groups }) => groups.map((group) => html`<${Group} k
 export function Output({ org, rollout, output: { command, groups: all, error } }) {
   const [limit, setLimit] = useState(20);
   const rank = (group) => worstFirst.indexOf(group.state);
-  const groups = all.toSorted((a, b) => rank(a) - rank(b) || b.hosts.length - a.hosts.length);
+  const byStep = (a, b) => (a.step ?? "").localeCompare(b.step ?? "", "en", { numeric: true });
+  const groups = all.toSorted((a, b) => rank(a) - rank(b) || b.hosts.length - a.hosts.length || byStep(a, b));
   const running = groups.some((group) => group.state === "running");
   const live = useLive(orgPath(org, "rollouts", rollout.id, "live"), running, rollout.hosts > 1);
   if (groups.length === 0) return html`<${ErrorMessage} error=${error} />`;

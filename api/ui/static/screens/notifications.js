@@ -87,7 +87,7 @@ const kind = {
   example: { url: "https://chat.example.org/hooks/abc", on: "offline,drift,failed" },
   form,
   run: { label: "Send test", word: "test", text: "Muster sends a test message within seconds." },
-  columns: [pausedColumn, { title: "Events", value: eventsOf, facet: true }, ownerColumn],
+  columns: [pausedColumn, { title: "Events", class: "optional", value: eventsOf, facet: true }, ownerColumn],
   Header: OrganizationPage,
   Details: Deliveries,
 };
