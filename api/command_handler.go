@@ -56,7 +56,7 @@ func auditedCommand(r state.Reader, at scope, ro *model.RolloutRow, hosts []*mod
 		}
 	}
 
-	text := " on " + strconv.Itoa(len(hosts)) + " host(s)"
+	text := " on " + model.Quantity(len(hosts), "host")
 	if cmd.As != "" {
 		text += " as " + cmd.As
 	}

@@ -49,7 +49,7 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 	w.user("rita", model.GroupAdmin, "rival")
 	const onBoth = `{"action": "command", "q": "name:h0*", "argv": ["login", "--key", "s3cret-default"]}`
 	ro := w.write("POST", inAcme+"/rollouts/_start", onBoth)
-	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 host(s): login --key ") ||
+	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 hosts: login --key ") ||
 		strings.Contains(got, "s3cret") {
 		t.Errorf("the audit record is %q", got)
 	}

@@ -137,8 +137,8 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 
 	if incompleteHosts > 0 {
 		result.Warnings = append(result.Warnings,
-			fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see",
-				incompleteHosts))
+			fmt.Sprintf("the output of plugins on %s is omitted: it may contain secrets that you may not see",
+				model.Quantity(incompleteHosts, "host")))
 	}
 
 	return result, err

@@ -302,8 +302,8 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 		{"DELETE", inAcme + "/environments/Dev/hosts/vm/instance/", "", 204, ""},
 		{"DELETE", inAcme + "/environments/Dev/hosts/vm", "", 204, ""},
 		{"DELETE", web1 + "/instance/", "", 204, ""},
-		{"DELETE", inAcme + "/platforms/vms", "", 409, "still to be destroyed"},
-		{"DELETE", inAcme, "", 409, "still to be destroyed"},
+		{"DELETE", inAcme + "/platforms/vms", "", 409, "to destroy: see"},
+		{"DELETE", inAcme, "", 409, "to destroy: see"},
 	})
 
 	var list struct{ Items []model.Machine }

@@ -96,7 +96,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"GET", inAcme + "/platforms/copy%20%281%29", "", 404, ""},
 		{"POST", inAcme + "/platforms/", `{"name": "x"}`, 400, `driver: className is missing`},
 		{"POST", inAcme + "/platforms/", cloudPlatform, 409, `already`},
-		{"DELETE", p, "", 409, `{"error":["platform \"cloud\" is used by 1 host(s): detach it there first","Dev/web1"]`},
+		{"DELETE", p, "", 409, `{"error":["platform \"cloud\" is used by 1 host: detach it there first","Dev/web1"]`},
 		{"DELETE", d, "", 409, `"Dev/web1"]`},
 
 		{"GET", inAcme + "/distributions/", "", 200, `{"count":1,"items":[{`},
@@ -263,17 +263,17 @@ func TestPublishedDeletions(t *testing.T) {
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{
 		{"DELETE", inAcme + "/environments/Dev", "", 409,
-			`1 host(s) with a machine: destroy or forget the machines first","Dev/web1"]`},
+			`1 host with a machine: destroy or forget the machines first","Dev/web1"]`},
 		{"DELETE", inAcme, "", 409, `"Dev/web1"]`},
-		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is used by 1 workflow(s): change them first","roll"]`},
-		{"DELETE", inAcme + "/applications/web", "", 409, `is used by 1 workflow(s)`},
+		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is used by 1 workflow: change them first","roll"]`},
+		{"DELETE", inAcme + "/applications/web", "", 409, `is used by 1 workflow`},
 	})
 
 	// Hosts that the caller may not see are only counted.
 	s.user("una", "users", "acme")
 	s.join("una", "no access", "acme/Dev")
 	a := s.raw("DELETE", inAcme+"/platforms/cloud", "", "Authorization", basicAuth("una", "una-password"))
-	if a.status != http.StatusConflict || strings.Contains(a.body, "web1") || !strings.Contains(a.body, "1 host(s)") {
+	if a.status != http.StatusConflict || strings.Contains(a.body, "web1") || !strings.Contains(a.body, "1 host") {
 		t.Errorf("what hides in an environment: %d %s", a.status, a.body)
 	}
 

@@ -98,7 +98,7 @@ func TestTimelineHasEverythingThatHappenedToAHost(t *testing.T) {
 	expected := []string{
 		`of environment Dev`, `(none) -> "81"`, "change|admin|succeeded|change ", `"front"`,
 		`updated host h00: description (none) -> "the front"`, "edit|admin|succeeded|",
-		"command|admin|failed|Run rm on 2 host(s): rm -r cache; exit status 1",
+		"command|admin|failed|Run rm on 2 hosts: rm -r cache; exit status 1",
 		"patch|pat|succeeded|", "drift|||/etc/nginx/site.conf", "!uptime", "!environments/Dev",
 	}
 	expectText(t, w.timelineOf(auditedHost+"/timeline"), expected...)

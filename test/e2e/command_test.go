@@ -165,7 +165,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
 	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: no-such-program is not installed")
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")
-	r.expectMuster(0, 0, "audit", "Run echo on 2 host(s): echo '$HOME'")
+	r.expectMuster(0, 0, "audit", "Run echo on 2 hosts: echo '$HOME'")
 
 	p := r.shell("h00", "printf 'first hunter2'; sleep 1; echo hunter2; "+untilGo+`; printf 'last\033[2J'`).
 		prints("production/h00: first ")

@@ -221,7 +221,7 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 
 	if failed > 0 {
 		warnings = append(warnings,
-			fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, firstFailure))
+			fmt.Sprintf("hosts omitted because the map function failed: %d, first %s", failed, firstFailure))
 	}
 
 	return warnings, nil

@@ -83,7 +83,7 @@ func TestViewsFollowCouchDB(t *testing.T) {
 			"function(doc) { emit(typeof require); if (doc.facts.cpus > 2) doc.no.field }",
 			"",
 			views.Job{},
-			`h2"undefined"=null 2 host(s) are left out`,
+			`h2"undefined"=null hosts omitted because the map function failed: 2`,
 		},
 		"syntax": {
 			"function(doc) {\n emit(; }", "", views.Job{}, "invalid: SyntaxError: Unexpected token ; at d/views/v/map.js:2",

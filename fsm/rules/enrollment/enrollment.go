@@ -156,7 +156,8 @@ func Enroll(tx *state.Tx, request Enrollment) (*model.Agent, error) {
 
 	if token.Uses > 0 && token.Used >= token.Uses {
 		return nil, model.Errorf(model.Forbidden,
-			"the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
+			"the enrollment token was valid for %s and is used up: ask for a new one",
+			model.Quantity(token.Uses, "enrollment"))
 	}
 
 	agent, err := enrollWith(tx, token, request)

@@ -61,7 +61,7 @@ func TestEnrollment(t *testing.T) {
 		code model.Code
 		text string
 	}{
-		{"used up", rulestest.Enrollment("two", "a4", "h4"), model.Forbidden, "valid for 2 enrollment(s) and is used up"},
+		{"used up", rulestest.Enrollment("two", "a4", "h4"), model.Forbidden, "valid for 2 enrollments and is used up"},
 		{"expired", rulestest.Enrollment("old", "a4", "h4"), model.Forbidden, "expired at"},
 		{"unknown token", rulestest.Enrollment("none", "a4", "h4"), model.NotFound, "ask for a new one"},
 		{"a name with a machine", rulestest.Enrollment("any", "a4", "planned"), model.Conflict, "another name"},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -214,14 +213,14 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 			verb = "differs"
 		}
 
-		g.Message = fmt.Sprintf("%s %s on %s", first.Title(), verb, plural(hosts, "host"))
+		g.Message = fmt.Sprintf("%s %s on %s", first.Title(), verb, model.Quantity(hosts, "host"))
 		g.Query = model.Term(keyDrift, first.resource)
 	case byHost:
 		g.Name = host.Name
-		g.Message = g.ID + " has " + plural(len(findings), "drifted resource")
+		g.Message = g.ID + " has " + model.Quantity(len(findings), "drifted resource")
 	case byEnvironment:
 		g.Name = host.Environment
-		g.Message = g.ID + " has " + plural(hosts, "drifted host")
+		g.Message = g.ID + " has " + model.Quantity(hosts, "drifted host")
 		g.Query = model.Term(keyEnvironment, host.Environment) + " drift:*"
 	default:
 		g.Message = first.Message
@@ -271,12 +270,4 @@ func (s *Selection) lastDrift() (last time.Time) {
 	}
 
 	return last
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-
-	return strconv.Itoa(n) + " " + noun + "s"
 }

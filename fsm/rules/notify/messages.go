@@ -231,7 +231,7 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 	rec.Object = last.Object
 	rec.Attempt = last.Attempts
 	if m.Channel != nil {
-		rec.Object = fmt.Sprintf("%d notice(s)", len(m.Deliveries))
+		rec.Object = model.Quantity(len(m.Deliveries), "notice")
 	}
 
 	// The health row exists only while the target is failing.

@@ -233,7 +233,8 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	}
 
 	// errInUse returns nil if no host is listed.
-	err = errInUse(tx, hosts, "application %q is installed on %d host(s): %s", app.Name, len(hosts), advice)
+	err = errInUse(tx, hosts, "application %q is installed on %s: %s",
+		app.Name, model.Quantity(len(hosts), "host"), advice)
 	if err != nil {
 		return err
 	}

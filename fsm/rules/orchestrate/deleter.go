@@ -38,19 +38,19 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
 		with := instancesIn(tx, e)
-		return errInUse(tx, with, "environment %q has %d host(s) with a machine: destroy or forget the machines first",
-			e.Name, len(with))
+		return errInUse(tx, with, "environment %q has %s with a machine: destroy or forget the machines first",
+			e.Name, model.Quantity(len(with), "host"))
 	}
 
 	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
-	if err := errInUse(tx, with, "organization %q has %d host(s) with a machine: destroy or forget the machines first",
-		o.Name, len(with)); err != nil {
+	if err := errInUse(tx, with, "organization %q has %s with a machine: destroy or forget the machines first",
+		o.Name, model.Quantity(len(with), "host")); err != nil {
 		return err
 	}
 
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOf(o.ID))); n > 0 {
-		return model.Errorf(model.Conflict, "%d machine(s) of organization %q are still to be destroyed: "+
-			"list its machines, and delete from that list those that are to be kept", n, o.Name)
+		return model.Errorf(model.Conflict, "organization %q still has %s to destroy: see muster machine list",
+			o.Name, model.Quantity(n, "machine"))
 	}
 
 	return nil

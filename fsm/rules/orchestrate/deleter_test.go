@@ -64,7 +64,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 				})
 
 				if err := w.Try(mark); model.CodeOf(err) != model.Conflict ||
-					!strings.Contains(err.Error(), "1 host(s) with a machine") {
+					!strings.Contains(err.Error(), "1 host with a machine") {
 					t.Fatalf("with an instance created at the same time: %v", err)
 				}
 

@@ -214,7 +214,8 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 		return checkNotInPipeline(r, id, kind, name)
 	}
 
-	e := model.Errorf(model.Conflict, "%s %q is used by %d workflow(s): change them first", kind, name, len(using))
+	e := model.Errorf(model.Conflict, "%s %q is used by %s: change them first",
+		kind, name, model.Quantity(len(using), "workflow"))
 	for _, o := range using {
 		e.Messages = append(e.Messages, o.Name)
 	}

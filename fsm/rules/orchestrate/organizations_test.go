@@ -97,7 +97,7 @@ func TestOrganizations(t *testing.T) {
 	}
 
 	h := w.Host("h1")
-	w.Refused(model.Conflict, "1 host(s)", func(tx *state.Tx) error {
+	w.Refused(model.Conflict, "1 host", func(tx *state.Tx) error {
 		return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
 	})
 	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error {

@@ -151,7 +151,8 @@ func checkNotInPipeline(r state.Reader, id, kind, name string) error {
 		return nil
 	}
 
-	e := model.Errorf(model.Conflict, "%s %q is used by %d workflow(s): change them first", kind, name, len(using))
+	e := model.Errorf(model.Conflict, "%s %q is used by %s: change them first",
+		kind, name, model.Quantity(len(using), "workflow"))
 	for _, p := range using {
 		e.Messages = append(e.Messages, p.Name)
 	}

@@ -73,8 +73,8 @@ func DeletePlatform(tx *state.Tx, orgID, id string) error {
 	}
 
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(id))); n > 0 {
-		return model.Errorf(model.Conflict, "%d machine(s) of platform %q are still to be destroyed: "+
-			"list the organization's machines, and delete from that list those that are to be kept", n, p.Name)
+		return model.Errorf(model.Conflict, "platform %q still has %s to destroy: see muster machine list",
+			p.Name, model.Quantity(n, "machine"))
 	}
 
 	deleteRow(tx, p)

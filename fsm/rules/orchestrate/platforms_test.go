@@ -199,7 +199,7 @@ func TestAttachments(t *testing.T) {
 		"distribution": func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, w.Org, distID) },
 	} {
 		w.Refused(model.Conflict,
-			what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is used by 2 host(s)`, fn)
+			what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is used by 2 hosts`, fn)
 		var used *orchestrate.InUseError
 		if err := w.Try(fn); !errors.As(err, &used) || len(used.Hosts) != 2 || used.Hosts[0].Name != "h1" {
 			t.Errorf("%s in use: %+v", what, used)

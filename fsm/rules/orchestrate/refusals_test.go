@@ -84,7 +84,7 @@ func TestRefusals(t *testing.T) {
 			_, err := orchestrate.UpdateOrganization(tx, w.Org, []byte(`{"name":"Other"}`))
 			return err
 		}},
-		"organization with machines": {model.Conflict, "1 host(s) with a machine", func(tx *state.Tx) error {
+		"organization with machines": {model.Conflict, "1 host with a machine", func(tx *state.Tx) error {
 			return orchestrate.DeleteOrganization(tx, w.Org)
 		}},
 		"environment twice": {model.Conflict, "choose another", func(tx *state.Tx) error {

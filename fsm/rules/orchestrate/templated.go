@@ -129,7 +129,8 @@ func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) e
 		hosts = append(hosts, P(c).Base().HostID)
 	}
 
-	return errInUse(tx, hosts, "%s %q is used by %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
+	return errInUse(tx, hosts, "%s %q is used by %s: detach it there first",
+		k.Table(), k.Base().Name, model.Quantity(len(hosts), "host"))
 }
 
 // completeParts brings the bookkeeping for the files and parameters of an application, platform or distribution in line

@@ -314,7 +314,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	}
 
 	return codes, s.confirm("yes", fmt.Sprintf("This will %s %s. Check their codes, because a machine can "+
-		"claim any name.", verb, quantity(count, "machine")))
+		"claim any name.", verb, model.Quantity(count, "machine")))
 }
 
 // decide accepts or rejects machines that asked to join without a token by calling route, and prints the outcome for
@@ -350,7 +350,7 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	}
 
 	if s.form == formTable {
-		s.note("%s will be notified within a minute", quantity(len(all), "machine"))
+		s.note("%s will be notified within a minute", model.Quantity(len(all), "machine"))
 		return nil
 	}
 

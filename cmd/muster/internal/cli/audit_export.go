@@ -114,7 +114,7 @@ func (s *session) printAuditReport(report auditexport.Report, period auditexport
 	}
 
 	if n := len(report.Problems); n > 0 {
-		return fmt.Errorf("the audit records are not intact: found %s", quantity(n, "problem"))
+		return fmt.Errorf("the audit records are not intact: found %s", model.Quantity(n, "problem"))
 	}
 
 	s.note("The records are intact up to %s.", report.Chains[len(report.Chains)-1].Last)

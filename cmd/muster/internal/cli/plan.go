@@ -88,7 +88,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 	for _, o := range p.Objects {
 		// A kind looks like "host.created".
 		noun, verb, _ := strings.Cut(o.Kind, ".")
-		fmt.Fprintf(b, "%s would be %s.\n", quantity(o.Count, cmp.Or(nouns[noun], noun)), verb)
+		fmt.Fprintf(b, "%s would be %s.\n", model.Quantity(o.Count, cmp.Or(nouns[noun], noun)), verb)
 	}
 
 	writePlanHosts(b, p)

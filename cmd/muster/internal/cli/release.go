@@ -131,13 +131,4 @@ func releaseOutcome(hosts []model.RolloutHost, isReleased bool) string {
 	return strings.Join(parts, "; ")
 }
 
-func hostCount(n int) string { return quantity(n, "host") }
-
-// quantity returns a number with a noun in the singular or plural, such as "2 hosts".
-func quantity(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-
-	return fmt.Sprintf("%d %ss", n, noun)
-}
+func hostCount(n int) string { return model.Quantity(n, "host") }

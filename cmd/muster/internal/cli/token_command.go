@@ -200,7 +200,7 @@ func printInstallLine(s *session, op client.Op) error {
 	text := t.Token
 	machines := "any number of machines"
 	if t.Uses > 0 {
-		machines = quantity(t.Uses, "machine")
+		machines = model.Quantity(t.Uses, "machine")
 	}
 
 	if t.Line != "" {
