@@ -357,18 +357,21 @@ func TestStepFindsItsHostInTheEnvironmentOfTheRun(t *testing.T) {
 }
 
 // Otherwise, whoever may create a host in one of the run's environments could take the step over.
-func TestStepNeedsTheEnvironmentOfAHostOutsideOfTheRun(t *testing.T) {
+func TestNamesakeDoesNotTakeOverAStepForAnotherEnvironment(t *testing.T) {
 	t.Parallel()
-	w := newWaveSite(t, 1)
+	w := newWaveSite(t, 2)
 	w.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Edge"}`, 201, ""},
+		{"POST", inAcme + "/environments/", `{"name": "Lab"}`, 201, ""},
 		{"POST", inAcme + "/environments/Edge/hosts/", `{"name": "lb"}`, 201, ""},
-		{"POST", workflows, `{"name": "w", "hosts": "name:h00", "steps": [{"run": "drain", "host": "lb"}]}`, 201, ""},
-		{"PUT", workflows + "w/_run", "", 403, "write it as ENVIRONMENT/HOST"},
+		{"POST", workflows, `{"name": "w", "hosts": "name:h0*", "steps": [{"run": "drain", "host": "lb"}]}`, 201, ""},
 
-		// The host is found now, and only lacks a machine.
-		{"PUT", workflows + "w", `{"steps": [{"run": "drain", "host": "Edge/lb"}]}`, 200, ""},
+		// The host is found, and only lacks a machine.
 		{"PUT", workflows + "w/_run", "", 400, "host Edge/lb: "},
+
+		{"POST", inAcme + "/environments/Lab/hosts/", `{"name": "h09"}`, 201, ""},
+		{"POST", inAcme + "/environments/Lab/hosts/", `{"name": "lb"}`, 201, ""},
+		{"PUT", workflows + "w/_run", "", 403, "write it as ENVIRONMENT/HOST"},
 	})
 }
 

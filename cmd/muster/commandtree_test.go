@@ -238,7 +238,7 @@ func TestGuessesWorkOrSuggestTheRightCommand(t *testing.T) {
 
 func TestSuggestionIsNeverRun(t *testing.T) {
 	t.Parallel()
-	for _, line := range []string{"vrsion", "destroy web1", "host role list", "version --quite"} {
+	for _, line := range []string{"vrsion", "cordon web1", "host role list", "version --quite"} {
 		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage || out != "" ||
 			!strings.Contains(errs, "did you mean") {
 			t.Errorf("muster %s: status %d, %q", line, code, out+errs)

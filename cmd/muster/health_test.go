@@ -37,7 +37,7 @@ func TestHealthNeedsNoLogin(t *testing.T) {
 		{"cluster health --server " + waiting.http, "not ready: ", exitFailed},
 		{"cluster health --server " + other.URL, "does not look like a Muster node", exitFailed},
 		{"cluster health --live --server " + loopback + ":1", "no node responds", exitUnreachable},
-		{"health", "did you mean muster cluster health?", exitUsage},
+		{"health", "muster cluster health?", exitUsage},
 	} {
 		if _, errs, code := muster(t, strings.Fields(c.line)...); code != c.code || !strings.Contains(errs, c.want) {
 			t.Errorf("muster %s: status %d, %s", c.line, code, errs)

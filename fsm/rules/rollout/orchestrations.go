@@ -233,8 +233,7 @@ func (w World) resolve(
 			if h == nil || !w.mayExecute(r, author, h) {
 				return nil, model.Errorf(model.Forbidden,
 					"step %d of workflow %q: there is no host %s on which %s may run commands, "+
-						"or several environments have one: check the name, and write it as ENVIRONMENT/HOST "+
-						"unless it is in the environment of the run",
+						"or several environments have one: check the name, and write it as ENVIRONMENT/HOST",
 					i+1, o.Name, row.Host, author.Name)
 			}
 
@@ -247,19 +246,23 @@ func (w World) resolve(
 	return all, ValidateOperations(r, o)
 }
 
-// hostNamed returns the host ENVIRONMENT/HOST, or nil. A name without an environment must match exactly one host in the
-// environments of the run's hosts, so that one workflow can serve several environments that each have their own load
-// balancer. It never refers to another environment, because a namesake elsewhere could then take over or block the
-// step.
+// hostNamed returns the host ENVIRONMENT/HOST, or nil. A name without an environment must be unique, unless all of the
+// run's hosts are in one environment that has such a host. One workflow can thus serve several environments that each
+// have their own load balancer, and a namesake in one environment never takes over a step for the hosts of another.
 func hostNamed(r state.Reader, orgID, name string, runHosts []*model.HostRow) *model.HostRow {
 	var matches []*model.HostRow
 	for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
-		hostName, isNamed := strings.CutPrefix(name, env.Name+"/")
-		host, err := lookup.HostByName(r, orgID, env.ID, hostName)
-		isInEnvironment := func(h *model.HostRow) bool { return h.EnvID() == env.ID }
-		if err == nil && (isNamed || slices.ContainsFunc(runHosts, isInEnvironment)) {
-			matches = append(matches, host)
+		host, err := lookup.HostByName(r, orgID, env.ID, strings.TrimPrefix(name, env.Name+"/"))
+		if err != nil {
+			continue
 		}
+
+		isElsewhere := func(h *model.HostRow) bool { return h.EnvID() != env.ID }
+		if len(runHosts) > 0 && !slices.ContainsFunc(runHosts, isElsewhere) {
+			return host
+		}
+
+		matches = append(matches, host)
 	}
 
 	if len(matches) != 1 {

@@ -98,6 +98,8 @@ func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 			advice = "this command enrolls hosts; for the token of a program, run muster api-key create NAME"
 		case hasVisibleFlag(cmd, "host"):
 			advice += "; to name a host, pass --host"
+		default:
+			advice += "; see " + path + " --help"
 		}
 
 		return usagef("%s does not take the argument %q: %s", path, args[len(words)], advice)

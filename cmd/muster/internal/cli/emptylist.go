@@ -61,8 +61,13 @@ func (s *session) noteEmptyList() {
 	case s.firstPassed(filters) != "" || (len(s.args) > 0 && s.cmd.Name() == "list"):
 		s.note("No %s match.", list.items)
 	case command == "setting list" || command == "secret list":
-		s.note("No %s found. %s%s", list.items, list.hint,
-			s.levelArguments("env", "role", "host", "app", "platform", "distribution"))
+		level := s.levelArguments("env", "role", "host", "app", "platform", "distribution")
+		s.note("No %s found. %s%s", list.items, list.hint, level)
+		if level == "" {
+			s.note("This level is the organization. To see the other levels: muster setting list --all")
+		} else {
+			s.note("To see inherited values: muster setting list --effective%s", level)
+		}
 	default:
 		s.note("No %s found. %s", list.items, list.hint)
 	}

@@ -221,7 +221,7 @@ func TestEmptyListSaysHowToAddAnItem(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0)
 	for line, want := range map[string][2]string{
-		"role list":             {"", "No roles found. To add one: muster role create NAME\n"},
+		"role list":             {"", "No roles found. To add one: muster role create NAME -l SELECTOR\n"},
 		"role list -o json":     {"[]\n", ""},
 		"role list -o name":     {"", ""},
 		"host list -l tier=web": {"", "No hosts match.\n"},
