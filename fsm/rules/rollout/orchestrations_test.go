@@ -215,7 +215,7 @@ func TestRestartContinuesAtTheFailedOperationAndSkipLeavesTheHostOut(t *testing.
 	p.Do(p.controlling(id, rollout.VerbSkip))
 	p.expectStatus(id, model.RunRunning)
 	p.expectDone(turnsOf("h02")...)
-	p.expectStatus(id, model.RunStopped, "since it has failed")
+	p.expectStatus(id, model.RunStopped, "because it has failed")
 }
 
 func TestFailureOfTheLastHostIsAnErrorThatCanBeRestarted(t *testing.T) {
@@ -257,7 +257,7 @@ func TestNoHostPassesOneThatIsOfflineUnlessThatIsLeftOut(t *testing.T) {
 	p.expectStatus(id, model.RunRunning, `"actions":["pause","cancel","skip"]`)
 	p.Do(p.controlling(id, rollout.VerbSkip))
 	p.expectDone(turnsOf("h02")...)
-	p.expectStatus(id, model.RunStopped, "since it could not begin")
+	p.expectStatus(id, model.RunStopped, "because it could not begin")
 }
 
 func TestCanceledChangeOfAnOperationStopsTheRun(t *testing.T) {
