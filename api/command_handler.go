@@ -67,7 +67,8 @@ func auditedCommand(r state.Reader, at scope, ro *model.RolloutRow, hosts []*mod
 func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	v := c.rolloutViewer(r, at)
 	ro, err := v.Get(c.params["rollout"])
-	if run, ok := v.PipelineRun(c.params["rollout"]); ok && err != nil { // it only calls webhooks
+	if run, ok := v.PipelineRun(c.params["rollout"]); ok && model.CodeOf(err) == model.NotFound {
+		// The run only calls webhooks.
 		return model.RolloutOutput{State: v.PipelineRollout(run).State, Groups: []model.OutputGroup{}}, nil
 	}
 

@@ -54,6 +54,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 					checkLine(t, root, b.String(), line)
 				}
 			}
+
 		case "job": // of a CI system
 			if err := yaml.Unmarshal([]byte(b.Text), new(any)); err != nil {
 				t.Errorf("%s is not YAML: %v", b, err)

@@ -65,11 +65,6 @@ func (n noun) one() string {
 	return "a " + n.word
 }
 
-// verbs returns all standard subcommands.
-func (n noun) verbs() []command {
-	return []command{n.list(), n.show(), n.create(), n.edit(), n.delete()}
-}
-
 func (n noun) list() command {
 	return command{use: "list", short: "List the " + n.word + "s", route: n.Route + ".list", list: true,
 		columns: n.columns}

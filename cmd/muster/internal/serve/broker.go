@@ -96,7 +96,7 @@ func (d *duties) followBroker(ctx context.Context, _ *cluster.Lead, n *cluster.N
 		for _, name := range successors {
 			d.log.Warn("transferring leadership: this node cannot connect to the broker, but another node can", "to", name)
 			if err := n.TransferLeadership(ctx, name); err == nil || ctx.Err() != nil {
-				return nil
+				return ctx.Err()
 			}
 		}
 	}
