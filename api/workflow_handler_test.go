@@ -367,7 +367,7 @@ func TestNamesakeDoesNotTakeOverAStepForAnotherEnvironment(t *testing.T) {
 		{"POST", workflows, `{"name": "w", "hosts": "name:h0*", "steps": [{"run": "drain", "host": "lb"}]}`, 201, ""},
 
 		// The host is found, and only lacks a machine.
-		{"PUT", workflows + "w/_run", "", 400, "host Edge/lb: "},
+		{"PUT", workflows + "w/_run", "", 400, "host lb: it has no machine"},
 
 		{"POST", inAcme + "/environments/Lab/hosts/", `{"name": "h09"}`, 201, ""},
 		{"POST", inAcme + "/environments/Lab/hosts/", `{"name": "lb"}`, 201, ""},
