@@ -191,7 +191,7 @@ func playWorkflows(site *rulestest.Site, done *[]string) func() {
 
 		site.Work()
 		for _, execution := range state.List[model.ExecutionRow](site.DB.Local(), model.OpenExecutions) {
-			command, err := model.Decode[model.CommandPayload](execution.Payload)
+			command, err := state.DecodedContent[model.CommandPayload](site.DB.Local(), site.Org, execution.PayloadDigest)
 			site.Must(err)
 			*done = append(*done, execution.AgentID+": "+command.Argv[len(command.Argv)-1])
 			endExecution(site, execution, "")
