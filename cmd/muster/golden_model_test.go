@@ -366,6 +366,6 @@ func goldenLogs() []golden {
 		{`hosts|audit|acme|Dev|web1`, "web1"},
 		{`hosts|agent-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},
 		{`hosts|other-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},
-		{`hosts|notification-logs|acme|Dev|web1`, "(Install application bad) failed: file /"},
+		{`hosts|notification-logs|acme|Dev|web1`, "failed: package no-such-package of application bad"},
 	}...)
 }
