@@ -230,6 +230,7 @@ func Open(o Options) (*Agent, error) {
 	a.refused = o.Refused
 	if o.Inventory != nil {
 		a.inventory = inventory.New(o.Inventory, a.log)
+		a.inventory.SetDeclaredPackages(func() []string { return a.store.list(packagesCollection) })
 	}
 
 	a.setPatcher(o.Patcher)

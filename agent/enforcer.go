@@ -376,9 +376,10 @@ func (r *repair) addConsequences(group wire.RuleGroup, services []string) {
 	r.restarts = append(r.restarts, group.Notifies...)
 }
 
+// servicesOf returns the services that restart when a file of the application is corrected.
 func servicesOf(application []wire.RuleGroup) (services []string) {
 	for _, g := range application {
-		if g.Collection == servicesCollection && g.Action == "" {
+		if g.Collection == servicesCollection && g.Action == "" && !g.HandlersOnly {
 			services = append(services, g.Resources...)
 		}
 	}
@@ -446,7 +447,8 @@ func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found fin
 		return
 	}
 
-	needsRestart := group.Collection == servicesCollection && (l.restartServices || e.stored.Restarts[id].Due)
+	followsRepair := l.restartServices && !group.HandlersOnly
+	needsRestart := group.Collection == servicesCollection && (followsRepair || e.stored.Restarts[id].Due)
 	if needsRestart && found != foundTransition && !e.isSuspended(r) {
 		l.repairs = append(l.repairs, r)
 	}

@@ -156,6 +156,7 @@ func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.D
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	defer a.watches.checkAfterPreview(steps)
 
 	var part []byte
@@ -282,7 +283,7 @@ func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Pl
 // record notes the effect of a step for the later ones, and converts its plan or planning error to a prediction with
 // the secrets masked.
 func (p *predictor) record(num int, s wire.Step, plan resource.Plan, err error) wire.Prediction {
-	if path.IsAbs(s.Resource) {
+	if path.IsAbs(s.Resource) && s.Collection != collection.PermissionsName {
 		p.written[s.Resource] = s.Verb == wire.VerbApply
 		p.vacated[s.Resource] = plan.Effect.Gone()
 	}

@@ -10,12 +10,14 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Intervals of watching.
@@ -29,6 +31,7 @@ const (
 	settleCheck    = 500 * time.Millisecond // between checks in a transitional state, whose end may cause no event;
 	settleCheckMax = 10 * time.Second       // it grows to this while the state lasts
 	checkTimeout   = time.Minute
+	bootSettle     = 5 * time.Minute  // how long a program's check may fail while the machine boots or shuts down
 	failureDelay   = 10 * time.Second // a check must fail for this long before it is reported
 	checkRetry     = 30 * time.Second // after a check that keeps failing
 	realertWithin  = time.Minute      // spreads the alerts after a restore, which come from all agents
@@ -235,6 +238,7 @@ func (w *watch) check(ctx context.Context, id string) {
 	if err != nil {
 		return
 	}
+
 	defer unlock()
 
 	found := foundNothing
@@ -248,6 +252,7 @@ func (w *watch) check(ctx context.Context, id string) {
 
 	w.updateTimes(id, (*changeTimes).beginCheck)
 	call := w.checker(x.Want)
+	wasBooting := w.waitsForBoot(ctx)
 	d, err := call.check(ctx, id, x.Want)
 	if call.interruptible && ctx.Err() != nil {
 		return // the agent's stop cut the check short, so its result means nothing
@@ -277,6 +282,11 @@ func (w *watch) check(ctx context.Context, id string) {
 		d.Add("error", "", err.Error())
 	}
 
+	// A boot may have ended during the check, and a shutdown may have started.
+	if !d.Empty() && (wasBooting || w.waitsForBoot(ctx)) {
+		d.Settle = max(d.Settle, bootSettle)
+	}
+
 	// A resource that is still changing, such as a service that is starting, has not drifted yet.
 	if w.waitsToSettle(id, d) {
 		found = foundTransition
@@ -299,6 +309,20 @@ func (w *watch) check(ctx context.Context, id string) {
 	}
 
 	w.scheduleCheck(id, next)
+}
+
+// waitsForBoot reports whether the collection's checks may fail only because the machine is booting or shutting down.
+// That concerns commands and plugins, whose programs may need any service.
+func (w *watch) waitsForBoot(ctx context.Context) bool {
+	name := w.c.Name()
+	observer, ok := w.a.collections.Get(servicesCollection).(resource.BootObserver)
+	if !ok || (name != collection.Commands && !strings.HasPrefix(name, collection.PluginPrefix)) {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	return observer.IsBootingOrStopping(ctx)
 }
 
 // waitsToSettle reports whether a resource is in a transitional state that has not lasted long enough to count as

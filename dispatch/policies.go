@@ -314,6 +314,10 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 			Notifies:   reactions.Notified(res.Ref()),
 		}
 
+		if service, ok := res.(*model.Service); ok {
+			group.HandlersOnly = !service.FollowsFiles()
+		}
+
 		// With a zero Rule, the agent only reports the drift.
 		if rule := agents.ResourceDrift(inherited, &app.Document, res); rule.Drift == model.DriftEnforce {
 			group.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
@@ -347,7 +351,7 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 
 // canShareGroup reports whether two groups differ only in their lists of resources.
 func canShareGroup(a, b *wire.RuleGroup) bool {
-	if a.Collection != b.Collection || a.Rule != b.Rule || a.Restarts != b.Restarts {
+	if a.Collection != b.Collection || a.Rule != b.Rule || a.Restarts != b.Restarts || a.HandlersOnly != b.HandlersOnly {
 		return false
 	}
 

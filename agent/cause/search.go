@@ -63,6 +63,8 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 	switch collection {
 	case "files", "directories", "links":
 		return id, nil
+	case "permissions": // the id is a pattern
+		return "", []string{first}
 	case "hosts":
 		return "/etc/hosts", nil
 	case "cron":

@@ -62,6 +62,7 @@ func (l Linux) Facts() map[string]any {
 	}
 
 	addNetworkFacts(facts)
+	addMountFacts(facts, readText("/proc/self/mounts"))
 	maps.DeleteFunc(facts, func(_ string, value any) bool { return value == "" })
 	return facts
 }

@@ -63,6 +63,7 @@ type Inventory struct {
 
 	updates        UpdateReader // may be nil
 	refreshUpdates chan struct{}
+	packageFacts   packageFacts
 
 	mu       sync.Mutex
 	digests  map[string]string // of the native documents, by command
@@ -225,12 +226,18 @@ func (v *Inventory) watch(ctx context.Context) {
 
 	var factsRead time.Time
 	packagesStamp := ""
+	versionsStamp := ""
 	factsStamp := 0
 	packagesRead := false
 	for {
 		factsDue := time.Since(factsRead) >= factsInterval
 		if m, ok := v.machine.(FactsStamper); ok && m.FactsStamp() != factsStamp {
 			factsStamp = m.FactsStamp()
+			factsDue = true
+		}
+
+		if stamp := v.packageFacts.currentStamp(v.machine); stamp != versionsStamp {
+			versionsStamp = stamp
 			factsDue = true
 		}
 
@@ -273,7 +280,7 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 	var err error
 	switch command {
 	case wire.CommandFacts:
-		value = v.machine.Facts()
+		value = v.readFacts(ctx)
 	case wire.CommandPackages:
 		value, err = v.machine.Packages(ctx)
 	case wire.CommandCommands:

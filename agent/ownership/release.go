@@ -211,6 +211,10 @@ func (c *Change) isPathReused(name string) bool {
 				continue
 			}
 
+			if s.Collection == collection.PermissionsName { // it creates nothing
+				continue
+			}
+
 			at := s.Resource
 			if collection.Has(s.Collection) {
 				at, _, _ = strings.Cut(at, "#")

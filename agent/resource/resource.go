@@ -74,6 +74,12 @@ type Scheduler interface {
 	Schedule(want json.RawMessage) (interval, timeout time.Duration)
 }
 
+// BootObserver is a collection that knows when the machine's services start and stop together.
+type BootObserver interface {
+	// IsBootingOrStopping reports whether the machine is booting or shutting down. It returns false if that is unknown.
+	IsBootingOrStopping(ctx context.Context) bool
+}
+
 // Coupler is a collection whose resources may share one object, such as a table of rules.
 type Coupler interface {
 	// Coupled reports whether applying one resource also removes the drift of the others.

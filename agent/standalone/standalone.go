@@ -85,6 +85,7 @@ func Apply(ctx context.Context, o Options) (Summary, error) {
 		if err != nil {
 			return r.summary, err
 		}
+
 		defer unlock()
 	}
 
@@ -107,6 +108,7 @@ func Apply(ctx context.Context, o Options) (Summary, error) {
 	if err != nil {
 		return r.summary, err
 	}
+
 	defer closeAll()
 
 	for _, c := range all {
@@ -415,7 +417,8 @@ func (r *run) preferPreviousContent(ctx context.Context, step wire.Step, previou
 }
 
 // addStep appends a step to the plan. An action that has already succeeded is dropped, or made conditional if a changed
-// resource can still notify it. Actions come last, so dropping one does not shift the indexes in Step.Restart.
+// resource can still notify it. Actions follow the services, so dropping one does not shift the indexes in
+// Step.Restart.
 func (r *run) addStep(step wire.Step) {
 	if step.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(step)) {
 		if step.Handles == "" {

@@ -267,38 +267,46 @@ func (m *Machine) GroupName(gid int) string {
 	return strconv.Itoa(gid)
 }
 
-// PasswordHash returns the password hash of a user from /etc/shadow, or "" if there is none.
-func (m *Machine) PasswordHash(name string) (string, error) { return m.shadowField(name, 1) }
+// Shadow is an entry of shadow(5). A field that is not set is empty.
+type Shadow struct {
+	Hash                                     string
+	MinDays, MaxDays, WarnDays, InactiveDays string
+	Expiry                                   string // the first day on which the user cannot log in, counted from 1970
+}
 
-// AccountExpiry returns the day since 1970 from which a user cannot log in, as /etc/shadow has it, or "".
-func (m *Machine) AccountExpiry(name string) (string, error) { return m.shadowField(name, 7) }
-
-// shadowField returns a field of a user's line in /etc/shadow, or "" if the file, the user or the field is missing.
-func (m *Machine) shadowField(name string, index int) (string, error) {
+// Shadow returns a user's entry in /etc/shadow. It is zero if the file or the user is missing.
+func (m *Machine) Shadow(name string) (Shadow, error) {
 	f, err := m.Open("/etc/shadow")
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
+		return Shadow{}, nil
 	}
 
 	if err != nil {
-		return "", err
+		return Shadow{}, err
 	}
 
 	defer f.Close()
 
 	text, err := io.ReadAll(io.LimitReader(f, accountLimit))
 	if err != nil {
-		return "", fmt.Errorf("read /etc/shadow: %w", err)
+		return Shadow{}, fmt.Errorf("read /etc/shadow: %w", err)
 	}
 
 	for line := range bytes.Lines(text) {
 		fields := strings.Split(string(line), ":")
-		if len(fields) > index && fields[0] == name {
-			return fields[index], nil
+		if len(fields) >= 8 && fields[0] == name {
+			return Shadow{
+				Hash:         fields[1],
+				MinDays:      fields[3],
+				MaxDays:      fields[4],
+				WarnDays:     fields[5],
+				InactiveDays: fields[6],
+				Expiry:       fields[7],
+			}, nil
 		}
 	}
 
-	return "", nil
+	return Shadow{}, nil
 }
 
 // LockAccounts waits until no other goroutine changes accounts, since the system's tools give up quickly when

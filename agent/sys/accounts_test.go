@@ -45,8 +45,8 @@ func TestAccountsBelowRoot(t *testing.T) {
 		t.Error("names of numbers are wrong")
 	}
 
-	if h, err := m.PasswordHash("web"); h != "$6$x$y" || err != nil {
-		t.Errorf("PasswordHash = %q, %v", h, err)
+	if h, err := m.Shadow("web"); h.Hash != "$6$x$y" || err != nil {
+		t.Errorf("Shadow = %v, %v", h, err)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/standalone"
 	"github.com/muster-hq/muster/internal/heap"
@@ -223,7 +224,19 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 			return nil, fmt.Errorf("--root: %w", err)
 		}
 
-		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
+		flags := &runFlags{root: root, state: o.State, manager: manager}
+		facts, err := flags.readFacts(ctx, o.Log)
+		if err != nil {
+			return nil, err
+		}
+
+		// These facts stay on the machine, so they can include all packages.
+		versions, err := flags.machine().Packages(ctx)
+		for name, version := range versions {
+			facts[inventory.PackagePrefix+name] = version
+		}
+
+		return facts, err
 	}
 
 	// The guard is a separate process that rolls back a risky change if this one dies. The argument true tells it that the

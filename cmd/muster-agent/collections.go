@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/groups"
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/packages"
+	"github.com/muster-hq/muster/agent/resource/permissions"
 	"github.com/muster-hq/muster/agent/resource/repos"
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/resource/system"
@@ -53,6 +54,7 @@ func collections(
 		files.New(m, files.Options{Private: []string{state}, Contents: contents, Validate: editor.Validate}),
 		directories.New(m, directories.Options{}),
 		links.New(m),
+		permissions.New(m),
 		firewall.New(m),
 		archives.New(m, state),
 		git.New(m),

@@ -34,6 +34,8 @@ type RuleGroup struct {
 	Restarts   bool     `json:"restarts,omitempty"` // a correction restarts the services of the application
 	Risky      *Risky   `json:"risky,omitempty"`
 	Notifies   []string `json:"notifies,omitempty"` // as in Step, for a correction
+	// HandlersOnly marks services that Restarts does not apply to.
+	HandlersOnly bool `json:"handlersOnly,omitempty"`
 
 	// A group with an Action has one resource and no Rule. It is an action of a handler, and follows the resources of its
 	// application.

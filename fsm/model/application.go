@@ -71,12 +71,12 @@ func (a Application) MarshalJSON() ([]byte, error) {
 func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0,
 		len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
-	out = a.appendGroups(out, false)
-	out = appendResources(out, a.Users)
-	out = a.appendGroups(out, true)
+	earlyAccounts, lateAccounts := a.orderAccounts()
+	out = append(out, earlyAccounts...)
 	out = a.appendPlace(out, BeforePackages)
 	out = appendResources(out, a.Repositories)
 	out = appendResources(out, a.Packages)
+	out = append(out, lateAccounts...)
 	out = a.appendPlace(out, BeforeFiles)
 	out = a.appendPlace(out, BeforeServices)
 	out = appendResources(out, a.Services)

@@ -106,8 +106,8 @@ type Package struct {
 type Service struct {
 	// Name is the name of the systemd unit, with or without .service, or of the script in /etc/init.d. It is required.
 	Name string `json:"name"`
-	// Enabled is whether the service runs now and starts at boot. With null, the service is left unchanged. The default
-	// is true in YAML, and null in JSON.
+	// Enabled is whether the service runs now and starts at boot. With null, the service is left unchanged, and
+	// only `notify` and handlers restart it. The default is true in YAML, and null in JSON.
 	Enabled *bool `json:"enabled"`
 
 	// Running is whether the service runs now. If it is set, `enabled` only controls starting at boot.
@@ -148,11 +148,14 @@ type Directory struct {
 type UserResource struct {
 	// Name is the login name. It is required.
 	Name string `json:"name"`
-	// Password is the password hash, as in shadow(5).
+	// Password is the password hash, as in shadow(5). `!` disables the password, but not SSH keys.
 	Password string `json:"password"`
+	// KeepPassword is whether to set `password` only while the account has none, so that the user can change it.
+	KeepPassword bool `json:"keepPassword,omitempty"`
 	// LoginGroup is the name or ID of the primary group. By default, the host chooses it.
 	LoginGroup string `json:"loginGroup"`
-	// Groups is the list of additional groups.
+	// Groups is the complete list of additional groups, so `[]` removes the user from all of them. By default, the
+	// groups are left unchanged.
 	Groups []string `json:"groups"`
 	// UID is the user ID. By default, the host chooses it.
 	UID *int `json:"uid"`
@@ -170,6 +173,20 @@ type UserResource struct {
 	// except for system users.
 	CreateHome *bool `json:"createHome"`
 
+	// AccountLocked is whether to refuse all logins, including with SSH keys. By default, a lock is left unchanged.
+	AccountLocked *bool `json:"accountLocked,omitempty"`
+	// Expires is the first day on which the user can no longer log in, such as `2031-12-31`, or `never`.
+	Expires string `json:"expires,omitempty"`
+	// PasswordMaxDays is the number of days after which the user must change the password, or -1 for no limit.
+	PasswordMaxDays *int `json:"passwordMaxDays,omitempty"`
+	// PasswordMinDays is the number of days before the user can change the password again, or -1 for no limit.
+	PasswordMinDays *int `json:"passwordMinDays,omitempty"`
+	// PasswordWarnDays is the number of days for which the user is warned before the password expires, or -1 for none.
+	PasswordWarnDays *int `json:"passwordWarnDays,omitempty"`
+	// PasswordInactiveDays is the number of days for which an expired password can still be changed at login, or -1 for
+	// no limit.
+	PasswordInactiveDays *int `json:"passwordInactiveDays,omitempty"`
+
 	// Ensure is `present`, or `absent` to remove the user until the application is uninstalled. The default is
 	// `present`.
 	Ensure string `json:"ensure,omitempty"`
@@ -185,6 +202,11 @@ type GroupResource struct {
 	Name string `json:"name"`
 	// GID is the group ID. By default, the host chooses it.
 	GID *int `json:"gid"`
+	// System is whether to create a system group.
+	System bool `json:"system,omitempty"`
+	// Members is the complete list of users who have this group as an additional group, so `[]` removes all of them. By
+	// default, the members are left unchanged.
+	Members []string `json:"members"`
 
 	// Ensure is `present`, or `absent` to remove the group until the application is uninstalled. The default is
 	// `present`.

@@ -56,6 +56,8 @@ func (a *Application) Validate() error {
 		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
 	}
 
+	a.validateMemberships(&c)
+
 	// Entries are the resources in the generic "resources" list.
 	a.validateEntries(&c)
 	a.validateParameters(&c)
@@ -157,6 +159,7 @@ func (u *UserResource) validate(c *checker) {
 
 	c.number("user", u.Name, "uid", u.UID)
 	c.number("user", u.Name, "gid", u.GID)
+	u.validateLogin(c)
 }
 
 func (g *GroupResource) validate(c *checker) {
@@ -164,6 +167,9 @@ func (g *GroupResource) validate(c *checker) {
 	c.unique("group", g.Name)
 	c.ensure("group", g.Name, g.Ensure)
 	c.number("group", g.Name, "gid", g.GID)
+	for _, member := range g.Members {
+		c.machineName("member of group "+g.Name, member, accountName, accountLetters)
+	}
 }
 
 func (r *Repository) validate(c *checker) {

@@ -370,6 +370,8 @@ func (r ResourceRef) Label() string {
 		return noun + " in " + place
 	case "sshkeys":
 		return "SSH keys of " + place
+	case collection.PermissionsName:
+		return "permissions of " + place
 	case "hostname", "timezone":
 		return noun
 	}

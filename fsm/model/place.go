@@ -57,18 +57,6 @@ func knownPlace(stated Place) Place {
 	return stated
 }
 
-// appendGroups appends either the groups that must be absent or all others. They are separate because a group can be
-// removed only after its users.
-func (a *Application) appendGroups(out []Resource, absent bool) []Resource {
-	for i := range a.Groups {
-		if (a.Groups[i].Ensure == Absent) == absent {
-			out = append(out, &a.Groups[i])
-		}
-	}
-
-	return out
-}
-
 // removal returns the result of Resource.Apply for an absent resource. Its other fields are ignored, since a template
 // may decide on ensure.
 func removal(what string) (string, map[string]any) {
@@ -122,9 +110,9 @@ func format2Field(v preserver) string {
 	case *Service:
 		return nameIf("running", v.Running != nil)
 	case *UserResource:
-		return nameIf("ensure", v.Ensure != "")
+		return v.format2Field()
 	case *GroupResource:
-		return nameIf("ensure", v.Ensure != "")
+		return cmp.Or(nameIf("ensure", v.Ensure != ""), nameIf("system", v.System), nameIf("members", v.Members != nil))
 	case *Handler:
 		return nameIf("on", v.FollowsResources())
 	}

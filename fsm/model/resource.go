@@ -70,7 +70,12 @@ func (g *GroupResource) Apply() (string, map[string]any) {
 		return removal("group " + g.Name)
 	}
 
-	return "Create group " + g.Name, present(map[string]any{"gid": g.GID})
+	want := present(map[string]any{"gid": g.GID, "system": g.System})
+	if g.Members != nil {
+		want["members"] = g.Members
+	}
+
+	return "Create group " + g.Name, want
 }
 
 func (u *UserResource) Ref() ResourceRef { return ResourceRef{TypeUsers, u.Name, u.Name} }
@@ -81,17 +86,29 @@ func (u *UserResource) Apply() (string, map[string]any) {
 		return removal("user " + u.Name)
 	}
 
-	return "Create user " + u.Name, present(map[string]any{
-		"uid":          u.UID,
-		"group":        u.Login(),
-		"groups":       u.Groups,
-		"home":         u.Home,
-		"shell":        u.Shell,
-		"gecos":        u.FullName,
-		"system":       u.System,
-		"createHome":   u.CreateHome,
-		"passwordHash": u.Password,
+	want := present(map[string]any{
+		"uid":           u.UID,
+		"group":         u.Login(),
+		"home":          u.Home,
+		"shell":         u.Shell,
+		"gecos":         u.FullName,
+		"system":        u.System,
+		"createHome":    u.CreateHome,
+		"passwordHash":  u.Password,
+		"keepPassword":  u.KeepPassword,
+		"accountLocked": u.AccountLocked,
+		"expires":       u.Expires,
 	})
+
+	if u.declaresGroups() {
+		want["groups"] = u.Groups
+	}
+
+	for name, days := range u.passwordAging() {
+		want[name] = days
+	}
+
+	return "Create user " + u.Name, want
 }
 
 // Login returns the name or number of the user's login group, or "".
@@ -151,6 +168,10 @@ func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s
 
 // Runs returns whether the service should run now, or nil if that is left as it is.
 func (s *Service) Runs() *bool { return cmp.Or(s.Running, s.Enabled) }
+
+// FollowsFiles reports whether the service restarts when a file of its application changes. A format 2 application
+// lists another application's service without a state, so that handlers can name it. Only they restart it.
+func (s *Service) FollowsFiles() bool { return s.Runs() != nil || !s.binding.Expanded }
 
 // Switched reports whether the service should run now and at boot (on), or neither.
 func (s *Service) Switched(on bool) bool {

@@ -7,6 +7,7 @@ func List() []Definition {
 		git(),
 		firewall(),
 		links(),
+		permissions(),
 		lines(),
 		blocks(),
 		ini(),

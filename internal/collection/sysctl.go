@@ -18,6 +18,8 @@ type Sysctl struct {
 	Persist *bool `json:"persist,omitempty"`
 	// Apply is whether the parameter is set in the running kernel. The default is true.
 	Apply *bool `json:"apply,omitempty"`
+	// Optional is whether to skip the parameter on hosts whose kernel lacks it.
+	Optional bool `json:"optional,omitempty"`
 }
 
 func sysctl() Definition {

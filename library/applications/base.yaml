@@ -8,10 +8,9 @@
 #   base_packages: [curl, rsync]
 # ```
 #
-# * **To revoke access, move the name to `base_removed_users`.** The account goes, and its home stays. While the user has processes,
-#   it is only locked and the change fails: end them with `loginctl terminate-user`.
-#   An administrator whom you only take off the list loses the keys and the sudo rule that this application gave, but an account that was
-#   there before stays.
+# * **To revoke access, move the name to `base_removed_users`.** The user's processes end, the account is deleted, and its home stays.
+#   An administrator whom you only take off the list loses the keys and the sudo rule that this application gave. An account that it
+#   created is deleted, or locked if its home has data. An account that was there before stays.
 # * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
 # * The test's guest may not set the clock, so the test shows only that chrony runs and queries the configured servers.
@@ -36,7 +35,7 @@ parameters:
             description: whether the user may run everything as root without a password, with the user's password, or not through this rule
           full_name: {type: string, description: for people}
           shell: {type: string, pattern: '^/[\w./-]+$', default: /bin/bash, description: login shell}
-          groups: {type: array, items: {type: string}, description: "all additional groups; an empty list leaves the groups unchanged"}
+          groups: {type: array, items: {type: string}, description: "all additional groups, so `[]` means none; by default, they are left unchanged"}
           uid: {type: integer, minimum: 1, description: number of the account; the machine chooses one by default}
   - key: base_passwords
     description: hashes of passwords by login name, as `openssl passwd -6` prints them; a new account without one has no password
@@ -97,7 +96,7 @@ users:
     each: "${base_admins}"
     fullName: "${item.full_name!}"
     shell: "${item.shell!'/bin/bash'}"
-    groups: "${item.groups![]}"
+    groups: "${item.groups!}"
     uid: "${item.uid!}"
     password: "${base_passwords[item.name]!}"
   - {name: "${item}", each: "${base_removed_users}", ensure: absent}

@@ -13,7 +13,7 @@
 # has. To remove them all, set the value `[]`.
 #
 # `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
-# HAProxy takes it. The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
+# HAProxy takes it. The old files then [return](../applications.md#risky-changes). The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
 #
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
@@ -120,6 +120,7 @@ files:
     when: "${haproxy_certificate != ''}"
     path: /etc/haproxy/certificate.pem
     notify: run reload
+    risky: {timeout: 120}
     mode: 600
     validate:
       - sh
@@ -139,6 +140,7 @@ files:
     when: "${haproxy_backends?has_content}"
     path: /etc/haproxy/backends.txt
     notify: run reload
+    risky: {timeout: 120}
     content: |
       <#list haproxy_backends as server>
       ${server.address}
@@ -146,7 +148,9 @@ files:
   - name: main
     path: /etc/haproxy/haproxy.cfg
     notify: run reload
-    validate: [haproxy, -c, -f, "%s"]
+    risky: {timeout: 120}
+    # A summary of the error shows the last line, so the closing remarks are dropped.
+    validate: [sh, -c, 'out=$(haproxy -c -f "$1" 2>&1) || { echo "$out" | grep -v "rrors* found in\|(s) found in" >&2; exit 1; }', sh, "%s"]
     content: |
       <#macro lines all indent="    ">
       <#list all as line>

@@ -146,7 +146,8 @@ commands:
     environment: {DB: "${item.name}", COLLATION: "${item.collation!''}"}
     check: |
       echo "select 1 from information_schema.schemata
-        where binary schema_name = '$DB' and '$COLLATION' in ('', default_collation_name)" | mariadb -N | grep -q 1 ||
+        where binary schema_name = '$DB' and ('$COLLATION' in ('', default_collation_name)
+        or replace('$COLLATION', 'utf8_', 'utf8mb3_') = default_collation_name)" | mariadb -N | grep -q 1 ||
         { echo "the database $DB is missing or has another collation"; exit 1; }
     run: |
       {
@@ -181,23 +182,17 @@ commands:
     place: after-services
     environment:
       ACCOUNT: "`${item.user}`@`${item.host}`"
-      # One line for each privilege, as SHOW GRANTS spells it. In the name of a whole database, _ would match any character.
+      # One line for each privilege. In the name of a whole database, _ would match any character.
       GRANTS: |
         `muster`
         <#list item.grants!{} as on, privileges><#list privileges as privilege>
-        ${(privilege == 'ALL')?then('ALL PRIVILEGES', privilege)} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
+        ${privilege} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
         </#list></#list>
+    # The server renames and merges privileges, so run stores a digest of the request and of what the server made of it.
     check: |
-      found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | awk '/^GRANT / {
-        option = / WITH (GRANT|ADMIN) OPTION/
-        sub(/^GRANT /, ""); sub(/ TO [`\047].*/, "")
-        at = index($0, " ON ")
-        if (!at) { print; next }
-        on = substr($0, at)
-        if (option) print "GRANT OPTION" on
-        for (n = split(substr($0, 1, at - 1), privileges, ", "); n; n--) if (privileges[n] != "USAGE") print privileges[n] on
-      }' | sort -u)
-      [ "$found" = "$(printf %s "$GRANTS" | grep . | sort -u)" ] || { printf '%s has:\n%s\n' "$ACCOUNT" "$found"; exit 1; }
+      found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | sed -E 's/ IDENTIFIED .*( WITH GRANT OPTION)/\1/; s/ IDENTIFIED .*//' | sort)
+      record=$(mariadb -Nre 'select @@datadir')/.muster-grants-$(printf %s "$ACCOUNT" | sha1sum | cut -c-40)
+      printf %s "$GRANTS$found" | sha256sum | cmp -s - "$record" || { printf '%s has:\n%s\n' "$ACCOUNT" "$found"; exit 1; }
     # The first pass fails on a wrong privilege before any is revoked.
     run: |
       grants() { printf %s "$GRANTS" | grep . | while read -r grant; do printf 'grant %s to %s;\n' "$grant" "$ACCOUNT"; done; }
@@ -207,6 +202,10 @@ commands:
         echo "revoke all privileges, grant option from $ACCOUNT;"
         grants
       } | mariadb
+      found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | sed -E 's/ IDENTIFIED .*( WITH GRANT OPTION)/\1/; s/ IDENTIFIED .*//' | sort)
+      case $found in *"GRANT PROXY ON "*) echo "$ACCOUNT may act as another account: revoke its PROXY privilege" >&2; exit 1; esac
+      record=$(mariadb -Nre 'select @@datadir')/.muster-grants-$(printf %s "$ACCOUNT" | sha1sum | cut -c-40)
+      printf %s "$GRANTS$found" | sha256sum >"$record"
   - name: mariadb-former-accounts
     place: after-services
     environment:

@@ -43,13 +43,14 @@ func sampleEntries() map[string]sampleEntry {
 			`{"path": "/etc/shop.conf", "match": "^token ", "line": "token ${token?upper_case}"}`,
 			"sed -i '/^token/s/$/x/' /etc/shop.conf",
 		},
-		"links":    {"", "ln -sfn elsewhere /srv/shop/current"},
-		"mounts":   {"", "mount -o remount,exec /srv/cache"},
-		"sshkeys":  {"", ": > /home/deploy/.ssh/authorized_keys"},
-		"sudoers":  {"", "rm /etc/sudoers.d/*sample*"},
-		"sysctl":   {`{"key": "net.ipv4.ip_default_ttl", "value": "65", "apply": false}`, "rm /etc/sysctl.d/*muster*"},
-		"timers":   {`{"calendar": "yearly", "command": ["/bin/true"]}`, "systemctl stop '*sample*.timer'"},
-		"timezone": {"", "ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"},
+		"links":       {"", "ln -sfn elsewhere /srv/shop/current"},
+		"mounts":      {"", "mount -o remount,exec /srv/cache"},
+		"permissions": {`{"path": "/etc/host*.allowed", "mode": "go-r"}`, "chmod 644 /etc/hosts.allowed"},
+		"sshkeys":     {"", ": > /home/deploy/.ssh/authorized_keys"},
+		"sudoers":     {"", "rm /etc/sudoers.d/*sample*"},
+		"sysctl":      {`{"key": "net.ipv4.ip_default_ttl", "value": "65", "apply": false}`, "rm /etc/sysctl.d/*muster*"},
+		"timers":      {`{"calendar": "yearly", "command": ["/bin/true"]}`, "systemctl stop '*sample*.timer'"},
+		"timezone":    {"", "ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"},
 	}
 }
 
@@ -67,7 +68,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.sh("ln -sf git /usr/bin/git-upload-pack; dpkg-deb -x /debs/cron_*.deb /opt/cron; cp /opt/cron/usr/sbin/cron /usr/sbin/")
 	r.sh(`mkdir /opt/origin; cd /opt/origin; echo hello > page; tar cf ../site.tar page
 		git init -q; git add page; git -c user.name=test -c user.email=test@example.org commit -qm first
-		printf '[web]\nport = 80\n' > /etc/shop.ini; printf 'token none\nmode fast\n' > /etc/shop.conf`)
+		touch /etc/hosts.allowed; printf '[web]\nport = 80\n' > /etc/shop.ini; printf 'token none\nmode fast\n' > /etc/shop.conf`)
 	before := r.sh(entriesSnapshot)
 
 	var entries, drifts, ids []string

@@ -4,6 +4,7 @@ package machine
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -32,7 +33,8 @@ func (r *rig) predicted(verb string, args ...string) string {
 		return nil
 	})
 
-	return strings.ReplaceAll(out, "\n     ", " => ")
+	// The application's name follows each task in parentheses.
+	return regexp.MustCompile(`( \([\w-]+\))?\n     `).ReplaceAllString(out, " => ")
 }
 
 // uninstallAsPredicted checks the dry run of an uninstall, and then uninstalls. args are the application and flags.
@@ -91,7 +93,7 @@ func keepsData(r *rig) {
 	r.muster("app", "install", "data", host)
 	r.uninstallAsPredicted("data --purge", "user db => removed", "/srv/db => stays")
 	r.expect("cat /srv/db/table /home/writer/.profile; ! getent passwd db && ! getent group db", "rows\nmine")
-	r.sh("rm -r /srv/db /home/writer") // later users get the same numbers
+	r.sh("rm -r /srv/db /home/writer") // useradd gives later users the same numbers
 }
 
 func restoresAccounts(r *rig) {

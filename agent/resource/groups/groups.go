@@ -4,6 +4,7 @@ package groups
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -18,8 +19,7 @@ import (
 type System interface {
 	Confined() bool
 	Lstat(name string) (sys.Info, error)
-	Users() ([]sys.User, error)
-	Groups() ([]sys.Group, error)
+	accounts.Machine
 	LockAccounts(ctx context.Context) (func(), error)
 	accounts.Runner
 	Watch(ctx context.Context, names []string, changed func(name string)) error
@@ -45,6 +45,10 @@ type Want struct {
 	GID *int `json:"gid"`
 	// System makes a new group a system group. It is not compared.
 	System bool `json:"system"`
+	// Members are exactly the users who have the group as an additional one, unless it is nil.
+	Members []string `json:"members"`
+	// Joining lists the members that may not exist yet. Creating them adds them to the group.
+	Joining []string `json:"joining"`
 }
 
 const maxID = 1<<32 - 2
@@ -75,6 +79,12 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 
 	if w.GID != nil && (*w.GID < 0 || *w.GID > maxID) {
 		return w, fmt.Errorf("gid %d is out of range", *w.GID)
+	}
+
+	for _, name := range w.Members {
+		if !nameForm.MatchString(name) {
+			return w, fmt.Errorf("members: %.40q cannot be the name of a user", name)
+		}
 	}
 
 	return w, nil
@@ -125,16 +135,16 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 }
 
 // Check compares the declared attributes with /etc/group.
-func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
-	return c.compare(id, w)
+	return c.compare(ctx, id, w)
 }
 
-func (c *Collection) compare(id string, w Want) (resource.Diff, error) {
+func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	var d resource.Diff
 	g, exists, err := c.observe(id)
 	if err != nil {
@@ -153,10 +163,78 @@ func (c *Collection) compare(id string, w Want) (resource.Diff, error) {
 		d.Add("gid", *w.GID, g.GID)
 	}
 
-	return d, nil
+	if w.Members == nil {
+		return d, nil
+	}
+
+	members, _, err := c.resolveMembers(ctx, w)
+	if found := sortedNames(g.Members); !slices.Equal(members, found) {
+		d.Add("members", members, found)
+	}
+
+	return d, err
 }
 
-// Apply creates, renumbers or removes the group. Files that belong to the old number are not changed.
+// sortedNames returns a sorted copy of names without duplicates. It is not nil.
+func sortedNames(names []string) []string {
+	return slices.Compact(append([]string{}, slices.Sorted(slices.Values(names))...))
+}
+
+// resolveMembers returns the sorted members that the group must have now, and one of them that does not exist, or "".
+func (c *Collection) resolveMembers(ctx context.Context, w Want) (members []string, missing string, err error) {
+	members = []string{}
+	for _, name := range sortedNames(w.Members) {
+		_, exists, err := c.sys.LookupUser(ctx, name)
+		if err != nil {
+			return nil, "", err
+		}
+
+		if exists || !slices.Contains(w.Joining, name) {
+			members = append(members, name)
+		}
+
+		if !exists && !slices.Contains(w.Joining, name) {
+			missing = name
+		}
+	}
+
+	return members, missing, nil
+}
+
+// setMembers makes members the only members of a group. It removes the others first, so that a failure leaves no access
+// behind. The caller holds the accounts lock.
+func (c *Collection) setMembers(ctx context.Context, id string, members []string) error {
+	g, _, err := c.observe(id)
+	busyBox, toolsErr := accounts.OnlyBusyBox()
+	if err := errors.Join(err, toolsErr); err != nil {
+		return err
+	}
+
+	for _, name := range slices.Concat(sortedNames(g.Members), members) {
+		var argv []string
+		switch isWanted := slices.Contains(members, name); {
+		case isWanted && slices.Contains(g.Members, name):
+			continue
+		case isWanted && busyBox:
+			argv = []string{"addgroup", name, id}
+		case isWanted:
+			argv = []string{"gpasswd", "--add", name, "--", id}
+		case busyBox:
+			argv = []string{"delgroup", name, id}
+		default:
+			argv = []string{"gpasswd", "--delete", name, "--", id}
+		}
+
+		if err := accounts.Run(ctx, c.sys, nil, argv...); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Apply creates, renumbers or removes the group, and sets its members. Files that belong to the old number are not
+// changed.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
@@ -167,9 +245,10 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("group %s: %w", id, err)
 	}
+
 	defer unlock()
 
-	d, err := c.compare(id, w)
+	d, err := c.compare(ctx, id, w)
 	if err != nil || d.Empty() {
 		return d, err
 	}
@@ -221,7 +300,45 @@ func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	return append(argv, "--", id), nil
 }
 
+// change removes the difference d. The caller holds the accounts lock.
 func (c *Collection) change(ctx context.Context, id string, w Want, d resource.Diff) error {
+	managesMembers := w.Members != nil && w.Ensure != resource.Absent
+	members, missing, err := c.resolveMembers(ctx, w)
+	if err != nil {
+		return err
+	}
+
+	if managesMembers && missing != "" {
+		return fmt.Errorf("the member %q does not exist on this machine; declare the user, or remove it from members",
+			missing)
+	}
+
+	if d.Expected["present"] != nil || d.Expected["gid"] != nil {
+		if err := c.changeGroup(ctx, id, w, d); err != nil {
+			return err
+		}
+	}
+
+	if !managesMembers {
+		return nil
+	}
+
+	return c.setMembers(ctx, id, members)
+}
+
+// changeGroup creates, renumbers or removes the group. A number that it frees is never chosen for another group.
+func (c *Collection) changeGroup(ctx context.Context, id string, w Want, d resource.Diff) error {
+	old, exists, err := c.observe(id)
+	if err == nil && exists {
+		err = accounts.Retire(c.sys, accounts.Retired{Name: id, Number: old.GID, IsGroup: true})
+	} else if err == nil && w.GID == nil {
+		w.GID, err = accounts.ChooseNumber(ctx, c.sys, accounts.NewAccount{Name: id, IsGroup: true, IsSystem: w.System})
+	}
+
+	if err != nil {
+		return err
+	}
+
 	argv, err := command(id, w, d)
 	if err != nil {
 		return err

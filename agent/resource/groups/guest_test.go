@@ -39,13 +39,14 @@ func TestShadowTools(t *testing.T) {
 
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID:     "ops",
-		Want:   `{"gid":4321}`,
-		Other:  `{"gid":4322}`,
+		Want:   `{"gid":4321,"members":["daemon","bin"]}`,
+		Other:  `{"gid":4322,"members":[]}`,
 		Absent: `{"ensure":"absent"}`,
 		Invalid: map[string]string{
-			`{"gid":-2}`:     "out of range",
-			`{"gid":"1"}`:    `"gid" cannot be a string`,
-			`{"members":[]}`: "unknown attribute",
+			`{"gid":-2}`:            "out of range",
+			`{"gid":"1"}`:           `"gid" cannot be a string`,
+			`{"members":["-x"]}`:    "name of a user",
+			`{"members":["ghost"]}`: `the member "ghost" does not exist`,
 		},
 		BadIDs:   map[string]string{"-x": "name of a group", "a:b": "name of a group", "": "name of a group"},
 		Snapshot: snapshot,

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -29,8 +29,8 @@ func (c *Collection) Record(
 	return resource.Found(g)
 }
 
-// Restore implements resource.Restorer. A group that existed before is never removed: it gets its GID back, or is
-// recreated if the agent removed it. A group that the agent added is removed unless it is still in use.
+// Restore implements resource.Restorer. A group that existed before is never removed: it gets its GID and members back,
+// or is recreated if the agent removed it. A group that the agent added is removed unless it is still in use.
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	group, exists, err := c.observe(id)
 
@@ -60,14 +60,47 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	// A group that came with a package is not the agent's to remove.
 	case release.Added && release.Package == "":
 		return c.planRemoval(ctx, id, group, release)
-	case old.GID == group.GID || !release.Declares("gid"):
+	}
+
+	return c.planAttributes(ctx, release, old, group)
+}
+
+// planAttributes plans to restore the number and the members of a group, as far as applications have declared them. If
+// an edit dropped the resource, members that it removed don't return.
+func (c *Collection) planAttributes(
+	ctx context.Context, r resource.Release, old, current sys.Group,
+) (resource.Plan, error) {
+	want := resource.State{}
+	var changes []string
+	if r.Declares("gid") && old.GID != current.GID {
+		want["gid"] = old.GID
+		changes = append(changes, "gid "+strconv.Itoa(old.GID))
+	}
+
+	if r.Declares("members") {
+		// Treating all members as joining skips the ones whose accounts are gone.
+		members, _, err := c.resolveMembers(ctx, Want{Members: old.Members, Joining: old.Members})
+		if err != nil {
+			return resource.Plan{}, err
+		}
+
+		members = slices.DeleteFunc(members, func(name string) bool {
+			return r.Dropped && !slices.Contains(current.Members, name)
+		})
+		if !slices.Equal(members, sortedNames(current.Members)) {
+			want["members"] = members
+			changes = append(changes, "members")
+		}
+	}
+
+	if len(changes) == 0 {
 		return resource.Unchanged(), nil
 	}
 
 	return resource.Plan{
 		Effect: resource.Restored,
-		Detail: "gid " + strconv.Itoa(old.GID),
-		Do:     resource.Applying(c, id, resource.State{"gid": old.GID}),
+		Detail: strings.Join(changes, ", "),
+		Do:     resource.Applying(c, current.Name, want),
 	}, nil
 }
 
@@ -81,15 +114,28 @@ func (c *Collection) planRemoval(
 		return resource.Plan{}, err
 	}
 
+	// A group that stays must not keep the members that an application gave it.
+	stays := func(reason string) (resource.Plan, error) {
+		plan := resource.InUse(reason)
+		if r.Declares("members") && len(group.Members) > 0 {
+			plan.Detail += ", but it has no members anymore"
+			plan.Do = resource.Applying(c, id, resource.State{"members": []string{}})
+		}
+
+		return plan, nil
+	}
+
 	for _, u := range users {
-		isMember := u.GID == group.GID || slices.Contains(group.Members, u.Name)
+		// A user that the change gives up loses its additional groups even if its account stays.
+		isLeaving := r.Declares("members") || slices.Contains(r.Change.Unwanted("users"), u.Name)
+		isMember := u.GID == group.GID || (slices.Contains(group.Members, u.Name) && !isLeaving)
 		if isMember && r.Change.Effect(ctx, "users", u.Name) == resource.Stays {
-			return resource.InUse("user " + u.Name + " is in it"), nil
+			return stays("user " + u.Name + " is in it")
 		}
 	}
 
 	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "group", id, group.GID); name != "" && !r.Purge {
-		return resource.InUse("it is the group of " + name), nil
+		return stays("it is the group of " + name)
 	}
 
 	return resource.Plan{
@@ -110,23 +156,17 @@ func (c *Collection) recreate(ctx context.Context, id string, old sys.Group) err
 	if err != nil {
 		return err
 	}
+
 	defer unlock()
 
 	current, _, err := c.observe(id)
 	users, usersErr := c.sys.Users()
-	busyBox, toolsErr := accounts.OnlyBusyBox()
-	err = errors.Join(err, usersErr, toolsErr)
-	for _, name := range old.Members {
-		argv := []string{"usermod", "--append", "--groups", id, "--", name}
-		if busyBox {
-			argv = []string{"addgroup", name, id}
-		}
-
-		if err == nil && !slices.Contains(current.Members, name) &&
-			slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name }) {
-			err = accounts.Run(ctx, c.sys, nil, argv...)
-		}
+	if err := errors.Join(err, usersErr); err != nil {
+		return err
 	}
 
-	return err
+	existing := slices.DeleteFunc(slices.Clone(old.Members), func(name string) bool {
+		return !slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name })
+	})
+	return c.setMembers(ctx, id, slices.Concat(current.Members, existing))
 }

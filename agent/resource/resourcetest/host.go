@@ -49,6 +49,8 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 		t.Fatalf("Record(%s): %v", want, err)
 	}
 
+	attributes, _ := collection.ParseObject(r.want)          // describe has decoded them
+	r.release.Stated = slices.Collect(maps.Keys(attributes)) // (words:allow)
 	r.apply(t)
 	return r
 }

@@ -156,6 +156,29 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	})
 }
 
+// IsBootingOrStopping implements resource.BootObserver.
+func (c *Collection) IsBootingOrStopping(ctx context.Context) bool {
+	p, _, err := c.detect()
+	if err != nil {
+		return false
+	}
+
+	manager, isSystemd := p.(systemd)
+	if !isSystemd {
+		t, _ := findTransition("") // it is zero if the processes cannot be read
+		return t.runlevel
+	}
+
+	b, err := manager.dial(ctx)
+	if err != nil {
+		return false
+	}
+
+	defer b.close()
+
+	return b.bootsOrShutsDown(ctx)
+}
+
 // action is a parsed verb of Act.
 type action struct{ reload, onlyRunning bool }
 

@@ -66,6 +66,7 @@ func testSysctl(t *testing.T, h host) {
 
 	h.Refuse(t, "sysctl", key+`"value":"999"}`, "refuses")
 	h.Refuse(t, "sysctl", `{"key":"net.none","value":"1"}`, "no parameter")
+	h.Install(t, "sysctl", "x", `{"key":"net.none","value":"1","optional":true}`)
 	h.Refuse(t, "sysctl", `{"key":"net.ipv4.ip_local_reserved_ports","value":"1,2,3"}`, `"1-3"`)
 	expect(t, `sysctl -n net.ipv4.ip_local_reserved_ports; find /etc/sysctl.d -name '*muster*'`, "")
 

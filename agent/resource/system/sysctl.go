@@ -116,6 +116,12 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. It first looks for problems that the agent cannot fix, which are another file that
 // overrides the key at boot, and a write-only key. For those, the returned function fails with an explanation.
 func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (resource.Diff, func() error, error) {
+	if a.Optional && a.Ensure != resource.Absent {
+		if _, err := os.Lstat(sysctlPath(id)); err != nil {
+			return resource.Diff{}, func() error { return nil }, ignoreMissing(err)
+		}
+	}
+
 	var reason string
 	switch file, err := findOverride(id, a); {
 	case err != nil:
@@ -214,7 +220,8 @@ func (k sysctl) store(ctx context.Context, id string, a *collection.Sysctl, over
 // restores the old one, because the kernel may have accepted a part of it.
 func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
 	if old == "" {
-		return fmt.Errorf("the kernel has no parameter %s: check its name, load its module, or set apply to false", id)
+		return fmt.Errorf("the kernel has no parameter %s: check its name or load its module, "+
+			"or set optional to true to skip it on such hosts", id)
 	}
 
 	refused := os.WriteFile(sysctlPath(id), []byte(value+"\n"), 0)

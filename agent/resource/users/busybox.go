@@ -19,8 +19,10 @@ type tools interface {
 	add(ctx context.Context, id string, p plan) error
 	modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error
 	delete(ctx context.Context, u sys.User) error
-	// setExpiry sets the day since 1970 from which the user cannot log in.
-	setExpiry(ctx context.Context, id, day string) error
+	// setAging sets when the account and its password expire. flags are the options of chage.
+	setAging(ctx context.Context, id string, flags []string) error
+	// setPassword replaces the password hash old.
+	setPassword(ctx context.Context, id, old, hash string) error
 	// ensureGroup creates a group unless one has that name.
 	ensureGroup(ctx context.Context, name string, gid int) error
 }
@@ -154,7 +156,7 @@ func (b busyBox) setGroups(ctx context.Context, id string, groups []string) erro
 	return err
 }
 
-// modify changes the groups and the password hash of an account. Any other difference is an error, because BusyBox has
+// modify changes the groups of an account. Any other difference is an error, because BusyBox has
 // no usermod.
 func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d resource.Diff) error {
 	differs := func(key string) bool {
@@ -166,17 +168,11 @@ func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d re
 		return accounts.NeedsShadow("change the uid, primary group, home, shell or gecos of an existing user")
 	}
 
-	if differs("groups") {
-		if err := b.setGroups(ctx, id, p.groups); err != nil {
-			return err
-		}
+	if !differs("groups") {
+		return nil
 	}
 
-	if differs("passwordHash") {
-		return b.setHash(ctx, id, p.PasswordHash)
-	}
-
-	return nil
+	return b.setGroups(ctx, id, p.groups)
 }
 
 // delete removes the account with deluser. deluser also deletes any group with the user's name, so delete refuses if
@@ -201,8 +197,12 @@ func (b busyBox) delete(ctx context.Context, u sys.User) error {
 	return b.tool(ctx, nil, "deluser", u.Name)
 }
 
-func (busyBox) setExpiry(context.Context, string, string) error {
-	return accounts.NeedsShadow("change when an account expires")
+func (busyBox) setAging(context.Context, string, []string) error {
+	return accounts.NeedsShadow("lock an account, or change when it or its password expires")
+}
+
+func (b busyBox) setPassword(ctx context.Context, id, _, hash string) error {
+	return b.setHash(ctx, id, hash)
 }
 
 func (b busyBox) ensureGroup(ctx context.Context, name string, gid int) error {

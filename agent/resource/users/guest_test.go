@@ -121,19 +121,19 @@ func TestShadowTools(t *testing.T) {
 	})
 
 	t.Run("a change waits for the lock of another program", waitsForLock)
-	t.Run("an absent user with a process is locked", func(t *testing.T) { locksUserWithProcess(t, c, m) })
+	t.Run("an absent system user with a process is locked", func(t *testing.T) { locksUserWithProcess(t, c, m) })
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
 }
 
 func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
 	ctx := t.Context()
 	absent := json.RawMessage(`{"ensure":"absent"}`)
-	if out, err := exec.Command("useradd", "--uid", "4400", "--expiredate", "30000", "busy").CombinedOutput(); err != nil {
+	if out, err := exec.Command("useradd", "--uid", "440", "--expiredate", "30000", "busy").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 
 	process := exec.CommandContext(ctx, "sleep", "600")
-	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 4400, Gid: 4400}}
+	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 440, Gid: 440}}
 	original, err := c.Record(ctx, "busy", absent, nil)
 	if err = errors.Join(err, process.Start()); err != nil {
 		t.Fatal(err)
@@ -167,8 +167,8 @@ func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
 		err = plan.Do(ctx)
 	}
 
-	if day, _ := m.AccountExpiry("busy"); err != nil || day != "30000" || !logsIn() {
-		t.Errorf("after uninstalling, the account expires on day %q: %v", day, err)
+	if entry, _ := m.Shadow("busy"); err != nil || entry.Expiry != "30000" || !logsIn() {
+		t.Errorf("after uninstalling, the account expires on day %q: %v", entry.Expiry, err)
 	}
 }
 

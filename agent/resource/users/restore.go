@@ -13,15 +13,15 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // account is the recorded state of a user.
 type account struct {
 	sys.User
-	Group    string // name of the primary group, or its number
-	Groups   []string
-	Hash     string
-	Expiry   string
+	Group  string // name of the primary group, or its number
+	Groups []string
+	sys.Shadow
 	HasHome  bool // the home directory exists
 	HasGroup bool // a group with the user's name exists
 }
@@ -56,21 +56,20 @@ func (c *Collection) Record(
 
 func (c *Collection) account(ctx context.Context, id string) (a account, exists bool, err error) {
 	o, err := c.observe(id)
-	hash, hashErr := c.sys.PasswordHash(id)
-	expiry, expiryErr := c.sys.AccountExpiry(id)
+	shadow, shadowErr := c.sys.Shadow(id)
 	_, hasGroup, groupErr := c.sys.LookupGroup(ctx, id)
-	a = account{User: o.user, Group: o.group, Groups: o.groups, Hash: hash, Expiry: expiry, HasGroup: hasGroup}
+	a = account{User: o.user, Group: o.group, Groups: o.groups, Shadow: shadow, HasGroup: hasGroup}
 	if sys.CheckPath(a.Home) == nil {
 		_, err := c.sys.Lstat(a.Home)
 		a.HasHome = err == nil
 	}
 
-	return a, o.exists, errors.Join(err, hashErr, expiryErr, groupErr)
+	return a, o.exists, errors.Join(err, shadowErr, groupErr)
 }
 
 // Restore implements resource.Restorer. A user that existed before is never removed: it gets its attributes back, or is
-// recreated if the agent removed it. A user that the agent added is removed. Unless it is purged, it stays while it
-// owns managed files, because the next user with its number would get them.
+// recreated if the agent removed it. A user that the agent added is removed. Unless it is purged, it is only locked
+// while it owns managed files or a home with data.
 //
 // The agent calls it when no application declares the user any more.
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
@@ -93,7 +92,9 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
-			Do:     func(ctx context.Context) error { return c.recreate(ctx, id, old) },
+			Do: func(ctx context.Context) error {
+				return c.withTools(ctx, func(t tools) error { return c.recreate(ctx, t, id, old) })
+			},
 		}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
@@ -106,50 +107,32 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	}
 
 	if name := posix.Remaining(ctx, release.Change, c.sys.Lstat, "owner", id, current.UID); name != "" && !release.Purge {
-		return resource.InUse("it owns " + name), nil
+		return c.planRetention(release, current, name)
 	}
 
 	// Deleting a user also deletes the group with its name. Keep that group if it existed before or is a resource itself.
 	keepGroup := old.HasGroup || slices.Contains(release.Change.Recorded("groups"), id)
 	return resource.Plan{
 		Effect: resource.Removed,
-		Do:     func(ctx context.Context) error { return c.remove(ctx, id, current, keepGroup) },
+		Do: func(ctx context.Context) error {
+			return c.withTools(ctx, func(t tools) error {
+				if err := c.delete(ctx, t, current.User, release.Dropped); err != nil || !keepGroup || !current.HasGroup {
+					return err
+				}
+
+				return t.ensureGroup(ctx, id, current.GID)
+			})
+		},
 	}, nil
-}
-
-// remove deletes an account. The tools also delete a primary group with the user's name, so with keepGroup it recreates
-// that group.
-func (c *Collection) remove(ctx context.Context, id string, current account, keepGroup bool) error {
-	if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`), false); err != nil {
-		return err
-	}
-
-	if !keepGroup || !current.HasGroup {
-		return nil
-	}
-
-	tools, err := c.tools()
-	if err != nil {
-		return err
-	}
-
-	return tools.ensureGroup(ctx, id, current.GID)
 }
 
 // recreate recreates a removed user from its record, with its primary group, expiry and password hash. The home
 // directory was never deleted. Supplementary groups that are missing are skipped, because restoring a group restores
 // its members. It can be repeated after an interruption.
-func (c *Collection) recreate(ctx context.Context, id string, old account) error {
-	unlock, err := c.sys.LockAccounts(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-
-	tools, err := c.tools()
-	groups, groupsErr := c.sys.Groups()
+func (c *Collection) recreate(ctx context.Context, tools tools, id string, old account) error {
+	groups, err := c.sys.Groups()
 	current, userErr := c.observe(id)
-	if err = errors.Join(err, groupsErr, userErr); err != nil {
+	if err = errors.Join(err, userErr); err != nil {
 		return err
 	}
 
@@ -162,6 +145,10 @@ func (c *Collection) recreate(ctx context.Context, id string, old account) error
 		}
 
 		err = tools.ensureGroup(ctx, name, old.GID)
+	}
+
+	if err == nil && !current.exists {
+		err = c.renameCredentials(old.User, revokedSuffix, "")
 	}
 
 	if err == nil && !current.exists {
@@ -180,15 +167,23 @@ func (c *Collection) recreate(ctx context.Context, id string, old account) error
 		err = tools.add(ctx, id, p)
 	}
 
-	if err == nil && old.Expiry != "" { // before the password, so that an expired account is never open
-		err = tools.setExpiry(ctx, id, old.Expiry)
-	}
-
-	if err != nil || old.Hash == "" {
+	if err != nil {
 		return err
 	}
 
-	return c.setHash(ctx, id, old.Hash)
+	created, err := c.sys.Shadow(id)
+	if err != nil {
+		return err
+	}
+
+	original := old.Shadow
+	if _, isBusyBox := tools.(busyBox); isBusyBox { // it cannot restore password aging
+		original = created
+		original.Expiry = old.Expiry
+	}
+
+	original.Hash = cmp.Or(old.Hash, created.Hash)
+	return c.setShadow(ctx, tools, id, created, original)
 }
 
 // firstPersonalID is the lowest UID of a regular user. Lower ones belong to system users.
@@ -207,16 +202,22 @@ func (c *Collection) planAttributes(id string, r resource.Release, old, current 
 	}
 
 	differs := map[string]bool{
-		"uid":          old.UID != current.UID,
-		"group":        old.GID != current.GID,
-		"groups":       !slices.Equal(old.Groups, current.Groups),
-		"home":         old.Home != current.Home,
-		"shell":        old.Shell != current.Shell,
-		"gecos":        old.Gecos != current.Gecos,
-		"passwordHash": old.Hash != current.Hash,
+		"uid":    old.UID != current.UID,
+		"group":  old.GID != current.GID,
+		"groups": !slices.Equal(old.Groups, current.Groups),
+		"home":   old.Home != current.Home,
+		"shell":  old.Shell != current.Shell,
+		"gecos":  old.Gecos != current.Gecos,
 	}
 
 	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.Declares(attribute) })
+	shadow := restoredShadow(r, old.Shadow, current.Shadow)
+	var shadowDiff resource.Diff
+	compareShadow(&shadowDiff, current.Shadow, shadow)
+	for attribute := range shadowDiff.Expected {
+		differs[attribute] = true
+	}
+
 	if err != nil || len(differs) == 0 {
 		return resource.Unchanged(), err
 	}
@@ -231,12 +232,11 @@ func (c *Collection) planAttributes(id string, r resource.Release, old, current 
 		gid:    old.GID,
 		groups: old.Groups,
 		Want: Want{
-			UID:          &old.UID,
-			Home:         old.Home,
-			Shell:        old.Shell,
-			Gecos:        old.Gecos,
-			PasswordHash: old.Hash,
-			CreateHome:   &old.HasHome,
+			UID:        &old.UID,
+			Home:       old.Home,
+			Shell:      old.Shell,
+			Gecos:      old.Gecos,
+			CreateHome: &old.HasHome,
 		},
 	}
 
@@ -244,31 +244,60 @@ func (c *Collection) planAttributes(id string, r resource.Release, old, current 
 		Effect: resource.Restored,
 		Detail: strings.Join(slices.Sorted(maps.Keys(differs)), ", "),
 		Do: func(ctx context.Context) error {
-			unlock, err := c.sys.LockAccounts(ctx)
-			if err != nil {
-				return err
-			}
-			defer unlock()
+			return c.withTools(ctx, func(t tools) error {
+				if err := c.modify(ctx, t, p, current.User, d); err != nil {
+					return err
+				}
 
-			tools, err := c.tools()
-			if err != nil {
-				return err
-			}
-
-			return tools.modify(ctx, id, p, current.User, d)
+				return c.setShadow(ctx, t, id, current.Shadow, shadow)
+			})
 		},
 	}, nil
 }
 
-// withoutRevoked returns the original account without the access that it lacks now: groups, a login shell, and a
-// password that was locked or replaced.
+// restoredShadow returns the entry current with the values of old for the attributes that applications have declared.
+func restoredShadow(r resource.Release, old, current sys.Shadow) sys.Shadow {
+	restored := current
+	if r.Declares("accountLocked") || r.Declares("expires") {
+		restored.Expiry = old.Expiry
+	}
+
+	// With keepPassword, the agent has not replaced a password that the account had.
+	keptPassword := r.Declares("keepPassword") && hasPassword(old.Hash)
+	switch {
+	case r.Declares("passwordHash") && !keptPassword:
+		restored.Hash = old.Hash
+	case !r.Declares("accountLocked"):
+	case isPasswordLocked(old.Hash):
+		restored.Hash = lockedHash(current.Hash)
+	default:
+		restored.Hash = unlockedHash(current.Hash)
+	}
+
+	original := agingFields(Want{}, &old)
+	for i, field := range agingFields(Want{}, &restored) {
+		if r.Declares(field.attribute) {
+			*field.value = *original[i].value
+		}
+	}
+
+	return restored
+}
+
+// withoutRevoked returns the original account without the access that it lacks now: groups, a login shell, a later
+// expiry, and a password that was locked or replaced.
 func withoutRevoked(old, current account) account {
 	old.Groups = slices.DeleteFunc(old.Groups, func(name string) bool { return !slices.Contains(current.Groups, name) })
 	if strings.HasSuffix(current.Shell, "/nologin") || strings.HasSuffix(current.Shell, "/false") {
 		old.Shell = current.Shell
 	}
 
-	if !strings.HasPrefix(old.Hash, "!") && !strings.HasPrefix(old.Hash, "*") {
+	// Dates in this format sort by time, and before "never".
+	if collection.ExpiryDate(current.Expiry) < collection.ExpiryDate(old.Expiry) {
+		old.Expiry = current.Expiry
+	}
+
+	if !isPasswordLocked(old.Hash) {
 		old.Hash = current.Hash
 	}
 

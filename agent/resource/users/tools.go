@@ -19,8 +19,20 @@ func (c shadow) delete(ctx context.Context, u sys.User) error {
 	return c.tool(ctx, nil, "userdel", "--", u.Name)
 }
 
-func (c shadow) setExpiry(ctx context.Context, id, day string) error {
-	return c.tool(ctx, nil, "usermod", "--expiredate", day, "--", id)
+func (c shadow) setAging(ctx context.Context, id string, flags []string) error {
+	return c.tool(ctx, nil, slices.Concat([]string{"chage"}, flags, []string{"--", id})...)
+}
+
+// setPassword locks and unlocks a password with usermod, because chpasswd would also reset its age.
+func (c shadow) setPassword(ctx context.Context, id, old, hash string) error {
+	switch {
+	case hash == "!"+old:
+		return c.tool(ctx, nil, "usermod", "--lock", "--", id)
+	case old == "!"+hash && hash != "":
+		return c.tool(ctx, nil, "usermod", "--unlock", "--", id)
+	}
+
+	return c.setHash(ctx, id, hash)
 }
 
 func (c shadow) ensureGroup(ctx context.Context, name string, gid int) error {
@@ -93,7 +105,7 @@ func (p plan) common() []string {
 }
 
 // modify changes the attributes that differ according to d, with one call of usermod. If the home changes and the agent
-// manages it, the directory is moved or created too. The password hash is set last, with chpasswd.
+// manages it, the directory is moved or created too.
 func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
 	differs := func(key string) bool {
 		_, ok := d.Expected[key]
@@ -119,20 +131,14 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 
 	// "dir" is the Diff's name for the home. changeHome runs usermod itself.
 	if differs("dir") && p.managesHome() {
-		if err := c.changeHome(ctx, id, p.Home, old, argv); err != nil {
-			return err
-		}
-	} else if len(argv) > 1 {
-		if err := c.tool(ctx, nil, append(argv, "--", id)...); err != nil {
-			return err
-		}
+		return c.changeHome(ctx, id, p.Home, old, argv)
 	}
 
-	if differs("passwordHash") {
-		return c.setHash(ctx, id, p.PasswordHash)
+	if len(argv) == 1 {
+		return nil
 	}
 
-	return nil
+	return c.tool(ctx, nil, append(argv, "--", id)...)
 }
 
 // setHash sets a user's password hash. It passes the hash on standard input, because every user can read a program's

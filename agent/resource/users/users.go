@@ -2,10 +2,12 @@
 package users
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,11 +21,9 @@ import (
 // System is the part of the machine that the collection uses.
 type System interface {
 	Confined() bool
-	Users() ([]sys.User, error)
-	Groups() ([]sys.Group, error)
-	LookupGroup(ctx context.Context, name string) (sys.Group, bool, error)
-	PasswordHash(name string) (string, error)
-	AccountExpiry(name string) (string, error)
+	accounts.Machine
+	Shadow(name string) (sys.Shadow, error)
+	RenameBase(name, to string) error
 	Lstat(name string) (sys.Info, error)
 	CheckProtected(dir string) error
 	MkdirAll(name string) error
@@ -44,13 +44,13 @@ func New(s System, _ Options) *Collection { return &Collection{sys: s} }
 // Name returns "users".
 func (c *Collection) Name() string { return "users" }
 
-// Want holds the attributes that an application can declare. An empty string, an empty list and a UID of -1 leave the
+// Want holds the attributes that an application can declare. An empty string and a UID of -1 leave the
 // attribute unmanaged.
 type Want struct {
 	// Ensure is "present" or "absent". Absent keeps the home directory.
 	Ensure string `json:"ensure"`
 	UID    *int   `json:"uid"`
-	// Group is the primary group, by name or number. Groups are exactly the other groups.
+	// Group is the primary group, by name or number. Groups are exactly the other groups, unless it is nil.
 	Group  string   `json:"group"`
 	Groups NameList `json:"groups"`
 	Home   string   `json:"home"`
@@ -62,6 +62,17 @@ type Want struct {
 	CreateHome *bool `json:"createHome"`
 	// PasswordHash is in the format of crypt(5); "*" or "!" lock the password. A plain password is refused.
 	PasswordHash string `json:"passwordHash"`
+	// KeepPassword sets PasswordHash only while the account has no password.
+	KeepPassword bool `json:"keepPassword"`
+	// AccountLocked says that the account has expired and its password is locked.
+	AccountLocked *bool `json:"accountLocked"`
+	// Expires is a date or "never". It has no effect while the account is locked.
+	Expires string `json:"expires"`
+	// These are the fields of shadow(5) for password aging. -1 empties a field.
+	PasswordMinDays      *int `json:"passwordMinDays"`
+	PasswordMaxDays      *int `json:"passwordMaxDays"`
+	PasswordWarnDays     *int `json:"passwordWarnDays"`
+	PasswordInactiveDays *int `json:"passwordInactiveDays"`
 }
 
 // NameList is a list of names. In JSON it is an array, or a comma-separated string.
@@ -128,7 +139,7 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 			"a plain password is not accepted")
 	}
 
-	return w, nil
+	return w, w.validateShadowFields(id)
 }
 
 // validatePasswdFields checks the attributes that end up in the user's line of /etc/passwd.
@@ -168,8 +179,8 @@ func isNameOrNumber(group string) bool {
 // plan is a Want with resolved groups.
 type plan struct {
 	Want
-	gid    int // the number of Group, or -1 if none is declared
-	groups []string
+	gid    int      // the number of Group, or -1 if none is declared
+	groups []string // sorted; empty also if Groups is nil
 }
 
 // plan parses the attributes and looks up the user's groups, which may be given as names or numbers. The supplementary
@@ -321,7 +332,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 }
 
 // compare returns how the account differs from p, and the account itself. A missing or unwanted account differs only in
-// "present". The password hash is read only if one is declared, and never appears in the Diff.
+// "present". The password hash never appears in the Diff.
 func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error) {
 	var d resource.Diff
 	o, err := c.observe(id)
@@ -338,23 +349,12 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 	}
 
 	d = compareAttributes(p, o)
-	if p.PasswordHash == "" {
-		return d, o, nil
-	}
-
-	hash, err := c.sys.PasswordHash(id)
-	if err != nil {
-		return d, o, err
-	}
-
-	if hash != p.PasswordHash {
-		d.Add("passwordHash", "***", "***")
-	}
-
-	return d, o, nil
+	current, desired, err := c.planShadow(id, p.Want)
+	compareShadow(&d, current, desired)
+	return d, o, err
 }
 
-// compareAttributes compares the declared attributes of an existing account, except for the password hash.
+// compareAttributes compares the declared attributes of an existing account, except for the ones in /etc/shadow.
 func compareAttributes(p plan, o observed) (d resource.Diff) {
 	if p.UID != nil && *p.UID != o.user.UID {
 		d.Add("uid", *p.UID, o.user.UID)
@@ -368,8 +368,8 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	others := slices.DeleteFunc(slices.Clone(o.groups), func(g string) bool {
 		return g == o.group && !slices.Contains(p.groups, g)
 	})
-	if len(p.groups) > 0 && !slices.Equal(p.groups, others) {
-		d.Add("groups", p.groups, o.groups)
+	if p.Groups != nil && !slices.Equal(p.groups, others) {
+		d.Add("groups", append([]string{}, p.groups...), o.groups)
 	}
 
 	for _, a := range []struct{ name, want, have string }{
@@ -385,75 +385,163 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 	return d
 }
 
-// Apply creates, changes or removes the account. If it cannot remove an account other than root, it locks the account
-// and returns an error.
+// Apply creates, changes or removes the account. An account that cannot be removed is left locked.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	d, err := c.apply(ctx, id, raw, id != "root")
+	p, err := c.plan(ctx, id, raw)
+	var diff resource.Diff
+	if err == nil {
+		err = c.withTools(ctx, func(t tools) (err error) {
+			diff, err = c.apply(ctx, t, id, p)
+			return err
+		})
+	}
+
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
 
-	return d, nil
+	return diff, nil
 }
 
-// apply creates, modifies or deletes the account while holding the accounts lock, and returns what differed. If the
-// deletion fails and orLock is set, it locks the account instead and still returns an error.
-func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, orLock bool) (resource.Diff, error) {
-	p, err := c.plan(ctx, id, raw)
-	if err != nil {
-		return resource.Diff{}, err
-	}
-
+// withTools calls do while holding the accounts lock.
+func (c *Collection) withTools(ctx context.Context, do func(tools) error) error {
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
-		return resource.Diff{}, err
+		return err
 	}
+
 	defer unlock()
 
-	diff, current, err := c.compare(id, p)
-	if err != nil || diff.Empty() {
-		return diff, err
-	}
-
-	// These are the shadow tools, such as useradd, or BusyBox.
-	tools, err := c.tools()
+	t, err := c.tools()
 	if err != nil {
-		return diff, err
+		return err
 	}
 
-	switch {
-	case p.Ensure == resource.Absent:
-		if err = tools.delete(ctx, current.user); err != nil && orLock {
-			err = c.lockInstead(ctx, tools, id, err)
-		}
-	case !current.exists:
-		if err = tools.add(ctx, id, p); err == nil && p.PasswordHash != "" {
-			err = c.setHash(ctx, id, p.PasswordHash)
-		}
-	default:
-		err = tools.modify(ctx, id, p, current.user, diff)
-	}
-
-	return diff, err
+	return do(t)
 }
 
-// expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys.
-const expired = "1"
-
-// lockInstead locks an account that could not be deleted, and returns failure with the outcome added. Otherwise a user
-// could keep access just by leaving a process running.
-func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failure error) error {
-	day, err := c.sys.AccountExpiry(id)
-	if err == nil && day != expired {
-		err = t.setExpiry(ctx, id, expired)
+// apply creates, modifies or deletes the account, and returns what differed.
+func (c *Collection) apply(ctx context.Context, t tools, id string, p plan) (resource.Diff, error) {
+	diff, current, err := c.compare(id, p)
+	switch {
+	case err != nil || diff.Empty():
+		return diff, err
+	case p.Ensure == resource.Absent:
+		return diff, c.delete(ctx, t, current.user, true)
+	case !current.exists:
+		err = c.create(ctx, t, id, p)
+	default:
+		err = c.modify(ctx, t, p, current.user, diff)
 	}
 
 	if err != nil {
-		return fmt.Errorf("%w; the account could not be locked either: %w", failure, err)
+		return diff, err
 	}
 
-	return fmt.Errorf("%w; the account is locked, but its processes still run: "+
-		"end them and retry, or unlock it with usermod --expiredate '' %s", failure, id)
+	return diff, c.applyShadow(ctx, t, id, p.Want)
+}
+
+// create adds an account with a number that no removed account had.
+func (c *Collection) create(ctx context.Context, t tools, id string, p plan) (err error) {
+	if p.UID != nil {
+		err = c.checkNotInherited(id, *p.UID, cmp.Or(p.Home, "/home/"+id))
+	} else {
+		p.UID, err = accounts.ChooseNumber(ctx, c.sys, accounts.NewAccount{Name: id, IsSystem: p.System})
+	}
+
+	if err != nil {
+		return err
+	}
+
+	if err := c.createOwnGroup(ctx, t, id, p); err != nil {
+		return err
+	}
+
+	return t.add(ctx, id, p)
+}
+
+// createOwnGroup creates the group with a new user's name if the tools could otherwise pick a retired number for it.
+func (c *Collection) createOwnGroup(ctx context.Context, t tools, id string, p plan) error {
+	if p.gid >= 0 || p.UID == nil {
+		return nil
+	}
+
+	registry, err := accounts.ReadRegistry(c.sys)
+	users, usersErr := c.sys.Users()
+	groups, groupsErr := c.sys.Groups()
+	if err := errors.Join(err, usersErr, groupsErr); err != nil || len(registry.Retired) == 0 {
+		return err
+	}
+
+	// The tools will refuse a number that another user has, and the group must not be left behind.
+	if slices.ContainsFunc(users, func(u sys.User) bool { return u.UID == *p.UID }) {
+		return nil
+	}
+
+	// The tools give the group the user's number if that is free and in the range.
+	isTaken := slices.ContainsFunc(groups, func(g sys.Group) bool { return g.GID == *p.UID })
+	isRetired := slices.ContainsFunc(registry.Retired, func(old accounts.Retired) bool {
+		return old.IsGroup && old.Number == *p.UID && old.Name != id
+	})
+	allowed, err := accounts.ReadRange(c.sys, "GID", p.System)
+	if err != nil || (!isTaken && !isRetired && allowed.Contains(*p.UID)) {
+		return err
+	}
+
+	gid := p.UID
+	if isTaken || isRetired {
+		gid, err = accounts.ChooseNumber(ctx, c.sys, accounts.NewAccount{Name: id, IsGroup: true, IsSystem: p.System})
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return t.ensureGroup(ctx, id, *gid)
+}
+
+// checkNotInherited returns an error if a user would get the home of a removed user along with the number uid. A user
+// whose own home is that directory takes it over on purpose.
+func (c *Collection) checkNotInherited(id string, uid int, home string) error {
+	registry, err := accounts.ReadRegistry(c.sys)
+	if err != nil {
+		return err
+	}
+
+	for _, old := range registry.Retired {
+		isOtherUser := !old.IsGroup && old.Name != id && old.Home != home
+		if !isOtherUser || old.Number != uid || sys.CheckPath(old.Home) != nil {
+			continue
+		}
+
+		info, err := c.sys.Lstat(old.Home)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+
+		if err == nil && int(info.UID) == uid {
+			return fmt.Errorf("uid %d belonged to the removed user %s, and still owns %s: choose another uid, "+
+				"or delete that directory or change its owner", uid, old.Name, old.Home)
+		}
+	}
+
+	return nil
+}
+
+// modify changes the attributes in d, except for the ones in /etc/shadow.
+func (c *Collection) modify(ctx context.Context, t tools, p plan, old sys.User, d resource.Diff) error {
+	if _, renumbers := d.Expected["uid"]; renumbers {
+		if err := c.checkNotInherited(old.Name, *p.UID, cmp.Or(p.Home, old.Home)); err != nil {
+			return err
+		}
+
+		// usermod changes the owner only of the files in the home.
+		if err := accounts.Retire(c.sys, accounts.Retired{Name: old.Name, Number: old.UID}); err != nil {
+			return err
+		}
+	}
+
+	return t.modify(ctx, old.Name, p, old, d)
 }
 
 // accountFiles returns the files that the tools replace.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"os"
 	"strings"
 	"testing"
 
@@ -44,8 +45,10 @@ func (m machine) LookupGroup(_ context.Context, name string) (sys.Group, bool, e
 
 	return sys.Group{}, false, nil
 }
-func (machine) PasswordHash(string) (string, error)  { return "$6$a$b", nil }
-func (machine) AccountExpiry(string) (string, error) { return "", nil }
+func (machine) Shadow(string) (sys.Shadow, error) {
+	return sys.Shadow{Hash: "$6$a$b", MaxDays: "90"}, nil
+}
+func (machine) Open(string) (*os.File, error) { return nil, os.ErrNotExist }
 func (m machine) LockAccounts(context.Context) (func(), error) {
 	return func() {}, nil
 }
@@ -61,7 +64,11 @@ func TestCheckComparesStatedAttributes(t *testing.T) {
 		`{"uid":33}`: "", `{"uid":-1}`: "", `{"uid":34}`: "uid",
 		`{"group":"www"}`: "", `{"group":""}`: "", `{"group":"a"}`: "group",
 		`{"groups":["b","a"]}`: "", `{"groups":"a, b"}`: "", `{"groups":["a","b","www"]}`: "",
-		`{"groups":[]}`: "", `{"groups":["a"]}`: "groups",
+		`{"groups":[]}`: "groups", `{"groups":["a"]}`: "groups", `{"groups":null}`: "", `{"groups":""}`: "",
+		`{"passwordHash":"$6$a$c","keepPassword":true}`:                                       "",
+		`{"accountLocked":false,"expires":"never","passwordMaxDays":90,"passwordMinDays":-1}`: "",
+		`{"accountLocked":true}`: "accountLocked", `{"expires":"2031-12-31"}`: "expires",
+		`{"passwordMaxDays":-1}`:                              "passwordMaxDays",
 		`{"home":"/var/www","shell":"/bin/sh","gecos":"Web"}`: "", `{"home":"/x"}`: "dir",
 		`{"shell":"/x"}`: "shell", `{"gecos":"x"}`: "gecos",
 		`{"passwordHash":"$6$a$b"}`: "", `{"passwordHash":"$6$a$c"}`: "passwordHash",
@@ -90,6 +97,8 @@ func TestInvalidWantsChangeNothing(t *testing.T) {
 		`{"groups":["none"]}`:                    `group "none" does not exist`,
 		`{"groups":["--x"]}`:                     "name of a group",
 		`{"groups":{}}`:                          "groups",
+		`{"expires":"tomorrow"}`:                 "write a date",
+		`{"passwordMaxDays":-2}`:                 "number of days",
 		`{"uid":-2}`:                             "out of range",
 		`{"uid":4294967295}`:                     "out of range",
 		`{"home":"www"}`:                         "absolute",
@@ -121,6 +130,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer m.Close()
 
 	c := users.New(m, users.Options{})

@@ -229,7 +229,7 @@ func diffKey(local, server *Object, key string) []Field {
 	// from none, which isSetOnOneSide detects.
 	isComplete := local.whole || key == "waves"
 	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
-		(isComplete && !matches(desired, current))
+		(isComplete && !matches(desired, current)) || local.membershipsDiffer(key, current, desired)
 
 	// A step without options is an empty object, and matches can't tell one of those from another.
 	if isWorkflow(local.Type) && key == "steps" && !isEmpty(desired) {
@@ -241,6 +241,25 @@ func diffKey(local, server *Object, key string) []Field {
 	}
 
 	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, current), local.withoutSecrets(key, desired))}
+}
+
+// membershipsDiffer reports whether a field of the object lists the users or groups of a format 2 application, and only
+// one of its two values manages the memberships of one of them.
+func (o *Object) membershipsDiffer(key string, current, desired any) bool {
+	isFormat2 := o.Type.Name == "application" && equal(o.Doc.Get("format"), json.Number("2"))
+	return isFormat2 && (key == "users" || key == "groups") &&
+		!slices.Equal(declaredMemberships(current), declaredMemberships(desired))
+}
+
+// declaredMemberships reports for each of an application's users or groups whether it has a list of groups or members.
+// An empty list removes all memberships, so it differs from none.
+func declaredMemberships(accounts any) (declared []bool) {
+	list, _ := accounts.([]any)
+	for _, account := range list {
+		declared = append(declared, field(account, "groups") != nil || field(account, "members") != nil)
+	}
+
+	return declared
 }
 
 // contentField adds two contents to a difference, or their sizes if they are binary.

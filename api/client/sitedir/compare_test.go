@@ -35,7 +35,11 @@ func TestFieldsThatDiffer(t *testing.T) {
 			`{"name":"x","description":"a","uuid":"2"}`,
 			"",
 		},
-		"absent stays": {"environment", `{"name":"x","description":"a"}`, `{"name":"x"}`, ""},
+		"no groups differ from unmanaged groups": {
+			"application", `{"format":2,"users":[{"name":"u"}]}`, `{"format":2,"users":[{"name":"u","groups":[]}]}`, "users",
+		},
+		"but not in ComodIT's format": {"application", `{"users":[{"name":"u"}]}`, `{"users":[{"name":"u","groups":[]}]}`, ""},
+		"absent stays":                {"environment", `{"name":"x","description":"a"}`, `{"name":"x"}`, ""},
 		"empty is nothing": {
 			"webhook", `{"name":"x","headers":[],"body":""}`, `{"name":"x","headers":null,"paused":false}`, "",
 		},

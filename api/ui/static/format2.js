@@ -70,12 +70,30 @@ const ENSURE = { pretty: "Ensure", enum: ["present", "absent"], enumNames: ["Pre
 const WHEN = textField("Only if", { code: true, description: "A condition, like ${_facts.osFamily == 'debian'}." });
 const EACH = textField("For each", { code: true, description: "A list or an object, like ${sites}. Templates then read ${item}." });
 
+const days = (pretty) => ({ type: "integer", pretty, description: "In days, or -1 for no limit." });
+const ACCOUNT_FIELDS = {
+  users: {
+    keepPassword: { type: "boolean", pretty: "Let the user change the password" },
+    accountLocked: { pretty: "Logins", enum: [true, false], enumNames: ["Locked", "Allowed"] },
+    expires: textField("Expires", { description: "A date, like 2031-12-31, or never." }),
+    passwordMaxDays: days("Maximum password age"),
+    passwordMinDays: days("Minimum password age"),
+    passwordWarnDays: days("Warning before the password expires"),
+    passwordInactiveDays: days("Grace period after the password expires"),
+  },
+  groups: {
+    system: { type: "boolean", pretty: "System group" },
+    members: { type: "array", items: { type: "string" }, pretty: "Members", description: "All other members are removed." },
+  },
+};
+
 /** Returns the form of a part in a list of an application, with the fields that ComodIT's format lacks. */
 export function partForm(doc, list, { properties }, part) {
   if (!isFormat2(doc)) return formOf(properties);
   const added = {
     ...(["files", "directories", "users", "groups"].includes(list) && { ensure: ENSURE }),
     ...(list === "packages" && { ensure: { ...ENSURE, enum: [...ENSURE.enum, "latest"], enumNames: [...ENSURE.enumNames, "Latest"] } }),
+    ...ACCOUNT_FIELDS[list],
     when: WHEN,
     ...(!["trees", "handlers"].includes(list) && { each: EACH }),
   };

@@ -32,6 +32,8 @@ func derivedName(resourceType string, fields *yamldoc.Node) (string, bool) {
 		return slug(text("path")), true
 	case "archives":
 		return slug(text("path"), text("file")), true
+	case "permissions":
+		return slug(text("path"), text("type")), true
 	case "ini":
 		return slug(text("path"), text("section"), text("key")), true
 	case "lines":

@@ -25,6 +25,8 @@ func Shorten(doc *ordered.Object) *ordered.Object {
 		return inReadingOrder(app)
 	}
 
+	keepEmptyMemberships(shape)
+
 	// Whether "notify" reproduces the handlers depends on their order, and on the order of the services and commands that
 	// it adds. Expanding the result is simpler than predicting that.
 	for _, omitTargets := range []bool{true, false} {

@@ -50,6 +50,8 @@ func Shape() *yamldoc.Shape {
 		s.Fields[list].Item.Set("notify", notifyShape())
 	}
 
+	keepEmptyMemberships(s)
+
 	file := s.Fields["files"].Item
 	file.Set("source", &yamldoc.Shape{
 		Kind:     "string",
@@ -91,6 +93,13 @@ func documentShape() *yamldoc.Shape {
 
 	s.Fields["files"].Item.Fields["parameters"] = &yamldoc.Shape{}
 	return s
+}
+
+// keepEmptyMemberships marks the lists of a format 2 application that remove all memberships if they are empty, and
+// leave them unchanged if they are missing.
+func keepEmptyMemberships(s *yamldoc.Shape) {
+	s.Fields["users"].Item.Fields["groups"].Optional = true
+	s.Fields["groups"].Item.Fields["members"].Optional = true
 }
 
 func comodITFields() []string { return []string{"url", "documentation", "license", "price"} }
@@ -208,6 +217,7 @@ func topLevelSynonyms() map[string]string {
 		"ini":          "ini_file ini_setting",
 		"links":        "symlink symlinks",
 		"archives":     "unarchive",
+		"permissions":  "chmod chown modes perms",
 		"commands":     "exec shell script scripts cmd run",
 		"cron":         "crontab cronjobs jobs",
 		"sshkeys":      "authorized_key authorized_keys",
@@ -226,23 +236,41 @@ func topLevelSynonyms() map[string]string {
 func addSynonyms(s *yamldoc.Shape) {
 	s.Synonyms = map[string]string{}
 	for guess, candidates := range map[string]string{
-		"dest":        "path",
-		"src":         "source target device",
-		"state":       "ensure running",
-		"ensure":      "running",
-		"user":        "owner",
-		"permissions": "mode",
-		"regexp":      "match",
-		"job":         "command",
-		"cmd":         "run command",
-		"command":     "run",
-		"unless":      "check",
-		"env":         "environment",
-		"repo":        "url",
-		"default":     "value",
-		"loop":        "each",
-		"with_items":  "each",
-		"if":          "when",
+		"dest":                            "path",
+		"src":                             "source target device",
+		"state":                           "ensure running",
+		"ensure":                          "running",
+		"user":                            "owner",
+		"permissions":                     "mode",
+		"regexp":                          "match",
+		"job":                             "command",
+		"cmd":                             "run command",
+		"command":                         "run",
+		"unless":                          "check",
+		"env":                             "environment",
+		"repo":                            "url",
+		"default":                         "value",
+		"loop":                            "each",
+		"with_items":                      "each",
+		"if":                              "when",
+		"recurse":                         "recursive",
+		"paths":                           "path",
+		"file_type":                       "type",
+		"ignoreerrors":                    "optional",
+		"ignore_errors":                   "optional",
+		"group":                           "loginGroup",
+		"comment":                         "fullName",
+		"users":                           "members",
+		"lock":                            "accountLocked",
+		"locked":                          "accountLocked",
+		"disabled":                        "accountLocked",
+		"expiry":                          "expires",
+		"password_lock":                   "password",
+		"update_password":                 "keepPassword",
+		"password_expire_max":             "passwordMaxDays",
+		"password_expire_min":             "passwordMinDays",
+		"password_expire_warn":            "passwordWarnDays",
+		"password_expire_account_disable": "passwordInactiveDays",
 	} {
 		for key := range strings.FieldsSeq(candidates) {
 			if s.Fields[key] != nil && s.Synonyms[guess] == "" {

@@ -70,7 +70,7 @@ func (p *Proposal) editResource(res model.Resource) error {
 	case *model.Directory:
 		return p.copyValues(map[string]any{"owner": &r.Owner, "group": &r.Group, "mode": &r.Mode})
 	case *model.GroupResource:
-		return p.copyValues(map[string]any{"gid": &r.GID})
+		return p.copyValues(map[string]any{"gid": &r.GID, "members": &r.Members})
 	case *model.UserResource:
 		return p.copyValues(map[string]any{
 			"uid":    &r.UID,
@@ -79,6 +79,13 @@ func (p *Proposal) editResource(res model.Resource) error {
 			"dir":    &r.Home,
 			"shell":  &r.Shell,
 			"gecos":  &r.FullName,
+
+			"accountLocked":        &r.AccountLocked,
+			"expires":              &r.Expires,
+			"passwordMaxDays":      &r.PasswordMaxDays,
+			"passwordMinDays":      &r.PasswordMinDays,
+			"passwordWarnDays":     &r.PasswordWarnDays,
+			"passwordInactiveDays": &r.PasswordInactiveDays,
 		})
 	case *model.Package:
 		// The package is installed although it should be absent. An empty Ensure means present.

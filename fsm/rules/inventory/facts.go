@@ -60,6 +60,8 @@ func FactName(name string) (canonical string, known bool) {
 	for _, p := range [...]struct{ given, canonical string }{
 		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."},
 		{"macaddress_", "mac."}, {"macaddress.", "mac."},
+		{"mount.", "mount."}, {"mountDevice.", "mountDevice."}, {"mountOptions.", "mountOptions."},
+		{"package.", "package."},
 		{"provider.", "provider."}, {"providerReason.", "providerReason."},
 	} {
 		if device, ok := strings.CutPrefix(name, p.given); ok {

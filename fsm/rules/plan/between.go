@@ -379,6 +379,7 @@ func (t *transition) addRetry(parts []part, appID string, rest Draft, isPlanned 
 		parts[i].Draft = Draft{Description: rest.Description}
 	}
 
+	planned := len(parts[i].Tasks)
 	done := doneKeys(parts[i].Tasks)
 	parts[i].append(rest, func(task *model.Task) bool {
 		if task.AppID != appID || done[doneKey(task)] {
@@ -392,6 +393,7 @@ func (t *transition) addRetry(parts []part, appID string, rest Draft, isPlanned 
 		return (!isPlanned || !task.IfNotified) && t.hasAction(task)
 	})
 
+	parts[i].advanceRetried(planned, rest)
 	done = doneKeys(parts[i].Tasks)
 	parts[i].append(older, func(task *model.Task) bool { return !done[doneKey(task)] })
 	return slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })

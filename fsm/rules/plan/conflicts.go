@@ -164,8 +164,12 @@ func comparableAttributes(t *model.Task) map[string]any {
 		want["ensure"] = "present"
 	}
 
-	if groups, ok := want["groups"].([]any); ok && t.Collection == model.TypeUsers {
-		slices.SortFunc(groups, func(a, b any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	if t.Collection == model.TypeUsers || t.Collection == model.TypeGroups {
+		delete(want, "joining")
+		for _, attribute := range []string{"groups", "members"} {
+			names, _ := want[attribute].([]any)
+			slices.SortFunc(names, func(a, b any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+		}
 	}
 
 	if mode, ok := want["mode"].(string); ok {

@@ -232,7 +232,7 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 		s, shared := first[own.Name]
 		if !shared {
 			first[own.Name] = own
-		} else if len(p.files) > 0 && mayRun(s) {
+		} else if len(p.files) > 0 && mayRun(s) && p.app.Document.Services[i].FollowsFiles() {
 			title, want := s.Apply()
 			t := p.taskFor(s, VerbApply, title)
 			t.Restart = slices.Clone(p.files)
@@ -343,6 +343,7 @@ func inOrder(doc *model.Application) []model.Resource {
 //
 // If a change of the resource should restart the application's services, its task is added to p.files.
 func (p *planner) apply(res model.Resource) {
+	service, isService := res.(*model.Service)
 	user, isUser := res.(*model.UserResource)
 	hasLiteralPassword := isUser && user.Password != "" && model.BindingOf(res).Secret == ""
 
@@ -380,6 +381,8 @@ func (p *planner) apply(res model.Resource) {
 			task.Placed = res.Place
 		case *model.Entry:
 			err = p.attributes(res, &task, want)
+		case *model.GroupResource:
+			p.addJoiningMembers(res, want)
 		}
 
 		if err != nil {
@@ -388,7 +391,7 @@ func (p *planner) apply(res model.Resource) {
 
 		// A service restarts when a file of its application changed: its package may have started it before the file was
 		// there.
-		if s, ok := res.(*model.Service); ok && mayRun(s) {
+		if isService && p.followsFiles(service) {
 			task.Restart = slices.Clone(p.files)
 		}
 
@@ -501,6 +504,30 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 	}
 
 	return &on
+}
+
+// followsFiles reports whether a service of the current application restarts on this host when a file changes.
+func (p *planner) followsFiles(s *model.Service) bool {
+	return s.FollowsFiles() && mayRun(ServiceOn(p.ctx, s))
+}
+
+// addJoiningMembers tells the agent which members of a group may not exist yet, because the application creates them
+// afterward with that group. Any other missing member is an error.
+func (p *planner) addJoiningMembers(group *model.GroupResource, want map[string]any) {
+	if want["members"] == nil {
+		return
+	}
+
+	var joining []string
+	for i := range p.app.Document.Users {
+		if u := &p.app.Document.Users[i]; u.Ensure != model.Absent && slices.Contains(u.Groups, group.Name) {
+			joining = append(joining, u.Name)
+		}
+	}
+
+	if len(joining) > 0 {
+		want["joining"] = joining
+	}
 }
 
 // mayRun returns false for a service that should be stopped.

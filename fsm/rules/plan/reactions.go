@@ -2,6 +2,7 @@ package plan
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -187,6 +188,24 @@ func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
 	}
 }
 
+// notifiesService reports whether some notifications restart or reload a service.
+func notifiesService(notifications []string, name string) bool {
+	return slices.ContainsFunc(notifications, func(key string) bool { return strings.HasSuffix(key, " service://"+name) })
+}
+
+// mayNeedStart reports whether a service must be applied although its declaration is unchanged. A restart or reload
+// starts a service that is down. A handler's command takes their place, but may not do so.
+func (p *planner) mayNeedStart(s *model.Service) bool {
+	if runs := ServiceOn(p.ctx, s).Runs(); runs == nil || !*runs {
+		return false
+	}
+
+	return slices.ContainsFunc(p.draft.Tasks, func(task model.Task) bool {
+		runsCommand := slices.ContainsFunc(task.Notifies, func(key string) bool { return strings.HasPrefix(key, "execute ") })
+		return runsCommand && !notifiesService(task.Notifies, s.Name)
+	})
+}
+
 // reapply is like apply, for a resource that a user has explicitly asked to apply again.
 func (p *planner) reapply(r model.Resource) {
 	p.apply(r)
@@ -195,7 +214,7 @@ func (p *planner) reapply(r model.Resource) {
 	}
 }
 
-// addReactions appends the actions that the draft's tasks may make due, or that a failed change has left due, for all
+// addReactions adds the actions that the draft's tasks may make due, or that a failed change has left due, for all
 // applications in the draft. The agent runs only the ones that really are due.
 func (p *planner) addReactions() {
 	p.reactions()
@@ -206,6 +225,7 @@ func (p *planner) addReactions() {
 		p.app = x.app
 		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
+		p.advanceActions()
 	}
 
 	p.ctx = ctx
@@ -230,7 +250,8 @@ func (p *planner) addRestarts() {
 
 	for i := range own.doc.Services {
 		service := ServiceOn(p.ctx, &own.doc.Services[i])
-		if len(files) == 0 || !mayRun(service) || own.reapplied[resourceKey{model.TypeServices, service.Ref().Key}] {
+		isReapplied := own.reapplied[resourceKey{model.TypeServices, service.Ref().Key}]
+		if len(files) == 0 || isReapplied || !p.followsFiles(&own.doc.Services[i]) {
 			continue
 		}
 

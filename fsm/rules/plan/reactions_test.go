@@ -95,7 +95,7 @@ func TestHandlerOfSettingAndResourceRunsOnceAndAlways(t *testing.T) {
 
 func TestPlacedAndAbsentResourcesAreAppliedInOrder(t *testing.T) {
 	t.Parallel()
-	w := newAdapting(t, `{"format": 2, "name": "a", "packages": [{"name": "p"}], "services": [{"name": "s"}],
+	w := newAdapting(t, `{"format": 2, "name": "a", "packages": [{"name": "p"}], "services": [{"name": "s", "running": true}],
 		"groups": [{"name": "old", "ensure": "absent"}, {"name": "new"}], "users": [{"name": "old", "ensure": "absent", "password": "x"}],
 		"directories": [{"name": "o", "path": "/o", "ensure": "absent"}, {"name": "i", "path": "/o/i", "ensure": "absent"},
 			{"name": "e", "path": "/e", "place": "before-packages"}],

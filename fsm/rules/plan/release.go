@@ -105,7 +105,9 @@ type removal struct {
 	files   []int               // tasks that release files or hand them over
 	written map[string][]int    // tasks that hand files over, by the context that gets them
 	risky   map[model.ResourceRef]*model.Risky
-	reacted bool // the draft has the actions that follow the releases, or gets them at its end
+	// handlersOnly has the services that restart only for the files that notify them.
+	handlersOnly map[resourceKey]*model.Service
+	reacted      bool // the draft has the actions that follow the releases, or gets them at its end
 }
 
 // beginRemoval plans the first half of releasing (removing or restoring) resources of the current application, which
@@ -119,6 +121,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		shared:  map[int]bool{},
 		written: map[string][]int{},
 		risky:   map[model.ResourceRef]*model.Risky{},
+
+		handlersOnly: map[resourceKey]*model.Service{},
 	}
 
 	if len(resources) == 0 {
@@ -181,6 +185,10 @@ func (m *removal) classify(
 		ref := res.Ref()
 		if ofFailedApps[sharedKey(ref.Type, ref.Key)] {
 			continue
+		}
+
+		if service, ok := res.(*model.Service); ok && !service.FollowsFiles() {
+			m.handlersOnly[sharedKey(ref.Type, ref.Key)] = service
 		}
 
 		restarts[ref] = p.reactions().Restarts(res)
@@ -274,11 +282,32 @@ func (m *removal) finish() {
 	for _, ref := range m.later {
 		t := m.task(ref)
 		if ref.Type == model.TypeServices {
-			t.Restart = slices.Clone(m.files)
+			t.Restart = m.restartCauses(ref)
 		}
 
 		m.p.add(t)
 	}
+}
+
+// restartCauses returns the tasks for which a service that the application gives up is restarted.
+func (m *removal) restartCauses(ref model.ResourceRef) (nums []int) {
+	service := m.handlersOnly[sharedKey(ref.Type, ref.Key)]
+	if service == nil {
+		return slices.Clone(m.files)
+	}
+
+	for num := range m.p.draft.Tasks {
+		task := &m.p.draft.Tasks[num]
+		resource := model.ResourceRef{Type: task.Collection, Key: task.Resource, Name: task.Origin.Name}
+
+		// An edit has removed the service from the handlers too, so the earlier handlers count as well.
+		notifications := slices.Concat(task.Notifies, m.p.former.Notified(resource))
+		if notifiesService(notifications, service.Name) {
+			nums = append(nums, num)
+		}
+	}
+
+	return nums
 }
 
 // handOver applies shared resources according to the other applications that still declare them. It is called twice:
@@ -314,15 +343,10 @@ func (m *removal) applyOther(other declaration, shared bool) {
 		p.setContext(other.ctx)
 	}
 
-	// p.apply makes a service restart if one of the tasks in p.files changes something. A service that is taken over
-	// restarts for every file that this removal touches. Any other service restarts only for the files that were written
-	// for its own application.
-	switch {
-	case other.Ref().Type != model.TypeServices:
-		p.files = nil
-	case shared:
-		p.files = m.files
-	default:
+	// p.apply makes a service restart if one of the tasks in p.files changes something.
+	service, isService := other.Resource.(*model.Service)
+	p.files = nil
+	if isService {
 		p.files = m.written[other.ctx.ID]
 	}
 
@@ -332,6 +356,12 @@ func (m *removal) applyOther(other declaration, shared bool) {
 	// No task was added, because the draft already applies the resource.
 	if num == len(p.draft.Tasks) {
 		return
+	}
+
+	// A service that is taken over restarts for the files of the application that gives it up.
+	if shared && isService && mayRun(ServiceOn(p.ctx, service)) {
+		task := &p.draft.Tasks[num]
+		task.Restart = slices.Compact(slices.Sorted(slices.Values(append(m.restartCauses(other.Ref()), task.Restart...))))
 	}
 
 	if shared {

@@ -309,8 +309,13 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 
 		// A service restarts only for tasks that made it into the draft, and for released files.
 		task.Restart = keepRenumbered(task.Restart, renumbered)
-		if task.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(task.Origin.Name))) {
-			task.Restart = append(task.Restart, removal.files...)
+		if task.Collection == model.TypeServices {
+			service := p.app.Document.Service(task.Origin.Name)
+			if p.followsFiles(service) {
+				task.Restart = append(task.Restart, removal.files...)
+			}
+
+			unfinished = unfinished || p.mayNeedStart(service)
 		}
 
 		// An unchanged resource is still applied if the draft rewrites a file that it reads.

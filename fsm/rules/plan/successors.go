@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // taskRange has the numbers of the first and last task of a set. The zero value is empty.
@@ -39,18 +40,21 @@ func (s taskRanges) add(key string, num int) { s[key] = s[key].with(taskRange{nu
 
 // applyIndex indexes the tasks of a change that apply resources by what those resources occupy on the machine.
 type applyIndex struct {
-	all         taskRange
-	collections taskRanges
-	shares      taskRanges // by the file that they share with others
-	paths       taskRanges
-	occupied    taskRanges // by their path, if nothing else can be below it
-	below       taskRanges // by each directory above their path
-	inFilesOf   taskRanges // by the collection among whose files their path is
+	all           taskRange
+	collections   taskRanges
+	shares        taskRanges // by the file that they share with others
+	paths         taskRanges
+	occupied      taskRanges // by their path, if nothing else can be below it
+	below         taskRanges // by each directory above their path
+	inFilesOf     taskRanges // by the collection among whose files their path is
+	absentUsers   taskRanges // by name
+	anyAbsentUser taskRange
 }
 
 // pathOf returns the path of a resource, or "".
 func pathOf(t *model.Task) string {
-	if !path.IsAbs(t.Resource) {
+	// A permission rule only adjusts what is there, so it is in nobody's way.
+	if !path.IsAbs(t.Resource) || t.Collection == collection.PermissionsName {
 		return ""
 	}
 
@@ -103,9 +107,9 @@ func filesOfCollections() map[string][]string {
 
 // writersOf returns the collections that may write a path.
 func writersOf(name string, files map[string][]string) (collections []string) {
-	for collection, parts := range files {
+	for resourceType, parts := range files {
 		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) }) {
-			collections = append(collections, collection)
+			collections = append(collections, resourceType)
 		}
 	}
 
@@ -116,7 +120,16 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 // so that applyIndex.needing can find the tasks that a resource being removed is in the way of. files has, by resource
 // type, the paths that the type writes implicitly.
 func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
-	index := applyIndex{taskRange{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}, taskRanges{}}
+	index := applyIndex{
+		collections: taskRanges{},
+		shares:      taskRanges{},
+		paths:       taskRanges{},
+		occupied:    taskRanges{},
+		below:       taskRanges{},
+		inFilesOf:   taskRanges{},
+		absentUsers: taskRanges{},
+	}
+
 	for i := range tasks {
 		task := &tasks[i]
 		if task.Verb != VerbApply {
@@ -129,6 +142,11 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 			index.shares.add(share, i)
 		}
 
+		if task.Collection == model.TypeUsers && isRemoval(task) {
+			index.absentUsers.add(task.Resource, i)
+			index.anyAbsentUser = index.anyAbsentUser.with(taskRange{i, i, true})
+		}
+
 		name := pathOf(task)
 		if name == "" {
 			continue
@@ -139,7 +157,7 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 			index.paths.add(name, i)
 		}
 
-		if task.Collection != model.TypeDirectories {
+		if task.Collection != model.TypeDirectories || isRemoval(task) {
 			index.occupied.add(name, i)
 		}
 
@@ -147,8 +165,8 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 			index.below.add(dir, i)
 		}
 
-		for _, collection := range writersOf(name, files) {
-			index.inFilesOf.add(collection, i)
+		for _, writer := range writersOf(name, files) {
+			index.inFilesOf.add(writer, i)
 		}
 	}
 
@@ -164,14 +182,19 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 // could be, so the range extends to the last one. files has, by resource type, the paths that the type writes
 // implicitly.
 func (a applyIndex) needing(release *model.Task, files map[string][]string) taskRange {
+	// The agent finds a user's keys only while the account exists.
+	if user, _, _ := strings.Cut(release.Resource, "#"); release.Collection == "sshkeys" && a.absentUsers[user].found {
+		return a.absentUsers[user]
+	}
+
 	sharing := a.shares[shareOf(release)].with(a.inFilesOf[release.Collection])
 	name := pathOf(release)
 	if name == "" {
 		return sharing.until(a.all)
 	}
 
-	for _, collection := range writersOf(name, files) {
-		sharing = sharing.with(a.collections[collection])
+	for _, writer := range writersOf(name, files) {
+		sharing = sharing.with(a.collections[writer])
 	}
 
 	// taking collects the applies that need the path itself.
@@ -214,20 +237,24 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		firstAction = len(tasks)
 	}
 
-	// Task i has the sort position 2i+1, which leaves 2i for releases that must run just before it.
+	// Task i has the sort position 3i+2. That leaves 3i for releases that must run just before it, and 3i+1 for the
+	// removals that wait for those releases.
 	needs := listNeeds(tasks)
+	waiting := waitingRemovals(tasks[:firstAction])
 	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
 	for i := range tasks {
 		task := &tasks[i]
 		order[i] = i
-		position[i] = 2*i + 1
+		position[i] = 3*i + 2
 		task.Successor = ""
 		if need := needs[i]; need.found {
-			position[i] = 2 * need.first
+			position[i] = 3 * need.first
 			task.Successor = tasks[need.last].Collection + "/" + tasks[need.last].Resource
 		} else if task.Verb == VerbRelease && i < firstAction {
-			position[i] = 2 * firstAction
+			position[i] = 3 * firstAction
+		} else if i < firstAction && waiting[task.Collection] && isRemoval(task) {
+			position[i] = 3*firstAction + 1
 		}
 	}
 
@@ -260,6 +287,23 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	return out, moved
 }
 
+// waitingRemovals returns the set of resource types whose absent resources may be removable only after the releases
+// among tasks. A package may have files in any directory, and a user may have any group as its login group.
+func waitingRemovals(tasks []model.Task) map[string]bool {
+	waiting := map[string]bool{}
+	for i := range tasks {
+		switch task := &tasks[i]; {
+		case task.Verb != VerbRelease:
+		case task.Collection == model.TypePackages:
+			waiting[model.TypeDirectories] = true
+		case task.Collection == model.TypeUsers:
+			waiting[model.TypeGroups] = true
+		}
+	}
+
+	return waiting
+}
+
 // listNeeds returns, for each task that releases (removes or restores) a resource, the range of apply tasks that it
 // must run before. The range is empty for other tasks, and for releases that can wait until the end.
 func listNeeds(tasks []model.Task) []taskRange {
@@ -267,8 +311,9 @@ func listNeeds(tasks []model.Task) []taskRange {
 	index := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
 
-	// A new service may need the port of one that stops. If packages are replaced, installing one may start it.
-	starting := index.collections[model.TypeServices]
+	// A new service may need the port of one that stops. If packages are replaced, installing one may start it. A
+	// user cannot be removed while a service runs as that user.
+	starting := index.collections[model.TypeServices].with(index.anyAbsentUser)
 	releasesPackage := func(task model.Task) bool {
 		return task.Verb == VerbRelease && task.Collection == model.TypePackages
 	}

@@ -541,10 +541,11 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 		}
 
 		for _, task := range lookup.WithTasks(v.State, change).Tasks {
+			description := effectOf(&task)
 			switch {
-			case !task.Changed || slices.Contains(effects.Tasks, task.Description):
+			case !task.Changed || slices.Contains(effects.Tasks, description):
 			case len(effects.Tasks) < maxEffects:
-				effects.Tasks = append(effects.Tasks, task.Description)
+				effects.Tasks = append(effects.Tasks, description)
 			default:
 				effects.More++
 			}
@@ -552,6 +553,15 @@ func (v Viewer) effects(row *model.RolloutHostRow) *model.HostEffects {
 	}
 
 	return effects
+}
+
+// effectOf describes what a task has done. A release may have had to keep its resource, and its output then says why.
+func effectOf(task *model.Task) string {
+	if reason, stays := strings.CutPrefix(task.Output, "stays: "); stays && task.Verb == plan.VerbRelease {
+		return fmt.Sprintf("Keep %s (%.300s)", task.Label(), reason)
+	}
+
+	return task.Description
 }
 
 // turnReason returns why a pending host has not started, if nothing else is in its way.

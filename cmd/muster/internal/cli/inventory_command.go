@@ -124,9 +124,10 @@ func factsHelp() string {
 		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
 		`
 
-Each network interface also has ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Aliases such as
-memtotal, platform and ipaddress work too. To select hosts by a fact, write a term such as
-fact.os:debian.`
+Each network interface also has ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Each mount has
+mount.PATH, mountDevice.PATH and mountOptions.PATH, and each declared package has package.NAME.
+Aliases such as memtotal, platform and ipaddress work too. To select hosts by a fact, write a term
+such as fact.os:debian.`
 }
 
 func whenFlag(f *pflag.FlagSet, name, what string) {

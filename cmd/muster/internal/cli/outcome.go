@@ -80,6 +80,7 @@ func effectText(task string) string {
 		{"Apply ", "applied "},
 		{"Add ", "added "},
 		{"Keep service ", "kept "},
+		{"Keep ", "kept "},
 	} {
 		if object, ok := strings.CutPrefix(task, phrase[0]); ok {
 			return phrase[1] + object

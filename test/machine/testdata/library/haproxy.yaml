@@ -13,6 +13,13 @@ steps:
     check: |
       curl -fsS localhost | grep -x hello
       curl -fsS 'localhost:8404/stats;csv' | grep '^servers,down,.*,DOWN'
+  - run: systemd-run -u squatter systemd-socket-activate -l 8099 true; until ss -Htln | grep :8099; do sleep 0.1; done
+    set: {haproxy_port: 8099}
+    fails: undone
+    check: grep -c :8099 /etc/haproxy/haproxy.cfg | grep -x 0; curl -fsS localhost | grep -x hello
+  - run: systemctl stop haproxy
+    set: {haproxy_port: 80}
+    check: curl -fsS localhost | grep -x hello && systemctl show -p MainPID haproxy >/root/pid
   - set: {haproxy_backends: []}
     check: curl -s localhost | grep 503
   - set: {haproxy_backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}

@@ -1,0 +1,208 @@
+// Package permissions manages the owner, group and mode of existing files and directories that match a pattern.
+// collection.Permissions describes the attributes.
+package permissions
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// maxListed is how many paths a difference names.
+const maxListed = 5
+
+// System is the part of the machine that the collection uses.
+type System interface {
+	posix.System
+	posix.Setter
+	resource.Watcher
+	Lstat(name string) (sys.Info, error)
+	ReadDir(name string) ([]string, error)
+	Readlink(name string) (string, sys.Info, error)
+	RealPath(name string) string
+}
+
+// Collection implements resource.Collection, Watcher and Restorer.
+type Collection struct {
+	sys     System
+	watched resource.Paths
+}
+
+// New returns the collection for a machine.
+func New(s System) *Collection { return &Collection{sys: s} }
+
+// Name returns "permissions".
+func (*Collection) Name() string { return collection.PermissionsName }
+
+// change is a match and the attributes that it should have.
+type change struct {
+	match
+	target sys.Attr
+}
+
+// Read returns the number of paths that match the pattern itself, and the attributes of the first.
+func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	pattern := strings.TrimSuffix(strings.TrimSuffix(id, "#file"), "#directory")
+	if err := sys.CheckPath(pattern); err != nil {
+		return nil, err
+	}
+
+	found, err := c.search(ctx, collection.Permissions{Path: pattern})
+	if err != nil || len(found.matches) == 0 {
+		return resource.State{"present": false}, err
+	}
+
+	state := posix.Describe(c.sys, found.matches[0].path, found.matches[0].Info)
+	state["matches"] = len(found.matches)
+	return state, nil
+}
+
+// plan returns all matches of a resource with the attributes that they should have. The owner and group only have to
+// exist if something matches.
+func (c *Collection) plan(ctx context.Context, id string, want json.RawMessage) ([]change, error) {
+	var w collection.Permissions
+	if err := collection.Decode(id, want, &w); err != nil {
+		return nil, err
+	}
+
+	found, err := c.search(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+
+	c.watched.Set(id, found.watched)
+	if len(found.matches) == 0 {
+		return nil, nil
+	}
+
+	declared, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, "")
+	if err != nil {
+		return nil, err
+	}
+
+	changes := make([]change, len(found.matches))
+	for i, m := range found.matches {
+		changes[i] = change{m, targetOf(posix.AttrOf(c.sys, m.Info), m.Type.IsDir(), declared, w.Mode)}
+	}
+
+	return changes, nil
+}
+
+// targetOf returns the attributes attr with the declared owner, group and mode.
+func targetOf(attr sys.Attr, isDir bool, declared posix.Declared, mode string) sys.Attr {
+	target := attr
+	if declared.UID >= 0 {
+		target.UID = declared.UID
+	}
+
+	if declared.GID >= 0 {
+		target.GID = declared.GID
+	}
+
+	// As with chown(1), a program that a user has written must not start to run as its new owner or group.
+	if target != attr && !isDir {
+		target.Perm &^= 0o6000
+	}
+
+	target.Perm, _ = collection.ChangeMode(mode, target.Perm, isDir) // Decode has validated it
+	return target
+}
+
+// differing returns the changes that have something to do.
+func (c *Collection) differing(changes []change) (out []change) {
+	for _, ch := range changes {
+		if posix.AttrOf(c.sys, ch.Info) != ch.target {
+			out = append(out, ch)
+		}
+	}
+
+	return out
+}
+
+// describe says what the first changes do.
+func (c *Collection) describe(changes []change) string {
+	var parts []string
+	for _, ch := range changes[:min(len(changes), maxListed)] {
+		needs := posix.Changes(c.sys, posix.AttrOf(c.sys, ch.Info), ch.target)
+		parts = append(parts, fmt.Sprintf("%.300s needs %s", strings.ToValidUTF8(ch.path, "?"), strings.Join(needs, ", ")))
+	}
+
+	if more := len(changes) - maxListed; more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+
+	return strings.Join(parts, "; ")
+}
+
+// compare returns the difference of a resource, and the changes that remove it.
+func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (resource.Diff, []change, error) {
+	var d resource.Diff
+	all, err := c.plan(ctx, id, want)
+	if err != nil {
+		return d, nil, fmt.Errorf("permissions of %s: %w", id, err)
+	}
+
+	changes := c.differing(all)
+	if len(changes) > 0 {
+		d.Add(collection.Differs, false, c.describe(changes))
+	}
+
+	return d, changes, nil
+}
+
+// Check names the matches whose attributes differ.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	d, _, err := c.compare(ctx, id, want)
+	return d, err
+}
+
+// Apply sets the attributes of all matches.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	d, changes, err := c.compare(ctx, id, want)
+	if err == nil {
+		err = c.set(changes)
+	}
+
+	// Some changes are safe only after the first pass has taken a directory away from its user.
+	if errors.Is(err, sys.ErrUnsafePath) && len(changes) > 0 {
+		if _, changes, err = c.compare(ctx, id, want); err == nil {
+			err = c.set(changes)
+		}
+	}
+
+	if err != nil {
+		return resource.Diff{}, err
+	}
+
+	return d, nil
+}
+
+// set carries out changes. It continues after a failure, so that one user's file cannot shield the others, and returns
+// the first error.
+//
+// It goes from the last to the first, which visits a directory after its entries. The agent enters only the
+// directories of one user below that user's directory, so a new owner at the top would hide the entries.
+func (c *Collection) set(changes []change) (first error) {
+	for _, ch := range slices.Backward(changes) {
+		declared := posix.Declared{UID: ch.target.UID, GID: ch.target.GID, Perm: &ch.target.Perm}
+		if err := declared.Set(c.sys, ch.path, ch.Info); err != nil && !errors.Is(err, fs.ErrNotExist) && first == nil {
+			first = fmt.Errorf("permissions of %s: %w", ch.path, err)
+		}
+	}
+
+	return first
+}
+
+// Watch reports changes of the paths that match the pattern. The agent's timer finds the changes further down.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	return c.watched.Watch(ctx, c.sys, ids, changed)
+}

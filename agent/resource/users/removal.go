@@ -1,0 +1,205 @@
+package users
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/accounts"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// revokedSuffix is appended to the names of a deleted user's SSH key files and crontab.
+const revokedSuffix = ".revoked"
+
+// delete removes an account. It locks the account first, so that a user cannot keep access by making the deletion fail.
+// With endsProcesses, it also ends the processes of a regular user.
+func (c *Collection) delete(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
+	if u.Name == "root" {
+		return errors.New("root cannot be removed")
+	}
+
+	if err := c.lock(ctx, t, u.Name); err != nil {
+		return fmt.Errorf("lock the account before removing it: %w", err)
+	}
+
+	if err := c.deleteLocked(ctx, t, u, endsProcesses); err != nil {
+		return fmt.Errorf("%w; the account is locked, but still exists: end its processes and retry, "+
+			"or declare it as present to unlock it", err)
+	}
+
+	return c.forgetLock(u.Name)
+}
+
+func (c *Collection) deleteLocked(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
+	if endsProcesses {
+		if err := c.endProcesses(ctx, u); err != nil {
+			return err
+		}
+	}
+
+	groups, err := c.sys.Groups()
+	if err != nil {
+		return err
+	}
+
+	// The tools also delete the group with the user's name.
+	freed := []accounts.Retired{{Name: u.Name, Number: u.UID, Home: u.Home}}
+	if i := slices.IndexFunc(groups, func(g sys.Group) bool { return g.Name == u.Name }); i >= 0 {
+		freed = append(freed, accounts.Retired{Name: u.Name, Number: groups[i].GID, IsGroup: true})
+	}
+
+	if err := accounts.Retire(c.sys, freed...); err != nil {
+		return err
+	}
+
+	// A later account with the same name must not accept the old keys or run the old jobs.
+	if err := c.renameCredentials(u, "", revokedSuffix); err != nil {
+		return err
+	}
+
+	if err := t.delete(ctx, u); err != nil {
+		return errors.Join(err, c.renameCredentials(u, revokedSuffix, ""))
+	}
+
+	return nil
+}
+
+// renameCredentials changes the suffix of a user's crontab, and of the SSH key files in a home that only this user has.
+func (c *Collection) renameCredentials(u sys.User, from, to string) error {
+	// Only root and crontab(1) can write to these directories.
+	for _, dir := range []string{"/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron"} {
+		name := path.Join(dir, u.Name)
+		info, err := os.Lstat(name + from)
+		if err == nil && info.Mode().IsRegular() {
+			err = os.Rename(name+from, name+to)
+		}
+
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+
+	isOwn, err := c.ownsHome(u, "")
+	if !isOwn {
+		return ignoreUnreachable(err)
+	}
+
+	for _, base := range []string{"authorized_keys", "authorized_keys2"} {
+		if err := ignoreUnreachable(c.sys.RenameBase(path.Join(u.Home, ".ssh", base+from), base+to)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// ignoreUnreachable returns nil for the errors that a user can cause by rearranging the home. They must not prevent the
+// removal of the account.
+func ignoreUnreachable(err error) error {
+	for _, harmless := range []error{
+		fs.ErrNotExist, fs.ErrExist, sys.ErrUnsafePath, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP,
+	} {
+		if errors.Is(err, harmless) {
+			return nil
+		}
+	}
+
+	return err
+}
+
+// lockedEntry returns s as it is after lock. BusyBox cannot set an expiry, but such systems have no PAM, and sshd then
+// refuses all logins to an account whose password is locked.
+func lockedEntry(t tools, s sys.Shadow) sys.Shadow {
+	s.Hash = lockedHash(s.Hash)
+	if _, isBusyBox := t.(busyBox); !isBusyBox {
+		s.Expiry = expired
+	}
+
+	return s
+}
+
+// lock refuses all logins to an account, and records how to unlock it if an application declares it again.
+func (c *Collection) lock(ctx context.Context, t tools, id string) error {
+	current, err := c.sys.Shadow(id)
+	registry, registryErr := accounts.ReadRegistry(c.sys)
+	if err := errors.Join(err, registryErr); err != nil {
+		return err
+	}
+
+	if _, known := registry.Locked[id]; !known {
+		registry.Locked[id] = accounts.Lock{Expiry: current.Expiry, PasswordLocked: isPasswordLocked(current.Hash)}
+		if err := registry.Save(c.sys); err != nil {
+			return err
+		}
+	}
+
+	return c.setShadow(ctx, t, id, current, lockedEntry(t, current))
+}
+
+// forgetLock removes the record that lock has made, if there is one.
+func (c *Collection) forgetLock(id string) error {
+	registry, err := accounts.ReadRegistry(c.sys)
+	if err != nil {
+		return err
+	}
+
+	if _, known := registry.Locked[id]; !known {
+		return nil
+	}
+
+	delete(registry.Locked, id)
+	return registry.Save(c.sys)
+}
+
+// planRetention plans the release of an account that the agent added, and that has to stay because it owns the path
+// data. Nobody can log in to it afterward, and it loses its additional groups.
+func (c *Collection) planRetention(r resource.Release, current account, data string) (resource.Plan, error) {
+	t, err := c.tools()
+	if err != nil {
+		return resource.Plan{}, err
+	}
+
+	retention := resource.InUse("it owns " + data + ", so it is locked and has no additional groups")
+	processes, err := listProcesses(current.UID)
+	endsProcesses := false
+	if err == nil && len(processes) > 0 && r.Dropped {
+		endsProcesses, err = c.isPerson(current.User)
+	}
+
+	if len(processes) > 0 && !endsProcesses {
+		retention.Detail += ", but its processes still run"
+	}
+
+	isRevoked := current.Shadow == lockedEntry(t, current.Shadow) && len(current.Groups) == 0
+	if err != nil || (isRevoked && !endsProcesses) {
+		return retention, err
+	}
+
+	retention.Do = func(ctx context.Context) error {
+		return c.withTools(ctx, func(t tools) error { return c.revoke(ctx, t, current, endsProcesses) })
+	}
+
+	return retention, nil
+}
+
+// revoke locks an account and removes it from its additional groups.
+func (c *Collection) revoke(ctx context.Context, t tools, current account, endsProcesses bool) error {
+	if err := c.lock(ctx, t, current.Name); err != nil {
+		return err
+	}
+
+	var d resource.Diff
+	d.Add("groups", nil, current.Groups)
+	if err := t.modify(ctx, current.Name, plan{}, current.User, d); err != nil || !endsProcesses {
+		return err
+	}
+
+	return c.endProcesses(ctx, current.User)
+}
