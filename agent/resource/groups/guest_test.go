@@ -43,13 +43,13 @@ func TestShadowTools(t *testing.T) {
 		Other:  `{"gid":4322,"members":[]}`,
 		Absent: `{"ensure":"absent"}`,
 		Invalid: map[string]string{
-			`{"gid":-2}`:            "out of range",
-			`{"gid":"1"}`:           `"gid" cannot be a string`,
-			`{"members":["-x"]}`:    "name of a user",
-			`{"members":["ghost"]}`: `the member "ghost" does not exist`,
+			`{"gid":-2}`:         "out of range",
+			`{"gid":"1"}`:        `"gid" cannot be a string`,
+			`{"members":["-x"]}`: "name of a user",
 		},
 		BadIDs:   map[string]string{"-x": "name of a group", "a:b": "name of a group", "": "name of a group"},
 		Snapshot: snapshot,
+		Slow:     true,
 	})
 
 	if _, err := c.Apply(t.Context(), "sysops", json.RawMessage(`{"system":true,"gid":-1}`)); err != nil {
@@ -69,6 +69,11 @@ func TestShadowTools(t *testing.T) {
 	if _, err := c.Apply(t.Context(), "root", json.RawMessage(`{"ensure":"absent"}`)); err == nil ||
 		!strings.Contains(err.Error(), "primary group") {
 		t.Errorf("a group in use = %v", err)
+	}
+
+	if _, err := c.Apply(t.Context(), "ops", json.RawMessage(`{"members":["ghost"]}`)); err == nil ||
+		!strings.Contains(err.Error(), `the member "ghost" does not exist`) {
+		t.Errorf("a missing member = %v", err)
 	}
 
 	if snapshot(t) != before {
