@@ -7,11 +7,13 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/internal/allow"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/systems"
 )
 
 // maxInterfaces is the number of network interfaces that have facts.
@@ -35,25 +37,31 @@ func (l Linux) Facts() map[string]any {
 	zone, _ := os.Readlink("/etc/localtime")
 	_, zone, _ = strings.Cut(zone, "zoneinfo/")
 	facts := map[string]any{
-		"hostname":       readText("/proc/sys/kernel/hostname"),
-		"os":             release["ID"],
-		"osVersion":      release["VERSION_ID"],
-		"osName":         release["PRETTY_NAME"],
-		"osCodename":     release["VERSION_CODENAME"],
-		"osFamily":       osFamily(release),
-		"kernel":         readText("/proc/sys/kernel/osrelease"),
-		"kernelName":     runtime.GOOS,
-		"architecture":   runtime.GOARCH,
-		"cpus":           cmp.Or(strings.Count("\n"+cpus, "\nprocessor"), runtime.NumCPU()),
-		"cpuModel":       valueOf(cpus, "model name", ":"),
-		"memoryBytes":    leadingNumber(valueOf(memory, "MemTotal", ":")) << 10,
-		"swapBytes":      leadingNumber(valueOf(memory, "SwapTotal", ":")) << 10,
-		"virtualization": virtualization(vendor+" "+product, valueOf(cpus, "flags", ":")),
-		"vendor":         vendor,
-		"product":        product,
-		"hypervisor":     l.Hypervisor,
-		"timezone":       zone,
-		allow.Fact:       l.Allow.String(),
+		"hostname":        readText("/proc/sys/kernel/hostname"),
+		"os":              release["ID"],
+		"osVersion":       release["VERSION_ID"],
+		"osName":          release["PRETTY_NAME"],
+		"osCodename":      release["VERSION_CODENAME"],
+		"osFamily":        systems.Family(release.IDs()...),
+		"kernel":          readText("/proc/sys/kernel/osrelease"),
+		"kernelName":      runtime.GOOS,
+		"architecture":    runtime.GOARCH,
+		"cpus":            cmp.Or(strings.Count("\n"+cpus, "\nprocessor"), runtime.NumCPU()),
+		"cpuModel":        valueOf(cpus, "model name", ":"),
+		"memoryBytes":     leadingNumber(valueOf(memory, "MemTotal", ":")) << 10,
+		"swapBytes":       leadingNumber(valueOf(memory, "SwapTotal", ":")) << 10,
+		"virtualization":  cmp.Or(container(), hypervisor(vendor+" "+product, valueOf(cpus, "flags", ":"))),
+		"vendor":          vendor,
+		"product":         product,
+		"hypervisor":      l.Hypervisor,
+		"timezone":        zone,
+		"selinux":         selinuxMode(readText("/sys/fs/selinux/enforce")),
+		"firewallManager": firewallManager(l.Root),
+		allow.Fact:        l.Allow.String(),
+	}
+
+	if major, ok := systems.MajorVersion(release["VERSION_ID"]); ok {
+		facts["osMajorVersion"] = major
 	}
 
 	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
@@ -89,36 +97,60 @@ func leadingNumber(text string) (n int64) {
 	return n
 }
 
-func osFamily(release osrelease.Release) string {
-	for _, like := range release.IDs() {
-		switch like {
-		case "debian", "ubuntu":
-			return "debian"
-		case "rhel", "fedora":
-			return "redhat"
-		case "suse", "arch":
-			return like
+// selinuxMode translates the content of the kernel's file "enforce", which is missing while SELinux is disabled.
+func selinuxMode(enforce string) string {
+	switch enforce {
+	case "1":
+		return "enforcing"
+	case "0":
+		return "permissive"
+	default:
+		return "disabled"
+	}
+}
+
+// firewallManager returns the name of the active service that manages the firewall, or "none".
+func firewallManager(root string) string {
+	// ufw's unit is active even while ufw is turned off.
+	isUFWEnabled := valueOf(readText(root+"/etc/ufw/ufw.conf"), "ENABLED", "=") == "yes"
+	for _, name := range []string{"firewalld", "ufw", "shorewall", "netfilter-persistent", "iptables", "nftables"} {
+		// systemd keeps this link for each active unit.
+		_, err := os.Lstat(root + "/run/systemd/units/invocation:" + name + ".service")
+		if err == nil && (name != "ufw" || isUFWEnabled) {
+			return name
 		}
 	}
 
-	return release["ID"]
+	return "none"
 }
 
-func virtualization(hardware, cpuFlags string) string {
-	if container := readText("/run/systemd/container"); container != "" {
-		return container
-	}
-
+// container returns the kind of container that the agent runs in, or "".
+func container() string {
 	if _, err := os.Stat("/.dockerenv"); err == nil {
-		return "docker"
+		return cmp.Or(readText("/run/systemd/container"), "docker")
 	}
 
-	if !strings.Contains(cpuFlags, "hypervisor") && !strings.Contains(hardware, "Virtual") {
+	return readText("/run/systemd/container")
+}
+
+// hypervisor returns the kind of virtual machine that has the given vendor and product, or "physical". Only x86
+// processors have flags that reveal a hypervisor, so on other processors the hardware's name decides.
+func hypervisor(hardware, cpuFlags string) string {
+	hardware = strings.ToLower(hardware)
+	has := func(name string) bool { return strings.Contains(hardware, name) }
+
+	isVirtual := strings.Contains(cpuFlags, "hypervisor") || has("virtual")
+	if cpuFlags == "" && !has("metal") { // EC2's physical machines have names such as c7g.metal
+		clouds := []string{"amazon ec2", "compute engine", "openstack", "vserver", "kvm", "qemu", "vmware", "xen"}
+		isVirtual = isVirtual || slices.ContainsFunc(clouds, has)
+	}
+
+	if !isVirtual {
 		return "physical"
 	}
 
 	for _, name := range []string{"kvm", "qemu", "vmware", "virtualbox", "xen", "amazon", "google", "microsoft"} {
-		if strings.Contains(strings.ToLower(hardware), name) {
+		if has(name) {
 			return name
 		}
 	}

@@ -254,3 +254,33 @@ func FuzzCommandOutput(f *testing.F) {
 		}
 	})
 }
+
+func TestFactsNameTheMajorVersionAndTheFirewallManager(t *testing.T) {
+	_, m := newInventory(t)
+	writeFile(t, m.Root+"/etc/os-release", "ID=sles\nVERSION_ID=\"12.5\"\n")
+	writeFile(t, m.Root+"/run/systemd/units/invocation:ufw.service", "")
+	facts := m.Facts()
+	if facts["osFamily"] != "suse" || facts["osMajorVersion"] != 12 || facts["firewallManager"] != "none" {
+		t.Errorf("facts %v", facts)
+	}
+
+	writeFile(t, m.Root+"/etc/ufw/ufw.conf", "ENABLED=yes\n")
+	if got := m.Facts()["firewallManager"]; got != "ufw" {
+		t.Errorf("firewallManager = %v, want ufw", got)
+	}
+}
+
+func TestHypervisorIsRecognizedWithoutProcessorFlags(t *testing.T) {
+	for _, c := range []struct{ hardware, flags, want string }{
+		{"Amazon EC2 t4g.micro", "", "amazon"},
+		{"Amazon EC2 c7g.metal", "", "physical"},
+		{"Amazon EC2 t3.micro", "fpu hypervisor", "amazon"},
+		{"Google Google Compute Engine", "", "google"},
+		{"Microsoft Corporation Surface Pro", "", "physical"},
+		{"Dell Inc. PowerEdge R640", "fpu vme", "physical"},
+	} {
+		if got := hypervisor(c.hardware, c.flags); got != c.want {
+			t.Errorf("%s is %s, want %s", c.hardware, got, c.want)
+		}
+	}
+}

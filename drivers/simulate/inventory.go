@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/systems"
 )
 
 //go:embed plugins
@@ -52,12 +53,17 @@ func (m *inventoryMachine) Facts() map[string]any {
 	p := m.properties
 	mac := fmt.Sprintf("52:54:00:%02x:%02x:%02x", m.seed[0], m.seed[1], m.seed[2])
 	facts := map[string]any{
-		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"],
+		"osName": p["os"] + " " + p["osVersion"], "osFamily": systems.Family(p["os"]),
+		"selinux": "disabled", "firewallManager": "none",
 		"kernel": m.pick(3, "6.12.38+deb12-amd64", "6.12.48+deb12-amd64"),
 		"cpus":   2 << (m.seed[4] % 3), "cpuModel": "Simulated CPU",
 		"memoryBytes": int64(2<<30) << (m.seed[5] % 4), "swapBytes": 0,
 		"virtualization": "simulated", "timezone": "Etc/UTC", "bootTime": m.booted.UTC().Format(time.RFC3339),
 		"address": p["ip.eth0"], "mac": mac, "mac.eth0": mac,
+	}
+
+	if major, ok := systems.MajorVersion(p["osVersion"]); ok {
+		facts["osMajorVersion"] = major
 	}
 
 	for name, value := range p {

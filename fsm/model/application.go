@@ -39,8 +39,8 @@ type Application struct {
 	// Handlers is the list of actions to run when a setting or resource changes, or when the application is installed
 	// or uninstalled.
 	Handlers []Handler `json:"handlers"`
-	// Compatibility is the list of operating systems that the application supports. Other systems are refused, except
-	// in ComodIT's format.
+	// Compatibility is the list of operating systems that the application supports. Other systems are refused, unless
+	// the setting accepted_systems lists them. In ComodIT's format, the list has no effect.
 	Compatibility []Compatibility `json:"compatibility"`
 	// CopyOf is the library application that this one was copied from, with a digest of the copied version.
 	CopyOf string `json:"copyOf,omitempty"`

@@ -294,13 +294,3 @@ func (p *Parameter) UnmarshalJSON(data []byte) error { return decode(data, p) }
 
 // MarshalJSON writes the document as it was given.
 func (p Parameter) MarshalJSON() ([]byte, error) { return marshalPreserved(&p, nil) }
-
-// Compatibility names an operating system that an application is made for.
-type Compatibility struct {
-	// Type is the value of the fact `os`, such as debian.
-	Type string `json:"type"`
-	// Version is the value of the fact `osVersion`, or its first numbers. By default, any version is accepted.
-	Version string `json:"version"`
-
-	preserved
-}

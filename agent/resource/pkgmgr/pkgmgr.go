@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/systems"
 )
 
 // Files reads the machine's files.
@@ -60,19 +61,17 @@ type Manager struct {
 
 // kind says how to recognize a package manager.
 type kind struct {
-	name                         string
-	programs, systems, databases []string
+	name, family        string
+	programs, databases []string
 }
 
 func kinds() []kind {
 	return []kind{
-		{pkgname.Apt, []string{"apt-get"}, []string{"debian", "ubuntu"}, []string{DpkgStatus}},
-		{pkgname.Dnf, []string{"dnf", "dnf5", "yum"}, []string{"fedora", "rhel", "centos", "amzn"}, RPMFiles()},
-		{pkgname.Zypper, []string{"zypper"}, []string{
-			"suse", "opensuse", "opensuse-leap", "opensuse-tumbleweed", "sles",
-		}, RPMFiles()},
-		{pkgname.Pacman, []string{"pacman"}, []string{"arch"}, []string{PacmanLocal + "/ALPM_DB_VERSION"}},
-		{pkgname.Apk, []string{"apk"}, []string{"alpine"}, []string{ApkInstalled}},
+		{pkgname.Apt, systems.Debian, []string{"apt-get"}, []string{DpkgStatus}},
+		{pkgname.Dnf, systems.RedHat, []string{"dnf", "dnf5", "yum"}, RPMFiles()},
+		{pkgname.Zypper, systems.SUSE, []string{"zypper"}, RPMFiles()},
+		{pkgname.Pacman, systems.Arch, []string{"pacman"}, []string{PacmanLocal + "/ALPM_DB_VERSION"}},
+		{pkgname.Apk, systems.Alpine, []string{"apk"}, []string{ApkInstalled}},
 	}
 }
 
@@ -121,7 +120,7 @@ func detectByDistribution(f Files, all []kind) (Manager, error) {
 	}
 
 	for _, system := range osrelease.Parse(release).IDs() {
-		i := slices.IndexFunc(all, func(k kind) bool { return slices.Contains(k.systems, system) })
+		i := slices.IndexFunc(all, func(k kind) bool { return k.family == systems.Family(system) })
 		if i < 0 {
 			continue
 		}

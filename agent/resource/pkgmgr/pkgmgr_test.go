@@ -15,7 +15,7 @@ func TestDetectPrefersSettingThenDistributionThenDatabase(t *testing.T) {
 		{"ID=debian", "dnf apt-get", "/var/lib/rpm/rpmdb.sqlite", "", "apt", "names debian"},
 		{"ID=debian", "dnf apt-get", DpkgStatus, "dnf", "dnf", "setting"},
 		{"ID=debian", "apt-get", DpkgStatus, "apk", "", "apk, which is not installed"},
-		{"ID=ol\nID_LIKE='rhel fedora'", "apt-get yum", DpkgStatus, "", "dnf", "names rhel, and /usr/bin/yum exists"},
+		{"ID=ol\nID_LIKE='rhel fedora'", "apt-get yum", DpkgStatus, "", "dnf", "names ol, and /usr/bin/yum exists"},
 		{"ID=sles", "dnf zypper", "/var/lib/rpm/Packages.db", "", "zypper", "names sles"},
 		{"ID=wolfi", "apt-get apk", ApkInstalled, "", "apk", "is in use"},
 		{"ID=debian", "pacman", DpkgStatus, "", "pacman", "neither"},
@@ -25,6 +25,7 @@ func TestDetectPrefersSettingThenDistributionThenDatabase(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		defer m.Close()
 
 		names := []string{"/etc/os-release", c.database}

@@ -18,10 +18,10 @@ import (
 // in docs/reference/inventory.md.
 func FactNames() []string {
 	return []string{
-		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel",
+		"hostname", "os", "osVersion", "osMajorVersion", "osName", "osCodename", "osFamily", "kernel",
 		"kernelName", "architecture", "cpus", "cpuModel",
 		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone",
-		"bootTime", "uptime", "address", "mac", allow.Fact,
+		"bootTime", "uptime", "address", "mac", "selinux", "firewallManager", allow.Fact,
 		model.HypervisorFact,
 	}
 }
@@ -35,6 +35,8 @@ func FactName(name string) (canonical string, known bool) {
 		return "os", true
 	case "operatingsystemrelease":
 		return "osVersion", true
+	case "operatingsystemmajrelease":
+		return "osMajorVersion", true
 	case "osfamily":
 		return "osFamily", true
 	case "kernelrelease":

@@ -176,7 +176,8 @@ func authorizedSecrets(tx *state.Tx, host *model.HostRow, row *model.FactsRow) (
 // describesSystem reports whether a fact or a property is about the kind of a machine, and not about its identity.
 func describesSystem(name string) bool {
 	return slices.Contains([]string{
-		"os", "osVersion", "osName", "osCodename", "osFamily", "kernelName", "architecture", "cpus", "memoryBytes",
+		"os", "osVersion", "osMajorVersion", "osName", "osCodename", "osFamily", "kernelName", "architecture", "cpus",
+		"memoryBytes", "selinux", "firewallManager",
 	}, name) || strings.HasPrefix(name, "provider.")
 }
 

@@ -115,6 +115,10 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 
+	if len(app.Document.Compatibility) > 0 {
+		c.uses.Names[model.AcceptedSystemsKey] = true
+	}
+
 	// Facts describe a machine, and the cache key should include only the ones that the templates read. namesFacts says
 	// that searching c.text finds them all. That requires every access to have the form _facts.NAME, with no dynamic
 	// lookups (uses.Any) and no backslash escapes that could disguise a name.
@@ -386,7 +390,7 @@ func (c *compiled) inputs(
 
 	// Any two hosts differ in some fact, so include only the facts that the templates mention.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		decidesCompatibility := len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")
+		decidesCompatibility := len(app.Document.Compatibility) > 0 && identifiesSystem(name)
 		if !c.namesFacts || decidesCompatibility || strings.Contains(c.text, FactsVariable+"."+name) {
 			fmt.Fprintf(digest, "fact %q=%s\n", name, facts[name])
 		}
@@ -437,7 +441,7 @@ func (c *compiled) expandOnce(
 func (c *compiled) expand(
 	renderer *Renderer, app *model.ApplicationRow, vars, facts variables,
 ) (*model.ApplicationRow, error) {
-	if err := checkCompatibility(app.Document.Compatibility, textOf(facts["os"]), textOf(facts["osVersion"])); err != nil {
+	if err := checkCompatibility(&app.Document, vars, facts); err != nil {
 		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
 	}
 
@@ -507,28 +511,4 @@ func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 	}
 
 	return mask
-}
-
-// checkCompatibility returns an error unless the list is empty or includes the operating system. A listed version 9
-// also matches 9.4.
-func checkCompatibility(list []model.Compatibility, system, version string) error {
-	var names []string
-	for _, c := range list {
-		if strings.EqualFold(c.Type, system) && (c.Version == "" || strings.HasPrefix(version+".", c.Version+".")) {
-			return nil
-		}
-
-		names = append(names, strings.TrimSpace(c.Type+" "+c.Version))
-	}
-
-	switch {
-	case len(list) == 0:
-		return nil
-	case system == "":
-		return errors.New("the host has not reported its operating system yet")
-	}
-
-	return fmt.Errorf(
-		"the host has %.40s %.40s, but the application is made for %s: add the system to the list if it works there",
-		system, version, strings.Join(names, ", "))
 }

@@ -375,3 +375,17 @@ func FuzzExpand(f *testing.F) {
 		}
 	})
 }
+
+func TestSettingAcceptsASystemThatTheApplicationOmits(t *testing.T) {
+	w := newAdapting(t, `{"format": 2, "name": "x", "compatibility": [{"family": "redhat"}], "packages": [{"name": "p"}]}`)
+	w.fails(`made for the family redhat. To try it anyway, add "debian 12" to the setting accepted_systems`)
+	w.set(model.AcceptedSystemsKey, `["debian 13", "debian 12"]`)
+	w.sent("apply packages p")
+	w.Expect(rulestest.InSync)
+
+	// Withdrawing the acceptance removes nothing.
+	w.set(model.AcceptedSystemsKey, `["debian 13"]`)
+	w.fails("the host has debian 12")
+	w.set(model.AcceptedSystemsKey, `{"debian": 12}`)
+	w.fails("must be a list of systems")
+}
