@@ -70,6 +70,7 @@ func unavailableReason() string {
 	if err != nil {
 		return err.Error()
 	}
+
 	defer os.RemoveAll(dir)
 
 	for _, d := range []string{"l", "u", "w", "m"} {
@@ -93,9 +94,12 @@ func unavailableReason() string {
 const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates," +
 	"nftables,strace,sudo,tzdata"
 
-// BaseRoot returns the Debian root directory that all guests use as the lowest layer of their overlay. It is cached,
-// and rebuilt once a day or when basePackages changes. One process builds it while the others wait.
-func BaseRoot() (string, error) {
+// BaseRoot returns the root directory of the host's Debian release, which is the lowest layer of a guest by default.
+func BaseRoot() (string, error) { return rootOf(hostSuite()) }
+
+// rootOf returns the root directory of a Debian release. It is cached, and rebuilt once a day or when basePackages
+// changes. One process builds it while the others wait.
+func rootOf(suite string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()
@@ -106,17 +110,17 @@ func BaseRoot() (string, error) {
 		return "", err
 	}
 
-	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	lock, err := os.OpenFile(filepath.Join(dir, suite+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return "", err
 	}
+
 	defer lock.Close()
 
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock: %w", err)
 	}
 
-	suite := osrelease.Read("")["VERSION_CODENAME"]
 	target := filepath.Join(dir,
 		fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
 	if _, err := os.Stat(target); err == nil {
@@ -148,15 +152,18 @@ func createBaseRoot(dir, suite, target string) error {
 		"--dpkgopt=path-exclude=/usr/share/doc/*", "--dpkgopt=path-exclude=/usr/share/man/*",
 		"--dpkgopt=path-exclude=/usr/share/locale/*", suite, fresh}
 
+	cmd := exec.Command("mmdebstrap", argv...)
+
 	// The host's package sources are known to work here.
-	for _, pattern := range []string{"/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list"} {
-		if info, err := os.Stat(pattern); err == nil && info.Size() > 0 {
-			argv = append(argv, pattern)
+	for _, file := range []string{"/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list"} {
+		if sources, _ := os.ReadFile(file); len(sources) > 0 {
+			cmd.Args = append(cmd.Args, "-")
+			cmd.Stdin = strings.NewReader(strings.ReplaceAll(string(sources), hostSuite(), suite))
 			break
 		}
 	}
 
-	if out, err := exec.Command("mmdebstrap", argv...).CombinedOutput(); err != nil {
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("mmdebstrap: %w\n%s", err, out[max(0, len(out)-2048):])
 	}
 

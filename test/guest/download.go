@@ -18,6 +18,11 @@ func Download(dir, script string, args ...string) error {
 		return err
 	}
 
+	return download(base, dir, script, args...)
+}
+
+// download is Download for the Debian release in the root directory base.
+func download(base, dir, script string, args ...string) error {
 	lower, err := withLayer(base, "lists", listPackages)
 	if err != nil {
 		return err
@@ -27,6 +32,7 @@ func Download(dir, script string, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	defer os.RemoveAll(work)
 
 	const archives = "/var/cache/apt/archives"

@@ -31,6 +31,8 @@ type Options struct {
 	Network *Network
 	// OutboundOnly drops connections that others open to the guest over eth0.
 	OutboundOnly bool
+	// System is the operating system.
+	System System
 	// Init is the service manager.
 	Init Init
 	// Packages of Debian are installed in a layer that is built once, and that guests share.
@@ -45,6 +47,8 @@ type Guest struct {
 	Root string
 	// Address is the guest's IPv4 address on the network, without a prefix length; "" without a network.
 	Address string
+	// System is the guest's operating system.
+	System System
 
 	init     Init
 	argv     []string // of systemd-nspawn
@@ -62,16 +66,12 @@ const bootLimit = 60 * time.Second
 func Boot(t testing.TB, o Options) *Guest {
 	t.Helper()
 	Require(t)
-	base, err := BaseRoot()
-	if err == nil {
-		base, err = o.layers(base)
-	}
-
+	base, err := o.layers()
 	if err != nil {
 		t.Fatalf("make the guests' root: %v", err)
 	}
 
-	g := &Guest{Name: uniqueName("g"), init: o.Init, exited: make(chan struct{})}
+	g := &Guest{Name: uniqueName("g"), System: o.System, init: o.Init, exited: make(chan struct{})}
 	dir := t.TempDir() // before Close is registered, so that the directory is removed after Close
 	t.Cleanup(g.Close)
 	if err := g.boot(dir, base, o); err != nil {
@@ -329,6 +329,7 @@ func copyFile(from, to string, mode os.FileMode) error {
 	if err != nil {
 		return err
 	}
+
 	defer in.Close()
 
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {

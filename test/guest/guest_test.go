@@ -23,6 +23,7 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer l.Close()
 
 	go func() {
@@ -41,6 +42,7 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 	if err != nil {
 		t.Fatalf("connect from the guest: %v", err)
 	}
+
 	defer c.Close()
 
 	if text, err := io.ReadAll(c); err != nil || string(text) != "hello" {
@@ -87,4 +89,18 @@ func TestCloseRemovesEverything(t *testing.T) {
 	}
 
 	g.Close() // a second call does nothing
+}
+
+func TestGuestHasTheTraitsOfItsSystem(t *testing.T) {
+	t.Parallel()
+	for system, script := range map[System]string{
+		Debian13: `test "$ID $VERSION_ID" = "debian 13"`,
+		Ubuntu:   `test $ID = ubuntu; systemctl is-active ssh.socket; ! systemctl is-active ssh.service`,
+		EL:       `test $ID = rocky; systemctl is-active sshd; firewall-cmd --state; dnf list --installed nftables`,
+	} {
+		t.Run(string(system), func(t *testing.T) {
+			t.Parallel()
+			Boot(t, Options{System: system}).MustRun(t, "sh", "-exc", ". /etc/os-release; "+script)
+		})
+	}
 }

@@ -13,11 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withLayer returns the lower directories for an overlay: the base root, and on top of it the changes that a script
-// makes. The script receives name as $1. It runs once for each base root, while other processes wait.
-func withLayer(base, name, script string) (string, error) {
-	layer, err := buildOnce(base, name, script, func(layer string) error { return createLayer(layer, base, name, script) })
-	return layer + ":" + base, err
+// withLayer returns the lower directories for an overlay: lower, which ends with a base root, and on top the changes
+// that a script makes. The script receives name as $1. It runs once for each lower, while other processes wait.
+func withLayer(lower, name, script string) (string, error) {
+	base := lower[strings.LastIndex(lower, ":")+1:]
+	between := strings.TrimSuffix(lower, base)
+	layer, err := buildOnce(base, name, between+script, func(layer string) error {
+		return createLayer(layer, lower, name, script)
+	})
+
+	return layer + ":" + lower, err
 }
 
 // buildOnce returns a directory beside the base root, which build creates once for each name and input. Other processes
@@ -32,6 +37,7 @@ func buildOnce(base, name, input string, build func(target string) error) (strin
 	if err != nil {
 		return "", err
 	}
+
 	defer lock.Close()
 
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
@@ -46,14 +52,15 @@ func buildOnce(base, name, input string, build func(target string) error) (strin
 	return layer, err
 }
 
-func createLayer(layer, base, name, script string) error {
+func createLayer(layer, lower, name, script string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(layer), "new")
 	if err != nil {
 		return err
 	}
+
 	defer os.RemoveAll(dir)
 
-	upper, err := runOnOverlay(dir, base, script, name)
+	upper, err := runOnOverlay(dir, lower, script, name)
 	if err != nil {
 		return fmt.Errorf("build the layer %s: %w", name, err)
 	}
@@ -110,15 +117,23 @@ func copyProxySettings(root string) {
 }
 
 // layers returns the lower directories of a guest's overlay.
-func (o Options) layers(base string) (string, error) {
-	lower, err := o.Init.layers(base)
+func (o Options) layers() (string, error) {
+	lower, err := o.System.layers()
+	if err != nil {
+		return "", err
+	}
+
+	lower, err = o.Init.layers(lower)
 	if err != nil || len(o.Packages) == 0 {
 		return lower, err
 	}
 
-	script := `printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d; apt-get -q update
-apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install ` + strings.Join(o.Packages, " ") + `
+	return withLayer(lower, "packages", installScript(o.Packages...))
+}
+
+// installScript returns a script for withLayer that installs packages without starting their services.
+func installScript(packages ...string) string {
+	return `printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d; apt-get -q update
+apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install ` + strings.Join(packages, " ") + `
 apt-get clean; rm -rf /usr/sbin/policy-rc.d /var/lib/apt/lists/*`
-	layers, err := withLayer(base, "packages", script)
-	return strings.TrimSuffix(layers, base) + lower, err
 }

@@ -27,7 +27,11 @@ type Deb struct {
 }
 
 // Repo is a flat apt repository in a directory of the host, which guests trust without a signature.
-type Repo struct{ Dir string }
+type Repo struct {
+	Dir string
+	// System is the operating system for which Fetch downloads packages.
+	System System
+}
 
 // NewRepo creates an empty repository. It skips the test where Debian's tools for it are missing.
 func NewRepo(t testing.TB) *Repo {
@@ -162,7 +166,7 @@ func (r *Repo) index() error {
 // host's package sources, once for each root.
 func (r *Repo) Fetch(t testing.TB, names ...string) {
 	t.Helper()
-	dir, err := fetched(names)
+	dir, err := fetched(r.System, names)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,8 +188,8 @@ func (r *Repo) Fetch(t testing.TB, names ...string) {
 }
 
 // fetched returns the directory of a repository with packages and their dependencies.
-func fetched(names []string) (string, error) {
-	base, err := BaseRoot()
+func fetched(system System, names []string) (string, error) {
+	base, err := rootOf(system.suite())
 	if err != nil {
 		return "", err
 	}
@@ -200,7 +204,7 @@ func fetched(names []string) (string, error) {
 			return err
 		}
 
-		if err := Download(fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`,
+		if err := download(base, fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`,
 			names...); err != nil {
 			return err
 		}
