@@ -507,6 +507,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		if err != nil {
 			return r, errStopping
 		}
+
 		defer unlock()
 
 		started := ex.a.clock.now()
@@ -579,6 +580,10 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 	// A "forget" step only stops the drift checks of a resource, which updateWatch does later. A step with IfNotified is a
 	// handler, such as a reload, and runs only if a resource that notifies it has changed.
 	if s.Verb == wire.VerbForget || (s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles)) {
+		return nil
+	}
+
+	if ex.runsAbandonedCommand(s) {
 		return nil
 	}
 

@@ -68,6 +68,18 @@ func (ex *execution) addCommands() {
 	}
 }
 
+// runsAbandonedCommand reports whether a step would run a command that the machine never received, and that this order
+// releases. That happens when an application is uninstalled after its installation failed or was undone.
+func (ex *execution) runsAbandonedCommand(s step) bool {
+	if s.Collection != collection.Commands || s.Verb != wire.VerbAct || s.Args != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(ex.steps, func(other step) bool {
+		return other.Verb == wire.VerbRelease && other.Collection == s.Collection && other.Resource == s.Resource
+	})
+}
+
 // actionOf returns the repair that runs the action of a group.
 func actionOf(g wire.RuleGroup) repair {
 	return repair{collection: g.Collection, id: g.Resources[0], action: g.Action, handles: g.Handles, risky: g.Risky}

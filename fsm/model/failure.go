@@ -49,15 +49,21 @@ func (t *Task) IsCause() bool {
 	return t.Status == TaskError && !t.Undone && !strings.HasPrefix(t.Error, "skipped: ")
 }
 
-// Failure describes why the change failed, or returns nil if no task failed. It prefers a task that failed by itself to
-// those that were skipped or undone. If isOpen is not nil, only the tasks that it accepts count. The tasks must be
-// loaded.
+// Failure describes why the change failed, or returns nil if no task failed. It prefers the task that caused an
+// undo, and then a task that failed by itself, to those that were skipped or undone. If isOpen is not nil, only the
+// tasks that it accepts count. The tasks must be loaded.
 func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	var cause *Task
+	undoneFor := c.undoneCause()
 	for i := range c.Tasks {
 		task := &c.Tasks[i]
 		counts := task.Status == TaskError && (isOpen == nil || isOpen(task))
-		if counts && (cause == nil || (task.IsCause() && !cause.IsCause())) {
+		if !counts {
+			continue
+		}
+
+		isBetter := cause == nil || (task.IsCause() && !cause.IsCause() && cause != undoneFor)
+		if isBetter || task == undoneFor {
 			cause = task
 		}
 	}
@@ -67,7 +73,12 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	}
 
 	full := Failure{Change: c.OrderNum, Application: cause.Origin.Application, Resource: cause.Label()}
-	full.Error = errorLine(strings.TrimPrefix(cause.Error, full.Resource+": "))
+	text := cause.Error
+	if cause == undoneFor {
+		text = c.Tasks[0].Error // the report of the undo
+	}
+
+	full.Error = errorLine(strings.TrimPrefix(text, full.Resource+": "))
 	switch {
 	case full.Application == "":
 		full.Summary = cmp.Or(full.Resource, cause.Description)
@@ -84,7 +95,7 @@ func (c *Change) Failure(isOpen func(*Task) bool) *HostFailure {
 	// Which template fails could reveal something about a secret.
 	case slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }):
 		public = Failure{Change: c.OrderNum, Summary: "a task with secrets"}
-	case cause.Reported:
+	case cause.Reported || cause == undoneFor:
 		public.Error = errorLine(strings.TrimPrefix(cause.Fail, full.Resource+": "))
 	}
 

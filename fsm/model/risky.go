@@ -2,6 +2,7 @@ package model
 
 import (
 	"encoding/json"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -98,4 +99,25 @@ func (c *Change) UndoneSummary() string {
 	}
 
 	return PlainText(line)
+}
+
+// undoneCause returns the task that caused the agent to undo the change, or nil if the change was not undone. If no
+// task failed, the cause is a check or the lost connection, and the result is the first risky task.
+func (c *Change) undoneCause() *Task {
+	// The first task carries the agent's report, whichever task failed.
+	if c.UndoneSummary() == "" || !strings.HasPrefix(c.Tasks[0].Error, "undone") {
+		return nil
+	}
+
+	var num int
+	_, reason, _ := strings.Cut(c.Tasks[0].Error, ": ")
+	if _, err := fmt.Sscanf(reason, "task %d failed", &num); err != nil {
+		num = slices.IndexFunc(c.Tasks, func(t Task) bool { return t.Risky != nil })
+	}
+
+	if num < 0 || num >= len(c.Tasks) {
+		return nil
+	}
+
+	return &c.Tasks[num]
 }
