@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/library"
 )
 
@@ -96,6 +97,8 @@ func libraryDoc(name string) (spec.Published, error) {
 		Documentation: app.Guide(),
 		Definition:    model.ToJSON(doc),
 		Source:        app.Text(),
+		Tested:        library.Systems(&doc, systems.Tested),
+		Expected:      library.Systems(&doc, systems.Expected),
 		Publisher:     spec.Publisher{CompanyName: "Muster"},
 		Authorized:    []string{},
 	}, err

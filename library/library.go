@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -100,4 +101,16 @@ func (a Application) Text() string {
 	}
 
 	return b.String()
+}
+
+// Systems returns the names of the systems that an application of the library supports at a level.
+func Systems(doc *model.Application, level systems.Level) []string {
+	names := []string{}
+	for _, system := range systems.Supported() {
+		if system.Level == level && doc.Supports(system) {
+			names = append(names, system.Name)
+		}
+	}
+
+	return names
 }

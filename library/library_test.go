@@ -2,7 +2,9 @@ package library_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,10 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/library"
 )
-
-const debian12 = `{"os": "debian", "osFamily": "debian", "osVersion": "12", "cpus": 2, "memoryBytes": 4294967296, "architecture": "amd64", "hostname": "h1"}`
 
 func get(t *testing.T, name string) (library.Application, model.Application) {
 	t.Helper()
@@ -53,49 +54,68 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	return doc.Settings
 }
 
-// debianHost returns a world with a host that has reported its facts, and the id of the host.
+// debianHost returns a world with a Debian host that has reported its facts, and the id of the host.
 func debianHost(t *testing.T) (*rulestest.World, string) {
+	t.Helper()
+	return hostWith(t, systems.Supported()[0])
+}
+
+// hostWith is like debianHost for any system.
+func hostWith(t *testing.T, system systems.System) (*rulestest.World, string) {
 	t.Helper()
 	w := rulestest.New(t)
 	host := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		h, _ := state.Get[model.HostRow](tx, host)
-		return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
+		return inventory.Put(tx, h, model.DocumentFacts, model.ToJSON(system.SampleFacts()))
 	})
 
 	return w, host
 }
 
-// plans installs an application on a host with settings, and fails the test unless all tasks can be sent.
-func plans(t *testing.T, app library.Application, settings map[string]json.RawMessage) {
+// plan installs an application on a host with settings. It returns the tasks and the contents of the files as one
+// string, and the failures of the tasks that cannot be sent.
+func plan(
+	t *testing.T, name string, system systems.System, settings map[string]json.RawMessage,
+) (text, failures string) {
 	t.Helper()
-	w, host := debianHost(t)
-	doc, err := app.Document()
-	w.Must(err)
+	w, host := hostWith(t, system)
+	_, doc := get(t, name)
 	w.App(string(model.ToJSON(doc)))
 	for key, value := range settings {
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}
 
-	w.Do(w.Install(host, app.Name))
+	w.Do(w.Install(host, name))
 	open := w.Open(host)
 	if len(open) == 0 {
 		t.Fatal("the host gets no change")
 	}
 
 	for _, task := range open[len(open)-1].Tasks {
-		if task.Fail != "" {
-			t.Errorf("%s: %s", task.Description, task.Fail)
+		failures += task.Fail
+		text += fmt.Sprintf("%s %s %s %s\n", task.Collection, task.Resource, task.Want, model.ToJSON(task.Risky))
+	}
+
+	for _, file := range doc.Files {
+		if failures == "" && file.When == nil && file.Each == nil {
+			text += w.Rendered(host, name, file.Name)
 		}
 	}
+
+	return text, failures
 }
 
-func TestEveryApplicationExpandsWithItsDefaultsAndItsExample(t *testing.T) {
+func TestEveryApplicationExpandsOnEachOfItsSystems(t *testing.T) {
+	forRHEL := []string{"ansible", "base", "firewall", "haproxy", "nginx", "ssh-hardening"}
+	rocky := systems.System{Name: "Rocky 9", ID: "rocky", Family: systems.RedHat, Version: "9.5"}
+	ofDebian := regexp.MustCompile(
+		`www-data|modules-enabled|/run/(haproxy|sshd)|/etc/(chrony|default|apt)/|services (ssh|chrony) |UNIT\W+ssh\b|debian`)
+
 	for _, name := range library.Names() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			app, doc := get(t, name)
-			plans(t, app, nil)
 			settings := example(t, app)
 			for key := range settings {
 				if doc.Parameter(key) == nil {
@@ -103,8 +123,72 @@ func TestEveryApplicationExpandsWithItsDefaultsAndItsExample(t *testing.T) {
 				}
 			}
 
-			plans(t, app, settings)
+			for _, system := range append(systems.Supported(), rocky) {
+				isRHEL := system.Family == systems.RedHat
+				isSupported := !isRHEL || slices.Contains(forRHEL, name)
+				for _, settings := range []map[string]json.RawMessage{nil, settings} {
+					text, failures := plan(t, name, system, settings)
+					if (failures == "") != isSupported {
+						t.Errorf("%s: the failures are %q, but support is %v", system.Name, failures, isSupported)
+					}
+
+					if found := ofDebian.FindString(text); isRHEL && found != "" {
+						t.Errorf("%s gets %q, which only Debian has", system.Name, found)
+					}
+				}
+			}
 		})
+	}
+}
+
+// No guest has the old programs of Ubuntu 22.04.
+func TestOptionsFollowTheVersionsOfTheSystem(t *testing.T) {
+	tls := map[string]json.RawMessage{
+		"nginx_sites": json.RawMessage(`[{"name": "a", "certificate_file": "/c", "key_file": "/k"}]`),
+	}
+
+	for _, c := range []struct{ app, system, want string }{
+		{"postgresql", "Ubuntu 22.04", "packages postgresql-14 "},
+		{"postgresql", "Ubuntu 24.04", "packages postgresql-16 "},
+		{"node-exporter", "Ubuntu 22.04", "--web.config=/"},
+		{"redis", "Ubuntu 22.04", "bind 127.0.0.1 ::1\n"},
+		{"docker", "Debian 13", "packages docker-cli "},
+		{"nginx", "Debian 13", "http2 on;"},
+		{"nginx", "Ubuntu 24.04", "listen 443 ssl http2;"},
+		{"automatic-updates", "Ubuntu 22.04", `"o=Ubuntu,a=jammy-security";`},
+	} {
+		all := systems.Supported()
+		system := all[slices.IndexFunc(all, func(s systems.System) bool { return s.Name == c.system })]
+		if text, failures := plan(t, c.app, system, tls); !strings.Contains(text, c.want) {
+			t.Errorf("%s on %s lacks %q: %s", c.app, c.system, c.want, failures)
+		}
+	}
+}
+
+func TestAcceptedSystemWorksOrNamesTheSettingThatItNeeds(t *testing.T) {
+	debian14 := systems.System{ID: "debian", Family: systems.Debian, Version: "14", Codename: "forky"}
+	suse := systems.System{ID: "sles", Family: systems.SUSE, Version: "15.6"}
+	accepted := map[string]json.RawMessage{model.AcceptedSystemsKey: json.RawMessage(`["debian 14", "sles"]`)}
+	for _, name := range library.Names() {
+		if _, failures := plan(t, name, debian14, nil); !strings.Contains(failures, model.AcceptedSystemsKey) {
+			t.Errorf("%s is not refused on Debian 14: %q", name, failures)
+		}
+
+		_, failures := plan(t, name, debian14, accepted)
+		if (name == "postgresql") != strings.Contains(failures, "set postgresql_version") {
+			t.Errorf("%s on Debian 14: %q", name, failures)
+		} else if name != "postgresql" && failures != "" {
+			t.Errorf("%s fails on Debian 14: %q", name, failures)
+		}
+	}
+
+	if _, failures := plan(t, "nginx", suse, accepted); !strings.Contains(failures, "nginx_system") {
+		t.Errorf("nginx on SUSE: %q", failures)
+	}
+
+	accepted["postgresql_version"] = json.RawMessage("18")
+	if text, failures := plan(t, "postgresql", debian14, accepted); !strings.Contains(text, "postgresql-18") {
+		t.Errorf("postgresql with a version: %q", failures)
 	}
 }
 

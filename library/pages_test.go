@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/library"
 )
 
@@ -115,16 +116,12 @@ func code(value json.RawMessage) string {
 
 func page(t *testing.T, name string) string {
 	app, doc := get(t, name)
-	var systems []string
-	for _, c := range doc.Compatibility {
-		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
-	}
-
 	text := fmt.Sprintf("%s# %s\n\n%s. Assign it to a [role](../../guides/roles.md), "+
 		"and configure it with settings like these:\n\n%s\n"+
-		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
+		"Tested on %s. Expected to work on %s. See [supported systems](../applications.md#supported-systems).\n\n"+
 		"## Parameters\n\n| key | type | default | meaning |\n|---|---|---|---|\n",
-		generated, name, strings.TrimSuffix(doc.Description, "."), app.Guide(), strings.Join(systems, ", "))
+		generated, name, strings.TrimSuffix(doc.Description, "."), app.Guide(),
+		strings.Join(library.Systems(&doc, systems.Tested), ", "), strings.Join(library.Systems(&doc, systems.Expected), ", "))
 	var tables string
 	for _, p := range doc.Parameters {
 		schema, err := ordered.DecodeObject(p.Schema)
@@ -135,6 +132,8 @@ func page(t *testing.T, name string) string {
 		value := ""
 		if p.Generate > 0 {
 			value = "generated"
+		} else if strings.Contains(string(p.Value), "_facts.os") {
+			value = "depends on the system"
 		} else if len(p.Value) > 0 {
 			value = code(p.Value)
 		}

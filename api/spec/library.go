@@ -10,6 +10,8 @@ type Published struct {
 	Documentation string          `json:"documentation"`          // Markdown, which begins with an example
 	Definition    json.RawMessage `json:"definition"`             // the application, with the contents of its files
 	Source        string          `json:"source,omitempty"`       // its YAML file; not in lists
+	Tested        []string        `json:"tested"`                 // systems that its tests run on, such as "Debian 13"
+	Expected      []string        `json:"expected"`               // systems that it supports, but never ran on
 	Publisher     Publisher       `json:"publishingOrganization"` // always Muster
 	Authorized    []string        `json:"authorized"`             // empty, because all organizations may copy it
 }

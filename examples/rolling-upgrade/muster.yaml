@@ -25,6 +25,7 @@ roles:
     applications: [haproxy, lbctl]
     settings:
       haproxy_backends: !hosts "role:web env:Prod"
+      haproxy_backend_port: 8080
 
 workflows:
   upgrade:

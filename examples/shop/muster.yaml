@@ -30,6 +30,7 @@ roles:
     applications: [haproxy]
     settings:
       haproxy_backends: !hosts "role:web env:Prod"
+      haproxy_backend_port: 8080
 
 # Only hosts that need something of their own. A machine needs a token with --host to become such a host.
 hosts:

@@ -49,3 +49,5 @@ roles:
   balancer:
     hosts: label.role:lb
     applications: [haproxy]
+    settings:
+      haproxy_backend_port: 8080

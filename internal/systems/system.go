@@ -18,7 +18,7 @@ const (
 
 // System is one release of a distribution.
 type System struct {
-	Name     string // for people, such as "Debian 12"
+	Name     string // human-readable, such as "Debian 12"
 	ID       string // the fact os
 	Family   string // the fact osFamily
 	Version  string // the fact osVersion

@@ -29,7 +29,12 @@
 # * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, set `state: absent`.
 # * Who may set `ansible_tasks` can do anything on the machine.
 description: Makes any installed module of Ansible a resource that is watched for drift
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: ansible_tasks
     description: modules to apply, in this order
@@ -49,7 +54,7 @@ parameters:
   - key: ansible_packages
     description: additional packages, with collections or with the libraries that modules need
     value: []
-    schema: {type: array, items: {type: string, pattern: '^[a-z0-9][a-z0-9.+-]+$'}}
+    schema: {type: array, items: {type: string, pattern: '^[A-Za-z0-9][\w.+-]+$'}}
   - key: ansible_interval
     description: seconds between two checks of a resource
     value: 600

@@ -6,11 +6,19 @@
 #   automatic_updates_reboot_time: "04:30"
 # ```
 #
-# Without settings, Debian's security updates are installed every morning, and the machine never reboots automatically. Updated services
+# Without settings, the system's security updates are installed every morning, and the machine never reboots automatically. Updated services
 # restart. `unattended-upgrade --dry-run -v` on the machine shows what would happen, and `/var/log/unattended-upgrades` what did.
+#
+# The application fails, or reports drift, if the machine has no package source for security updates. If your mirror renames the origin, set
+# `automatic_updates_system`.
+#
 # The test does not reboot and sends no mail: it shows only that apt has these options.
 description: Installs security updates every day, with unattended-upgrades
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: automatic_updates_scope
     description: "which updates to install: `security` updates, also this release's `stable` updates, or updates from `all` sources"
@@ -64,7 +72,48 @@ parameters:
     description: days between removals of obsolete downloads; 0 for never
     value: 7
     schema: {type: integer, minimum: 0}
+  - key: automatic_updates_system
+    description: the system's own package sources, as patterns in the notation of `apt-cache policy`; set it if yours differ from the default
+    value: >-
+      ${[_facts.osCodename!'']?map(release -> {
+        'debian': {'security': 'o=Debian,n=' + release + '-security,l=Debian-Security',
+                   'stable': ['o=Debian,n=' + release + ',l=Debian', 'o=Debian,n=' + release + '-updates']},
+        'ubuntu': {'security': 'o=Ubuntu,a=' + release + '-security',
+                   'always': ['o=Ubuntu,a=' + release, 'o=UbuntuESMApps,a=' + release + '-apps-security',
+                              'o=UbuntuESM,a=' + release + '-infra-security'],
+                   'stable': ['o=Ubuntu,a=' + release + '-updates']}
+      }[_facts.os]!{})?first}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [security]
+      properties:
+        security: {type: string, pattern: '^[oanlc]=[\w .*/-]+(,[oanlc]=[\w .*/-]+)*$', description: 'the source of security updates, which must exist'}
+        always: {type: array, items: &origin {type: string, pattern: '^[a-z]+=[^"\x00-\x1f]+$'}, description: other sources for every scope}
+        stable: {type: array, items: *origin, description: the sources that the scope `stable` adds}
 packages: [unattended-upgrades]
+commands:
+  # This comes before the options, because they replace the origins that the system allows.
+  - name: security-source
+    place: before-files
+    interval: 3600
+    environment: {PATTERN: "${(automatic_updates_scope == 'all')?then('o=*', automatic_updates_system.security)}"}
+    check: |
+      set -f
+      policy=$(LC_ALL=C apt-cache policy)
+      printf '%s\n' "$policy" | sed -n 's/^ *release //p' | {
+        IFS=,
+        while read -r source; do
+          for field in $PATTERN; do
+            case ,$source, in *,$field,*) ;; *) continue 2;; esac
+          done
+          exit 0
+        done
+        echo "no package source matches $PATTERN, so no security update would be installed: add the source, or set automatic_updates_system"
+        exit 1
+      }
+    # A new machine may not have downloaded its package lists yet. If that fails, the check says what is missing.
+    run: apt-get -q update || true
 files:
   - name: options
     path: /etc/apt/apt.conf.d/52muster-updates
@@ -79,16 +128,9 @@ files:
       #clear Unattended-Upgrade::Allowed-Origins;
       #clear Unattended-Upgrade::Origins-Pattern;
       Unattended-Upgrade::Origins-Pattern {
-      <#noparse>
-        "origin=Debian,codename=${distro_codename}-security,label=Debian-Security";
-      </#noparse>
-      <#if automatic_updates_scope != 'security'>
-      <#noparse>
-        "origin=Debian,codename=${distro_codename},label=Debian";
-        "origin=Debian,codename=${distro_codename}-updates";
-      </#noparse>
-      </#if>
-      <#list automatic_updates_origins + (automatic_updates_scope == 'all')?then(['origin=*'], []) as pattern>
+      <#assign system = automatic_updates_system>
+      <#list [system.security] + (system.always![]) + (automatic_updates_scope == 'security')?then([], system.stable![])
+        + automatic_updates_origins + (automatic_updates_scope == 'all')?then(['origin=*'], []) as pattern>
         "${pattern}";
       </#list>
       };

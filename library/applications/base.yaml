@@ -15,7 +15,12 @@
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
 # * The test's guest may not set the clock, so the test shows only that chrony runs and queries the configured servers.
 description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronization and packages
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: base_admins
     description: people who may log in
@@ -70,8 +75,11 @@ parameters:
     value: []
     schema: {type: array, items: {type: string, pattern: '^[\w:][\w.:-]*$'}}
   - key: base_time_pools
-    description: pools of NTP servers; Debian's pool if there are no servers
-    value: "${base_time_servers?has_content?then([], ['2.debian.pool.ntp.org'])}"
+    description: pools of NTP servers; the system's usual pool if there are no servers
+    value: >-
+      ${base_time_servers?has_content?then([], [
+        {'debian': '2.debian.pool.ntp.org', 'ubuntu': 'ntp.ubuntu.com', 'rhel': '2.rhel.pool.ntp.org'}[_facts.os]!'2.pool.ntp.org'
+      ])}
     schema: {type: array, items: {type: string, pattern: '^\w[\w.-]*$'}}
   - key: base_time_clients
     description: networks that may ask this machine for the time
@@ -89,6 +97,23 @@ parameters:
     description: 'parameters of the kernel, such as `{vm.swappiness: 10}`'
     value: {}
     schema: {type: object, additionalProperties: {type: [string, integer]}}
+  - key: base_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: >-
+      ${{
+        'debian': {'chrony_service': 'chrony', 'chrony_file': '/etc/chrony/chrony.conf', 'chrony_directory': '/etc/chrony',
+                   'chrony_drift': '/var/lib/chrony/chrony.drift'},
+        'redhat': {'chrony_service': 'chronyd', 'chrony_file': '/etc/chrony.conf', 'chrony_drift': '/var/lib/chrony/drift'}
+      }[_facts.osFamily]!{}}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [chrony_service, chrony_file, chrony_drift]
+      properties:
+        chrony_service: {type: string, pattern: '^[\w-]+$', description: the name of chrony's service}
+        chrony_file: {type: string, pattern: '^/[\w./-]+$', description: chrony's configuration file}
+        chrony_directory: {type: string, pattern: '^/[\w./-]+$', description: 'the directory with `conf.d` and `sources.d`, if there is one'}
+        chrony_drift: {type: string, pattern: '^/[\w./-]+$', description: the file in which chrony stores the clock's error}
 groups:
   - {name: "${item}", each: "${base_groups}"}
 users:
@@ -110,11 +135,14 @@ packages:
 files:
   - name: chrony
     when: "${base_time_sync}"
-    path: /etc/chrony/chrony.conf
+    path: "${base_system.chrony_file}"
     validate: [chronyd, -p, -f, "%s"]
     content: |
       # Managed by Muster.
-      confdir /etc/chrony/conf.d
+      <#if base_system.chrony_directory??>
+      confdir ${base_system.chrony_directory}/conf.d
+      sourcedir ${base_system.chrony_directory}/sources.d
+      </#if>
       <#list base_time_servers as server>
       server ${server} iburst
       </#list>
@@ -124,16 +152,15 @@ files:
       <#if !base_time_servers?has_content>
       sourcedir /run/chrony-dhcp
       </#if>
-      sourcedir /etc/chrony/sources.d
       <#list base_time_clients as network>
       allow ${network}
       </#list>
-      driftfile /var/lib/chrony/chrony.drift
+      driftfile ${base_system.chrony_drift}
       ntsdumpdir /var/lib/chrony
       makestep 1 3
       rtcsync
 services:
-  - {name: chrony, when: "${base_time_sync}"}
+  - {name: "${base_system.chrony_service}", when: "${base_time_sync}"}
 sshkeys:
   - name: keys
     each: "${base_admins}"

@@ -6,7 +6,7 @@
 #   docker_options: {dns: [192.0.2.53]}
 # ```
 #
-# This is Debian's build of Docker. Without settings, logs are rotated and containers keep running while the daemon restarts.
+# This is the distribution's build of Docker. Without settings, logs are rotated and containers keep running while the daemon restarts.
 #
 # * **Published ports pass the [firewall](firewall.md).** With `docker_publish_address: 127.0.0.1`, a container on the default network is
 #   reachable from outside only if you publish it on another address.
@@ -15,10 +15,14 @@
 # * Uninstalling keeps images, containers and volumes. Stop the containers first, or they run on.
 # * The test's guest has no control groups to give away, so the test creates images, networks and containers, but starts no container.
 description: The Docker engine, with rotated logs and containers that survive its restarts
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: docker_compose
-    description: also install `docker-compose`
+    description: also install Docker Compose
     value: false
     schema: {type: boolean}
   - key: docker_users
@@ -84,21 +88,37 @@ parameters:
     description: when to delete images older than a week that no container uses, as in systemd.time(7); empty for never
     value: ""
     schema: {type: string}
+  - key: docker_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: >-
+      ${{
+        'debian': {'packages': ['docker.io'] + (_facts.osVersion!'13')?version_at_least('13')?then(['docker-cli'], []),
+                   'compose': 'docker-compose'},
+        'ubuntu': {'packages': ['docker.io'], 'compose': 'docker-compose-v2'}
+      }[_facts.os]!{}}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [packages, compose]
+      properties:
+        packages: {type: array, minItems: 1, items: {type: string}, description: the packages with the daemon and the client}
+        compose: {type: string, description: the package with Docker Compose}
 packages:
   - ca-certificates
   - apparmor # without it, no container starts on a kernel with AppArmor
-  - docker.io
-  - {name: docker-compose, when: "${docker_compose}"}
+  - {name: "${item}", each: "${docker_system.packages}"}
+  - {name: "${docker_system.compose}", when: "${docker_compose}"}
 files:
   - name: daemon
     path: /etc/docker/daemon.json
     place: before-packages
-    # This version has no --validate, but it reads its configuration before it refuses to run without root.
+    # Docker 20 has no --validate, but it reads its configuration before it refuses to run without root.
     validate:
       - sh
       - -ec
       - |
         command -v dockerd >/dev/null || exit 0
+        if dockerd --help | grep -q -e --validate; then exec dockerd --validate --config-file "$1"; fi
         copy=$(mktemp)
         trap 'rm -f "$copy"' EXIT
         cat "$1" > "$copy"

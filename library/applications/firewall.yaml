@@ -10,12 +10,20 @@
 # neighbor discovery pass. Then the first match decides: blocked sources, SSH, `firewall_rules`, and the other parameters.
 #
 # * The rules are one [`firewall` resource](../resources/firewall.md), so other applications can open their own ports.
-#   The tables of Docker and fail2ban stay. Do not enable `nftables.service`: Debian's configuration for it deletes all tables.
+#   The tables of Docker and fail2ban stay.
+# * Another firewall, such as firewalld, ufw or `nftables.service`, would block ports that you open here, so the change fails if one is in
+#   use. RHEL runs firewalld by default. Set `firewall_take_over` to turn the other firewall off. Uninstalling turns it on again.
 # * **Ports that Docker publishes are not closed by this application.** Publish them on one address, or see `docker_publish_address`.
-# * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports of sshd is refused.
+# * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports on which SSH listens is
+#   refused, and so is any change while these ports cannot be determined.
 # * A list of sources may be a setting that selects hosts.
 description: Closes all incoming ports but SSH and those that you list, with nftables
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: firewall_ssh_ports
     description: ports of sshd; by default the setting `ssh_hardening_ports`, or 22. An empty list closes SSH
@@ -74,25 +82,71 @@ parameters:
     description: what happens to other connections that the machine routes; containers and virtual machines need `accept` or rules
     value: accept
     schema: {enum: [accept, drop, reject]}
-packages: [nftables]
+  - key: firewall_take_over
+    description: stop and disable other firewalls, such as firewalld and ufw; their rules are not copied
+    value: false
+    schema: {type: boolean}
+packages:
+  - nftables
+  - {name: iproute2, names: {dnf: iproute}}
+services:
+  - name: "${item}"
+    each: [firewalld, ufw, shorewall, netfilter-persistent, iptables, ip6tables, nftables]
+    when: "${firewall_take_over}"
+    enabled: false
+    risky: {timeout: 60}
 commands:
-  # This command only checks. It stops the change before the rules are loaded.
+  # Both commands only check. They stop the change before the rules are loaded.
   - name: firewall-keeps-ssh
     when: "${firewall_ssh_ports?has_content}"
     environment: {OPEN: "${firewall_ssh_ports?join(' ')}"}
-    check: |
-      command -v sshd >/dev/null && [ -d /run/sshd ] || exit 0
-      ports=$(sshd -T | sed -n 's/^listenaddress .*://p' | sort -u)
+    check: &keeps-ssh |
+      set -f
+      starts() { systemctl -q is-active "$1" 2>/dev/null || systemctl -q is-enabled "$1" 2>/dev/null; }
+      sockets=$(ss -Htlnp)
+      listeners=$(printf '%s\n' "$sockets" | awk '/"(sshd|dropbear)"/ { print $4 }')
+      # With socket activation, systemd listens, and the ports in sshd_config have no effect.
+      for unit in ssh.socket sshd.socket; do
+        if starts $unit; then listeners="$listeners $(systemctl show -p Listen --value $unit | awk '/:[0-9]+ / { print $1 }')"; fi
+      done
+      if [ -z "$listeners" ]; then
+        starts ssh.service || starts sshd.service || exit 0
+        listeners=$({ sshd -G || sshd -T; } 2>/dev/null | sed -n 's/^listenaddress //p')
+      fi
+      if [ -z "$(echo $listeners)" ]; then
+        echo 'cannot tell whether the firewall would close SSH, because sshd is enabled but does not listen: start it or disable it'
+        exit 1
+      fi
+      ports=$(printf '%s\n' $listeners | grep -vE '^(127\.|\[::1\])' | sed 's/.*://' | sort -u)
+      [ -n "$ports" ] || exit 0
       for port in $ports; do
         case " $OPEN " in *" $port "*) exit 0;; esac
       done
-      echo "sshd has the ports" $ports "but the firewall opens $OPEN"
+      echo "the firewall would close SSH, which listens on" $ports "and not on $OPEN: add its port to firewall_ssh_ports"
       exit 1
-    run: |
-      echo 'the firewall would close SSH: add the port of sshd to firewall_ssh_ports' >&2
+    run: *keeps-ssh
+  - name: firewall-is-alone
+    place: after-services
+    interval: 60
+    environment: {ADVICE: "${firewall_take_over?then('turn it off', 'turn it off, or set firewall_take_over to true')}"}
+    check: &alone |
+      found=
+      if [ -d /run/systemd/system ]; then
+        units=$(systemctl show -p Id,ActiveState,UnitFileState firewalld shorewall netfilter-persistent iptables ip6tables nftables)
+        found=$(printf '%s\n' "$units" | awk -v RS= '/=(active|activating|enabled)(\n|$)/' | sed -n 's/^Id=\(.*\)\.service/\1/p')
+      fi
+      # The unit of ufw is active even while ufw is turned off.
+      if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf && LC_ALL=C ufw status 2>/dev/null | grep -qx 'Status: active'; then found="$found ufw"; fi
+      chains=$(nft list chains)
+      [ -n "$found" ] || found=$(printf '%s\n' "$chains" | awk '$1 == "table" { table = $2 " " $3 }
+        /hook input/ && table != "inet muster" && (/policy drop/ || table ~ /firewalld/) { print "the nftables table " table; exit }')
+      [ -n "$found" ] || exit 0
+      echo "another firewall would block the ports that this one opens ($(echo $found)): $ADVICE"
       exit 1
+    run: *alone
 firewall:
   - name: firewall
+    place: after-services # stopping nftables.service deletes all tables
     order: 100
     policy: {input: "${firewall_input_policy}", forward: "${firewall_forward_policy}"}
     # A rule with an empty list is skipped.

@@ -17,7 +17,12 @@
 #
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: haproxy_backends
     description: the servers
@@ -36,7 +41,7 @@ parameters:
           backup: {type: boolean, default: false, description: it is used only while all others are down}
   - key: haproxy_backend_port
     description: port of the backends
-    value: 8080
+    value: 80
     schema: &port {type: integer, minimum: 1, maximum: 65535}
   - key: haproxy_address
     description: address to listen on; `::` is all of IPv4 and IPv6
@@ -114,6 +119,20 @@ parameters:
     description: additional lines at the end, for other sections
     value: []
     schema: *lines
+  - key: haproxy_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: >-
+      ${{
+        'debian': {'socket': '/run/haproxy/admin.sock', 'log': '/dev/log local0'},
+        'redhat': {'socket': '/var/lib/haproxy/stats', 'log': 'stdout format short daemon'}
+      }[_facts.osFamily]!{}}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [socket, log]
+      properties:
+        socket: {type: string, pattern: '^/[\w./-]+$', description: the path of the administration socket}
+        log: {type: string, pattern: '^[\w./: -]+$', description: the arguments of the global `log` directive}
 packages: [haproxy]
 files:
   - name: certificate
@@ -161,12 +180,12 @@ files:
       <#if haproxy_cookie != "" && !http><#stop "haproxy_cookie needs haproxy_mode http"></#if>
       # Managed by Muster.
       global
-          log /dev/log local0
+          log ${haproxy_system.log}
           chroot /var/lib/haproxy
           user haproxy
           group haproxy
           maxconn ${haproxy_connections}
-          stats socket /run/haproxy/admin.sock mode 660 level admin
+          stats socket ${haproxy_system.socket} mode 660 level admin
           ssl-default-bind-options ssl-min-ver TLSv1.2 no-tls-tickets
           ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
       <@lines haproxy_extra_global/>

@@ -14,7 +14,11 @@
 # * An account has exactly the listed privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
 # * A changed option restarts the server. If it does not start, the old options [return](../applications.md#risky-changes).
 description: A MariaDB server with databases, accounts and their privileges
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: mariadb_bind_address
     description: addresses to listen on, separated by commas; `*` for all

@@ -21,7 +21,12 @@
 #
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Serves static sites, redirects and reverse proxies, with TLS
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: nginx_sites
     description: the sites
@@ -104,9 +109,9 @@ parameters:
     value: ""
     schema: {type: string, secret: true}
   - key: nginx_modules
-    description: packages with modules, such as `libnginx-mod-stream`
+    description: packages with modules, such as `libnginx-mod-stream`, or `nginx-mod-stream` on RHEL
     value: []
-    schema: {type: array, items: {type: string, pattern: '^libnginx-mod-[a-z0-9-]+$'}}
+    schema: {type: array, items: {type: string, pattern: '^(lib)?nginx-mod-[a-z0-9-]+$'}}
   - key: nginx_extra_http
     description: additional lines for the `http` block
     value: []
@@ -115,6 +120,22 @@ parameters:
     description: additional lines outside of all blocks
     value: []
     schema: {type: array, items: {type: string}}
+  - key: nginx_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: >-
+      ${{
+        'debian': {'user': 'www-data', 'modules': '/etc/nginx/modules-enabled',
+                   'http2_directive': _facts.os == 'debian' && _facts.osVersion?version_at_least('13')},
+        'redhat': {'user': 'nginx', 'modules': '/usr/share/nginx/modules', 'http2_directive': false}
+      }[_facts.osFamily]!{}}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [user, modules, http2_directive]
+      properties:
+        user: {type: string, pattern: '^[\w-]+$', description: the user of the worker processes}
+        modules: {type: string, pattern: '^/[\w./-]+$', description: the directory whose `*.conf` files load modules}
+        http2_directive: {type: boolean, description: 'whether nginx is version 1.25.1 or later, which has `http2 on`'}
 packages:
   - nginx
   - {name: "${item}", each: "${nginx_modules}"}
@@ -179,12 +200,12 @@ files:
       </#if>
       </#macro>
       # Managed by Muster.
-      user www-data;
+      user ${nginx_system.user};
       pid /run/nginx.pid;
       error_log /var/log/nginx/error.log;
       worker_processes ${nginx_workers};
       worker_rlimit_nofile ${nginx_connections * 2};
-      include /etc/nginx/modules-enabled/*.conf;
+      include ${nginx_system.modules}/*.conf;
       <@lines nginx_extra ""/>
 
       events {
@@ -197,6 +218,7 @@ files:
           access_log /var/log/nginx/access.log;
           server_tokens off;
           server_names_hash_bucket_size 128;
+          types_hash_max_size 4096;
           sendfile on;
           tcp_nopush on;
           client_max_body_size ${nginx_max_body};
@@ -243,7 +265,10 @@ files:
       <@listen site site.port!80 ""/>
       </#if>
       <#if tls>
-      <@listen site secure " ssl http2"/>
+      <@listen site secure nginx_system.http2_directive?then(" ssl", " ssl http2")/>
+      <#if nginx_system.http2_directive>
+              http2 on;
+      </#if>
               ssl_certificate ${site.certificate_file!"/etc/nginx/certificate.pem"};
               ssl_certificate_key ${site.key_file!"/etc/nginx/certificate.pem"};
       <#if site.hsts??>

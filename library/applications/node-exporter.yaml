@@ -8,7 +8,11 @@
 # Without settings, anyone who can reach port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
 # A change restarts the exporter.
 description: Serves the metrics of the machine to Prometheus
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: node_exporter_address
     description: address to listen on; empty for all
@@ -49,6 +53,15 @@ parameters:
     description: users who may read the metrics, with the bcrypt hashes of their passwords; if it is empty, anyone can read them
     value: {}
     schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
+  - key: node_exporter_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: "${{'ubuntu 22.04': {'web_flag': 'web.config'}}[_facts.os + ' ' + _facts.osVersion!'']!{'web_flag': 'web.config.file'}}"
+    schema:
+      type: object
+      additionalProperties: false
+      required: [web_flag]
+      properties:
+        web_flag: {enum: [web.config.file, web.config], description: 'the flag that names the web configuration, which version 1.5 renamed'}
 packages: [prometheus-node-exporter]
 directories:
   - {name: textfiles, path: "${node_exporter_textfile_directory}"}
@@ -78,7 +91,7 @@ files:
     validate: [sh, -c, 'exec prometheus-node-exporter "@$1" --version', sh, "%s"]
     content: |
       --web.listen-address=${node_exporter_address?contains(':')?then('[' + node_exporter_address + ']', node_exporter_address)}:${node_exporter_port}
-      --web.config.file=/etc/prometheus/node-exporter.yml
+      --${node_exporter_system.web_flag}=/etc/prometheus/node-exporter.yml
       --collector.textfile.directory=${node_exporter_textfile_directory}
       <#list node_exporter_collectors as name>
       --collector.${name}

@@ -18,12 +18,19 @@
 # * Another `postgresql_version` creates a new, empty cluster, and removes the old server but not its data. Upgrade with
 #   `pg_upgradecluster` first.
 description: A PostgreSQL server with users, databases and rules of access
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: postgresql_version
     description: major version; by default, the distribution's version
-    value: "${_facts.osVersion?switch('12', 15, '13', 17)}"
-    schema: {type: integer, minimum: 15}
+    value: >-
+      <#assign known = {'debian 12': 15, 'debian 13': 17, 'ubuntu 22.04': 14, 'ubuntu 24.04': 16}
+      system = _facts.os + ' ' + _facts.osVersion!''><#if !known[system]??><#stop
+      'set postgresql_version to the major version of PostgreSQL that this system provides'></#if>${known[system]}
+    schema: {anyOf: [{type: integer, minimum: 14}, {type: string, pattern: '^(1[4-9]|[2-9]\d)$'}]}
   - key: postgresql_addresses
     description: addresses to listen on besides `localhost`; `*` is all
     value: []
@@ -204,7 +211,7 @@ commands:
       export PGOPTIONS='-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1
         -c log_transaction_sample_rate=0 -c pg_stat_statements.track_utility=off'
       psql -Xq1 -f - -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" <<'END'
-      \getenv password PASSWORD
+      \set password `printf '%s\n' "$PASSWORD"`
       select format('create role %I', :'name') where not exists (select from pg_roles where rolname = :'name') \gexec
       select format('alter role %I %s%s', :'name', case when a <> all(string_to_array(:'attributes', ' ')) then 'no' end, a)
         from unnest('{superuser,createdb,createrole,replication,bypassrls,login}'::text[]) a \gexec

@@ -15,7 +15,11 @@
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
 description: A Redis server with a password, as a store, a cache or a replica
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
 parameters:
   - key: redis_bind
     description: addresses to listen on; `*` for all of IPv4. One that begins with `-` may be missing
@@ -76,6 +80,15 @@ parameters:
       type: object
       propertyNames: {pattern: '^[a-z][a-z0-9-]*$', not: {enum: [appendonly, save, requirepass, unixsocket]}}
       additionalProperties: {type: [string, integer, boolean, array], pattern: '^[^\x00-\x1f]+$', items: {type: string, pattern: '^[^\x00-\x1f]+$'}}
+  - key: redis_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: "${{'ubuntu 22.04': {'syntax': 6}}[_facts.os + ' ' + _facts.osVersion!'']!{'syntax': 7}}"
+    schema:
+      type: object
+      additionalProperties: false
+      required: [syntax]
+      properties:
+        syntax: {enum: [6, 7], description: 'the syntax of the configuration: 6 for Redis 6.0, and 7 for later versions'}
 packages: [redis-server]
 files:
   - name: prepare
@@ -86,6 +99,7 @@ files:
       # Managed by Muster. Checks the new configuration $1 of Redis, and prepares the running server for it.
 
       # Redis cannot test a configuration, but stops at the first wrong line. That must be the one which is added here.
+      # Redis 8 takes an unknown directive for a module's, and refuses it only at its start. The change is then undone.
       said=$({ cat "$1"; echo end-of-file; } | setpriv --reuid redis --regid redis --clear-groups redis-server - 2>&1) || true
       case $said in *">>> 'end-of-file'"*) ;; *) echo "$said"; exit 1;; esac
 
@@ -97,13 +111,14 @@ files:
       export REDISCLI_AUTH="$(value requirepass $old)"
       [ -n "$REDISCLI_AUTH" ] || unset REDISCLI_AUTH
       socket=$(value unixsocket $old)
-      ask() { if [ -n "$socket" ]; then redis-cli -e -s "$socket" "$@"; else redis-cli -e -p "$(value port $old)" "$@"; fi; }
+      ask() { if [ -n "$socket" ]; then redis-cli -s "$socket" "$@"; else redis-cli -p "$(value port $old)" "$@"; fi; }
+      change() { reply=$(ask config set "$@"); [ "$reply" = OK ] || { echo "Redis refuses to change $1: $reply"; exit 1; }; }
       systemctl start redis-server
       if [ "$(value appendonly "$1")" = no ]; then
-        ask config set save "$(value save "$1")" # with save points, the server writes a snapshot when it stops
+        change save "$(value save "$1")" # with save points, the server writes a snapshot when it stops
         exit
       fi
-      ask config set appendonly yes
+      change appendonly yes
       while ask info persistence | grep -qE '^aof_rewrite_(in_progress|scheduled):1'; do sleep 0.2; done
       ask info persistence | grep -q '^aof_last_bgrewrite_status:ok' || { echo "Redis could not rewrite its append-only file"; exit 1; }
   - name: config
@@ -115,7 +130,9 @@ files:
     risky: {timeout: 900}
     content: |
       # Managed by Muster.
-      bind ${redis_bind?join(' ')}
+      <#-- Redis 6.0 skips any address that is missing, and has no permissions for channels. -->
+      <#assign old = redis_system.syntax == 6>
+      bind ${redis_bind?map(address -> old?then(address?remove_beginning('-'), address))?join(' ')}
       port ${redis_port}
       protected-mode yes
       unixsocket /run/redis/redis-server.sock
@@ -128,11 +145,15 @@ files:
       masterauth "${redis_password?j_string}"
       </#if>
       <#if redis_denied_commands?has_content>
-      user default on ${(redis_password == '')?then('nopass', '">' + redis_password?j_string + '"')} ~* &* +@all -${redis_denied_commands?join(' -')}
+      user default on ${(redis_password == '')?then('nopass', '">' + redis_password?j_string + '"')} ~*${old?then('', ' &*')} +@all -${redis_denied_commands?join(' -')}
       </#if>
       maxmemory ${redis_maxmemory}
       maxmemory-policy ${redis_maxmemory_policy}
-      save ${redis_save?join(' ', '""')}
+      <#list redis_save as point>
+      save ${point}
+      <#else>
+      save ""
+      </#list>
       appendonly ${redis_appendonly?then('yes', 'no')}
       appendfsync ${redis_appendfsync}
       databases ${redis_databases}

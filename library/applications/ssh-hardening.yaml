@@ -7,7 +7,9 @@
 # ```
 #
 # Without settings, only keys log in. Install [base](base.md) first, so that there are some. The options go into
-# `/etc/ssh/sshd_config.d/00-muster.conf`; the rest of the configuration stays. sshd is reloaded, so sessions go on.
+# `/etc/ssh/sshd_config.d/00-muster.conf`; the rest of the configuration stays. Open sessions continue.
+#
+# Where systemd listens for sshd, as on Ubuntu 24.04, `ssh.socket` stays in use. If you set ports or addresses, they replace the socket's own.
 #
 # A change is [undone](../applications.md#risky-changes) in these cases:
 #
@@ -19,7 +21,12 @@
 # To move the port behind a [firewall](firewall.md), set `ssh_hardening_ports` to the old and the new port first, and then to the new one.
 # Uninstalling removes the server only if this application had installed it.
 description: An OpenSSH server that accepts only keys, and refuses changes that would lock everyone out
-compatibility: [{type: debian, version: "12"}]
+compatibility:
+  - {type: debian, version: "12"}
+  - {type: debian, version: "13"}
+  - {type: ubuntu, version: "22.04"}
+  - {type: ubuntu, version: "24.04"}
+  - {type: rhel, version: "9"}
 parameters:
   - key: ssh_hardening_ports
     description: ports, besides those that `sshd_config` states; 22 if there are none
@@ -120,29 +127,91 @@ parameters:
     description: refuse a configuration with which no local account can log in; turn it off if yours are in a directory service
     value: true
     schema: {type: boolean}
-packages: [openssh-server]
+  - key: ssh_hardening_system
+    description: values that differ between systems; set it if yours differs from the default
+    value: >-
+      ${{
+        'debian': {'service': 'ssh', 'client': 'openssh-client', 'directory': '/run/sshd'},
+        'redhat': {'service': 'sshd', 'client': 'openssh-clients', 'directory': '/usr/share/empty.sshd'}
+      }[_facts.osFamily]!{}}
+    schema:
+      type: object
+      additionalProperties: false
+      required: [service, client, directory]
+      properties:
+        service: {type: string, pattern: '^[\w-]+$', description: the name of sshd's service}
+        client: {type: string, description: the package with `ssh-keyscan`}
+        directory: {type: string, pattern: '^/[\w./-]+$', description: the empty directory that sshd needs for privilege separation}
+packages: ["${ssh_hardening_system.client}", openssh-server]
 files:
   - name: banner
     when: "${ssh_hardening_banner != ''}"
     path: /etc/ssh/banner
-    notify: &check-and-reload [run ssh-options-count, run ssh-login-remains, reload ssh]
+    notify: &check-and-reload [run ssh-options-count, run ssh-login-remains, run ssh-reload]
     content: |
       ${ssh_hardening_banner?remove_ending('\n')}
   - name: options
     path: /etc/ssh/sshd_config.d/00-muster.conf
     notify: *check-and-reload
-    # sshd needs this directory even for a test, and it is missing while the service is stopped.
-    validate: [sh, -ec, 'mkdir -p /run/sshd; exec sshd -t -f "$1"', sh, "%s"]
+    # Even a test needs the directory, which may be missing while the service is stopped, and host keys, which RHEL creates at the first start.
+    validate:
+      - sh
+      - -ec
+      - |
+        ls /etc/ssh/ssh_host_*_key >/dev/null 2>&1 || systemctl start "$2"
+        mkdir -p "$3"
+        exec sshd -t -f "$1"
+      - sh
+      - "%s"
+      - "${ssh_hardening_system.service}"
+      - "${ssh_hardening_system.directory}"
     risky:
       timeout: 30
       check:
+        - /usr/bin/env
+        - "UNIT=${ssh_hardening_system.service}"
         - sh
         - -ec
         - |
-          systemctl is-active ssh
-          for listener in $(sshd -T | awk '$1 == "listenaddress" && $2 !~ /^\[::\]/ { print $2 }'); do
-            ssh-keyscan -T 3 -p "$(echo "$listener" | sed 's/.*://')" "$(echo "$listener" | sed 's/:[0-9]*$//' | tr -d '[]')" | grep -q .
+          set -f
+          if systemctl -q is-active "$UNIT.socket"; then
+            listeners=$(systemctl show -p Listen --value "$UNIT.socket" | awk '/:[0-9]+ / { print $1 }')
+          else
+            systemctl is-active "$UNIT"
+            listeners=$(sshd -T | awk '$1 == "listenaddress" { print $2 }')
+          fi
+          [ -n "$listeners" ]
+          for listener in $listeners; do
+            addresses=$(echo "$listener" | sed 's/:[0-9]*$//; s/^\[::\]$/127.0.0.1 ::1/' | tr -d '[]')
+            ssh-keyscan -T 3 -t ed25519 -p "$(echo "$listener" | sed 's/.*://')" $addresses 2>&1 | grep -q SSH-
           done
+      undo:
+        - /usr/bin/env
+        - "UNIT=${ssh_hardening_system.service}"
+        - "DIRECTORY=${ssh_hardening_system.directory}"
+        - sh
+        - -ec
+        # If systemd owns the ports, sshd would exit at a reload because it cannot open them. The socket is restarted instead.
+        - &reload |
+          ports=/etc/systemd/system/$UNIT.socket.d/zz-muster.conf
+          rm -f $ports
+          command -v sshd >/dev/null || exit 0 # uninstalled
+          systemctl reset-failed $UNIT $UNIT.socket 2>/dev/null || true
+          if systemctl -q is-active $UNIT.socket || systemctl -q is-enabled $UNIT.socket 2>/dev/null; then
+            if grep -qsiE '^(Port|ListenAddress) ' /etc/ssh/sshd_config.d/00-muster.conf; then
+              mkdir -p $DIRECTORY $(dirname $ports)
+              config=$(sshd -T)
+              printf '%s\n' '# Managed by Muster.' '[Socket]' FreeBind=yes BindIPv6Only=ipv6-only ListenStream= \
+                "$(echo "$config" | sed -n 's/^listenaddress /ListenStream=/p')" >$ports
+            fi
+            systemctl daemon-reload
+            systemctl stop $UNIT.socket $UNIT
+            systemctl start $UNIT.socket
+          elif systemctl -q is-enabled $UNIT; then
+            systemctl reload-or-restart $UNIT
+          else
+            systemctl try-reload-or-restart $UNIT
+          fi
     content: |
       # Managed by Muster. The first value of a keyword counts.
       <#macro option keyword value><#if value?is_boolean>${keyword} ${value?then('yes', 'no')}
@@ -180,16 +249,20 @@ files:
       Match ${match.criteria}
       <#list match.options as keyword, value><@option keyword value/></#list>
       </#list>
-services: [ssh]
+# Where a socket starts sshd, the service stays disabled. Enabling it adds an alias, and systemd can then lose track of the running sshd.
+services: [{name: "${ssh_hardening_system.service}", running: true, enabled: null}]
 commands:
-  # Both commands only check. The files notify them before the reload, so a refused configuration is never in force.
+  # The first two commands only check. The files notify them before the reload, so a refused configuration is never in force.
   - name: ssh-options-count
     place: after-services
+    environment: &system {UNIT: "${ssh_hardening_system.service}", DIRECTORY: "${ssh_hardening_system.directory}"}
     check: &count |
       file=/etc/ssh/sshd_config.d/00-muster.conf
-      [ -e $file ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
+      [ -e $file ] || exit 0 # uninstalled
+      mkdir -p "$DIRECTORY"
       effective=$(sshd -T)
-      ignored=$(sshd -T -f $file | grep -iE "^($(awk '/^Match / { exit } /^[A-Za-z]/ { print $1 }' $file | paste -sd'|')) " |
+      own=$(sshd -T -f $file)
+      ignored=$(printf '%s\n' "$own" | grep -iE "^($(awk '/^Match / { exit } /^[A-Za-z]/ { print $1 }' $file | paste -sd'|')) " |
         grep -v '^listenaddress ' | grep -vxF "$effective") || exit 0
       echo "sshd ignores options: $ignored"
       echo 'begin /etc/ssh/sshd_config with the line: Include /etc/ssh/sshd_config.d/*.conf'
@@ -198,8 +271,10 @@ commands:
   - name: ssh-login-remains
     when: "${ssh_hardening_require_login}"
     place: after-services
+    environment: *system
     check: &remains |
-      [ -e /etc/ssh/sshd_config.d/00-muster.conf ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
+      [ -e /etc/ssh/sshd_config.d/00-muster.conf ] || exit 0 # uninstalled
+      mkdir -p "$DIRECTORY"
       set -f
       value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
       # listed KEYWORD NAME...: a pattern of the keyword matches a name.
@@ -240,3 +315,19 @@ commands:
       echo "nobody could log in with SSH (tried:$locked): add a key for a user who is allowed, or set ssh_hardening_require_login to false"
       exit 1
     run: *remains
+  - name: ssh-starts-at-boot
+    place: after-services
+    environment: *system
+    check: systemctl -q is-enabled "$UNIT.socket" 2>/dev/null || systemctl is-enabled "$UNIT"
+    run: systemctl enable "$UNIT"
+  - name: ssh-reload
+    place: after-services
+    environment: *system
+    check: |
+      systemctl -q is-enabled "$UNIT.socket" 2>/dev/null || exit 0
+      grep -qsiE '^(Port|ListenAddress) ' /etc/ssh/sshd_config.d/00-muster.conf || exit 0
+      mkdir -p "$DIRECTORY"
+      wanted=$(sshd -T | sed -n 's/^listenaddress //p' | sort)
+      found=$(sed -n 's/^ListenStream=\(.\)/\1/p' "/etc/systemd/system/$UNIT.socket.d/zz-muster.conf" | sort)
+      [ "$found" = "$wanted" ] || { echo "$UNIT.socket is not configured to listen on" $wanted; exit 1; }
+    run: *reload

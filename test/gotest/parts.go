@@ -34,7 +34,7 @@ func ciParts() []part {
 			tests: []selector{
 				lab("./test/demoprovision", "TestEmptyBIOSMachineIsInstalledOnce*"),       // PXE
 				lab("./test/deploy", "TestComposeWithRabbitMQ"),                           // Compose
-				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs"),                       // a guest
+				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs", "TestReadmeSite*"),    // guests
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
@@ -67,7 +67,7 @@ func fullParts() []part {
 			summary: "each application of the library, a rolling upgrade, and a host with 10,000 resources",
 			setup:   []string{setupLab},
 			tests: []selector{
-				lab("./test/machine", "TestLibraryApplication*", "TestRollingUpgrade*", "TestStagedExample*",
+				lab("./test/machine", "TestLibrary*", "TestRollingUpgrade*", "TestStagedExample*",
 					"TestThousandsOfResources*"),
 			},
 		},

@@ -81,6 +81,10 @@ func Boot(t testing.TB, o Options) *Guest {
 	return g
 }
 
+// ThisMachine returns the machine that runs the test as a Guest, for tests that may ruin it. Only the methods that run
+// commands and copy files work.
+func ThisMachine() *Guest { return &Guest{Root: "/", pid: 1} }
+
 // uniqueName returns a name for a container, its control group and its network namespace that is unique on this
 // host.
 func uniqueName(prefix string) string {

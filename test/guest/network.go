@@ -144,8 +144,13 @@ func blockInbound(namespace string) error {
 	return nil
 }
 
-// Command returns a command that runs on the host's file system, in the network's namespace.
+// Command returns a command that runs on the host's file system, in the network's namespace. A nil Network
+// stands for the host's own.
 func (n *Network) Command(argv ...string) *exec.Cmd {
+	if n == nil {
+		return exec.Command(argv[0], argv[1:]...)
+	}
+
 	return exec.Command("ip", append([]string{"netns", "exec", n.Name}, argv...)...)
 }
 
@@ -177,6 +182,7 @@ func InNamespace[T any](path string, do func() (T, error)) (value T, err error) 
 		runtime.UnlockOSThread()
 		return value, err
 	}
+
 	defer original.Close()
 
 	target, err := os.Open(path)

@@ -8,28 +8,37 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/library"
 	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // trial is a file of testdata/library: what an application of the library must do on a guest. Its scripts run there
-// with sh -e, and those that check something are repeated until they succeed.
+// with sh -e and can use the functions in prelude.sh. Those that check something are repeated until they succeed.
 type trial struct {
-	OptIn       bool      `yaml:"optIn"` // the test runs only with MUSTER_LONG
-	Packages    []string  // of Debian, which the guest can install
-	Conflicting []string  // further packages, which cannot be installed together with those
-	Prepare     string    // runs before the installation
-	Settings    yaml.Node // of the host, before the installation
-	Answers     string    // checks the installed application
+	OptIn       bool           `yaml:"optIn"`    // the test runs only with MUSTER_LONG
+	StandIns    []guest.System `yaml:"standIns"` // on which it runs in addition to Debian 12 and 13
+	Packages    []string       // of Debian, which the guest can install
+	Debian13    []string       // additional packages for Debian 13
+	Conflicting []string       // further packages, which cannot be installed together with those
+	Prepare     string         // runs before the installation
+	Settings    yaml.Node      // of the host, before the installation
+	Answers     string         // checks the installed application
 	Steps       []trialStep
 	Uninstalled string // checks what is left
+	Cleanup     string // removes what would disturb the next trial on the same machine
 }
 
 // trialStep changes the machine or settings. $SSHKEY in a setting stands for the guest's /root/key.pub.
@@ -46,40 +55,160 @@ type trialStep struct {
 // Each application is installed, answers, stays as it is in a second run, takes its steps, and is uninstalled.
 func TestLibraryApplicationOnAGuest(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob("../../library/applications/*.yaml")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("the library has no applications: %v", err)
+	for _, name := range library.Names() {
+		c := readTrial(t, name)
+		for _, system := range append([]guest.System{guest.HostRelease, guest.Debian13}, c.StandIns...) {
+			t.Run(name+"/"+cmp.Or(string(system), "debian12"), func(t *testing.T) {
+				if c.OptIn {
+					testenv.RequireLong(t)
+				}
+
+				r := startOn(t, system)
+				r.offerFor(c)
+				r.try(name, c)
+			})
+		}
+	}
+}
+
+// scripts/try-library runs this test. It takes the packages from the machine's own sources.
+func TestLibraryApplicationOnThisMachine(t *testing.T) {
+	if os.Getenv("MUSTER_THROWAWAY") != "yes" {
+		t.Skip("opt-in: run scripts/try-library on a machine that you will throw away")
 	}
 
-	for _, file := range files {
-		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
+	release := osrelease.Read("")
+	family := systems.Family(release.IDs()...)
+	for _, name := range library.Names() {
 		t.Run(name, func(t *testing.T) {
-			c := readTrial(t, name)
-			if c.OptIn {
-				testenv.RequireLong(t)
+			app, _ := library.Get(name) // the name is from the library
+			doc, err := app.Document()
+			if err != nil {
+				t.Fatal(err)
 			}
 
-			r := start(t)
-			r.offerSets(c.Packages, c.Conflicting)
-			r.sh(c.Prepare)
-			text, err := os.ReadFile(file)
-			r.must(err)
-			r.muster("app", "create", "-f", r.local(name+".yaml", string(text)))
-			r.setAll(c.Settings, "")
-			r.muster("app", "install", name, host)
-			r.passes(c.Answers)
-			r.changesNothing()
-			check := c.Answers
-			for _, s := range c.Steps {
-				check = cmp.Or(s.Check, check)
-				r.take(s)
-				r.passes(check)
+			// Other members and versions of a family are worth a try.
+			isOfFamily := func(c model.Compatibility) bool { return systems.Family(c.Type) == family }
+			if !slices.ContainsFunc(doc.Compatibility, isOfFamily) {
+				t.Skipf("%s is not made for the family %s", name, family)
 			}
 
-			r.changesNothing()
-			r.muster("app", "uninstall", name, host)
-			r.passes(c.Uninstalled)
+			r := startHere(t)
+			r.muster("setting", "set", model.AcceptedSystemsKey, release["ID"], "--host", host)
+			r.try(name, readTrial(t, name))
 		})
+	}
+}
+
+// startHere returns a rig whose guest is the machine that runs the test.
+func startHere(t *testing.T) *rig {
+	t.Helper()
+	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), guest: guest.ThisMachine()}
+	var err error
+	r.site, err = site.Start(t.Context(), site.Config{Bin: r.bin, Dir: t.TempDir(), Nodes: 1})
+	r.must(err)
+	t.Cleanup(func() {
+		_ = r.site.Stop()
+		r.sh("systemctl disable --now muster-agent; rm -rf /var/lib/muster-agent")
+	})
+
+	r.muster("org", "create", r.site.Org)
+	r.muster("env", "create", r.site.Env)
+
+	// The host would otherwise be named after the machine.
+	r.muster("host", "create", host)
+	token, err := r.asAdministrator("muster", "token", "create", "--token-only", "--host", host).Output()
+	r.must(err)
+	r.startAgent(r.local("token", string(token)))
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
+	return r
+}
+
+// The script gets through the trials that leave the most behind, one after the other on one machine.
+func TestLibraryTrialsRunOnAThrowawayMachine(t *testing.T) {
+	t.Parallel()
+	r := &rig{t: t, bin: testenv.Programs(t), guest: guest.Boot(t, guest.Options{System: guest.Ubuntu})}
+	names := []string{"base", "firewall", "haproxy", "ssh-hardening"}
+	var all trial
+	for _, name := range names {
+		c := readTrial(t, name)
+		all.Packages = append(all.Packages, c.Packages...)
+		all.Conflicting = append(all.Conflicting, c.Conflicting...)
+	}
+
+	r.offerFor(all)
+	self, err := os.Executable()
+	r.must(err)
+	r.guest.Put(t, self, "/muster/bin/trials", 0o755)
+	r.guest.Put(t, r.bin+"/muster", "/muster/bin/muster", 0o755)
+	r.guest.Put(t, r.bin+"/muster-agent", "/muster/bin/muster-agent", 0o755)
+	r.guest.Put(t, "../../scripts/try-library", "/muster/scripts/try-library", 0o755)
+	for _, dir := range []string{"library/applications", "test/machine/testdata/library"} {
+		r.must(os.CopyFS(filepath.Join(r.guest.Root, "muster", dir), os.DirFS("../../"+dir)))
+	}
+
+	out := r.sh("/muster/scripts/try-library --yes " + strings.Join(names, " "))
+	for _, name := range names {
+		r.contains(out, "--- PASS: TestLibraryApplicationOnThisMachine/"+name)
+	}
+}
+
+// prelude starts each script of a trial.
+const prelude = ". /root/prelude.sh\n"
+
+// try runs the trial of an application on the rig's host.
+func (r *rig) try(name string, c trial) {
+	r.t.Helper()
+	r.prepare(name, c)
+	r.t.Cleanup(func() { r.sh(c.Cleanup) })
+	r.setAll(c.Settings, "")
+	r.muster("app", "install", name, host)
+	r.passes(prelude + c.Answers)
+	r.changesNothing()
+
+	check := c.Answers
+	for _, s := range c.Steps {
+		check = cmp.Or(s.Check, check)
+		r.take(s)
+		r.passes(prelude + check)
+	}
+
+	r.changesNothing()
+	r.muster("app", "uninstall", name, host)
+	r.passes(prelude + c.Uninstalled)
+}
+
+// prepare runs the preparation of a trial, and creates its application.
+func (r *rig) prepare(name string, c trial) {
+	r.t.Helper()
+	r.guest.Put(r.t, "testdata/library/prelude.sh", "/root/prelude.sh", 0o644)
+	r.sh(prelude + c.Prepare)
+	r.createFromLibrary(name)
+}
+
+// createFromLibrary creates an application from its file, so that an edit can be tried without building the server.
+func (r *rig) createFromLibrary(name string) {
+	r.t.Helper()
+	text, err := os.ReadFile("../../library/applications/" + name + ".yaml")
+	r.must(err)
+	r.muster("app", "create", "-f", r.local(name+".yaml", string(text)))
+}
+
+// offerFor makes the packages of a trial available in the guest.
+func (r *rig) offerFor(c trial) {
+	r.t.Helper()
+	if r.guest.System != guest.HostRelease {
+		c.Packages = slices.Concat(c.Packages, c.Debian13)
+	}
+
+	r.offerSets(c.Packages, c.Conflicting)
+	if r.guest.System != guest.EL {
+		return
+	}
+
+	out, err := exec.Command("testdata/library/el-packages.sh", r.guest.Root).CombinedOutput()
+	if err != nil {
+		r.t.Fatalf("build the packages of the stand-in: %v\n%s", err, out)
 	}
 }
 
@@ -122,6 +251,7 @@ func (r *rig) offer(packages ...string) {
 func (r *rig) offerSets(sets ...[]string) {
 	r.t.Helper()
 	repo := guest.NewRepo(r.t)
+	repo.System = r.guest.System
 	for _, packages := range sets {
 		if len(packages) > 0 {
 			repo.Fetch(r.t, packages...)
@@ -137,9 +267,9 @@ func (r *rig) offerSets(sets ...[]string) {
 
 func (r *rig) take(s trialStep) {
 	r.t.Helper()
-	r.sh(s.Run)
+	r.sh(prelude + s.Run)
 	if s.Drift != "" {
-		r.sh(s.Drift)
+		r.sh(prelude + s.Drift)
 		r.waitMuster([]string{"drift", "show", host}, "drifted")
 		r.muster("drift", "reapply", host)
 		r.waitDrift(0)
@@ -174,7 +304,8 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 		}
 
 		if fails != "" && i+2 == len(settings.Content) {
-			r.contains(r.musterFails(args...), fails)
+			// The command prints only the first and the last line of the error.
+			r.contains(r.musterFails(args...)+r.muster("host", "show", host), fails)
 		} else {
 			r.muster(args...)
 		}

@@ -46,6 +46,8 @@ type rig struct {
 	net   *guest.Network
 	site  *site.Site
 	guest *guest.Guest
+	// system is the operating system of the guests that boot starts.
+	system guest.System
 }
 
 // start returns a rig whose guest is enrolled as host.
@@ -53,11 +55,27 @@ func start(t *testing.T, serverArgs ...string) *rig {
 	t.Helper()
 	r := startNode(t, serverArgs...)
 	r.boot(host)
-	token, err := r.site.EnrollToken(t.Context(), 1)
+	r.enrollHost()
+	return r
+}
+
+// startOn is like start for a guest with another operating system.
+func startOn(t *testing.T, system guest.System) *rig {
+	t.Helper()
+	r := startNode(t)
+	r.system = system
+	r.boot(host)
+	r.enrollHost()
+	return r
+}
+
+// enrollHost starts the agent in the guest, and waits until its host is ready.
+func (r *rig) enrollHost() {
+	r.t.Helper()
+	token, err := r.site.EnrollToken(r.t.Context(), 1)
 	r.must(err)
 	r.startAgent(token)
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
-	return r
 }
 
 // startNode returns a rig without a guest. The test runs in parallel with others.
@@ -102,7 +120,7 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 // boot starts a guest without an agent, and makes it the guest of the rig.
 func (r *rig) boot(hostname string) {
 	r.t.Helper()
-	g := guest.Boot(r.t, guest.Options{Network: r.net, OutboundOnly: true, Hostname: hostname})
+	g := guest.Boot(r.t, guest.Options{Network: r.net, OutboundOnly: true, Hostname: hostname, System: r.system})
 	r.guest = g
 	r.t.Cleanup(func() {
 		if r.t.Failed() {

@@ -72,7 +72,8 @@ func (r *rig) balances(hosts ...string) error {
 			return err
 		}
 
-		seen[strings.TrimPrefix(page, "shop on ")] = true
+		_, name, _ := strings.Cut(page, " on ")
+		seen[name] = true
 	}
 
 	if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, hosts) {

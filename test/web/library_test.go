@@ -11,7 +11,7 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 	p := s.Open("{O}/applications")
 	p.Click("Add application")
 	p.Click("nginx")
-	p.See("nginx_sites", "nginx_workers", "Plan:")
+	p.See("nginx_sites", "nginx_workers", "Plan:", "Tested on Debian 12, Debian 13.")
 	inspect(p, "library")
 	p.Fill("Name", "front")
 	submitDialog(p)
@@ -44,7 +44,7 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 
 	p.Visit("{O}/applications")
 	p.Click("css:.tabs a[href$=library]")
-	p.See("front, nginx")
+	p.See("front, nginx", "Ubuntu 24.04, RHEL 9")
 	p.Axe()
 	p.Screenshots("library-tab")
 	p.Fill("Filter applications", "name:postgresql")

@@ -12,8 +12,7 @@ import { namedFields } from "../parts/named.js";
 import { WriteForm } from "../parts/write.js";
 
 /** Describes an application of the library, with its parameters. */
-function LibraryEntry({ entry: { name, description, definition } }) {
-  const systems = (definition.compatibility ?? []).map(({ type, version }) => `${sentence(type)} ${version ?? ""}`.trim());
+function LibraryEntry({ entry: { name, description, definition, tested, expected } }) {
   const row = (parameter) => html`
     <div>
       <dt><code>${parameter.key}</code><code class="muted truncate">${defaultText(parameter)}</code></dt>
@@ -22,7 +21,8 @@ function LibraryEntry({ entry: { name, description, definition } }) {
   `;
   return html`
     <div class="library-entry">
-      <p>${sentence(description)}${systems.length > 0 && html`<span class="muted"> · ${systems.join(", ")}</span>`}</p>
+      <p>${sentence(description)}</p>
+      <p class="muted">Tested on ${tested.join(", ")}. Expected to work on ${expected.join(", ")}.</p>
       ${definition.parameters?.length > 0 && html`<dl tabindex="0" aria-label="Parameters of ${name}">${definition.parameters.map(row)}</dl>`}
     </div>
   `;

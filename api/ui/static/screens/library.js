@@ -22,7 +22,9 @@ export default function Library({ org }) {
   const columns = [
     textColumn("Name", "name", { class: "name nowrap", width: "18%" }),
     { title: "Description", value: (entry) => sentence(entry.description), class: "muted truncate optional" },
-    { title: "Added as", value: copiesOf, cell: (entry) => copiesOf(entry).map(link), class: "truncate", width: "18%" },
+    { title: "Tested on", value: (entry) => entry.tested.join(", "), class: "muted optional", width: "14%" },
+    { title: "Expected to work on", value: (entry) => entry.expected.join(", "), class: "muted optional", width: "22%" },
+    { title: "Added as", value: copiesOf, cell: (entry) => copiesOf(entry).map(link), class: "truncate", width: "14%" },
     may("edit", org) && buttonColumn(add),
   ];
   return html`

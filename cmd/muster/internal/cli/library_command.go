@@ -25,11 +25,16 @@ func libraryCommand() command {
   muster role create web -l tier=web --app nginx`,
 		sub: []command{
 			{
-				use:     "list",
-				short:   "List the library's applications, and your copies of them",
-				route:   "purchased.list",
-				level:   ofApplications,
-				run:     listLibrary,
+				use:   "list",
+				short: "List the library's applications, and your copies of them",
+				route: "purchased.list",
+				level: ofApplications,
+				run:   listLibrary,
+				long: `List the library's applications, the systems that they support, and your copies of them.
+
+An application's tests run on the systems under TESTED. For the systems under EXPECTED, they have run
+at most on a stand-in, which is Debian with some traits of that system. RHEL includes Rocky and Alma.
+To try an application on another system, list that system in the setting accepted_systems.`,
 				example: "  muster library list",
 			},
 			{
@@ -105,11 +110,31 @@ func listLibrary(s *session) error {
 		rows = append(rows, map[string]string{
 			"name":        app.Name,
 			"copies":      strings.Join(names, ", "),
+			"tested":      joinSystems(app.Tested),
+			"expected":    joinSystems(app.Expected),
 			"description": app.Description,
 		})
 	}
 
-	return printStructs(s, rows, columns("NAME", "name", "COPIES", "copies", "DESCRIPTION", "description"))
+	return printStructs(s, rows, columns("NAME", "name", "TESTED", "tested", "EXPECTED", "expected",
+		"COPIES", "copies", "DESCRIPTION", "description"))
+}
+
+// joinSystems lists systems without repeating a distribution, as in "Ubuntu 22.04, 24.04, RHEL 9".
+func joinSystems(names []string) string {
+	var parts []string
+	previous := ""
+	for _, name := range names {
+		distribution, version, _ := strings.Cut(name, " ")
+		if distribution == previous {
+			name = version
+		}
+
+		parts = append(parts, name)
+		previous = distribution
+	}
+
+	return strings.Join(parts, ", ")
 }
 
 func describeCopy(c spec.Purchased) string {

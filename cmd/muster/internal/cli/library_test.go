@@ -26,7 +26,7 @@ func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh.prints("library add node-exporter --name metrics", 0, "Added application metrics")
 	sh.prints("library upgrade metrics --detach", 0, "already matches")
 	sh.ok("app edit metrics --upload defaults=" + sh.file("defaults", "ARGS=mine\n") + " --detach")
-	sh.prints("library list", 0, "metrics (edited)")
+	sh.prints("library list", 0, "metrics (edited)", "TESTED", "Debian 12, 13", "Ubuntu 22.04, 24.04, RHEL 9")
 	sh.prints("library upgrade metrics --detach", exitConflict, "ARGS=mine", "+", "was edited", "--force")
 	sh.prints("library upgrade metrics --force --dry-run", 0, "ARGS=mine")
 	sh.prints("app show metrics --download defaults", 0, "ARGS=mine")

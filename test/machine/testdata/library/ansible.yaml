@@ -1,4 +1,5 @@
 optIn: true # TestAdaptingApplicationsOnAGuest always runs a module
+standIns: [el]
 packages: [ansible-core]
 settings:
   ansible_interval: 5

@@ -1,18 +1,26 @@
 optIn: true
+standIns: [ubuntu, el]
 packages: [openssh-server, chrony, tree, ed]
 conflicting: [systemd-timesyncd]
 prepare: |
-  apt-get -qy install openssh-server systemd-timesyncd ed
+  remove chrony
+  add openssh-server ed
+  is_rhel || add systemd-timesyncd
   echo "127.0.1.1 $(hostname)" >>/etc/hosts # or sudo waits for DNS
   useradd -m intern
   echo work >/home/intern/notes
-  ssh-keygen -q -t ed25519 -N '' -f /root/other
-  ssh-keygen -q -t ed25519 -N '' -f /root/key
+  new_key other
+  new_key key
+  allow_failed_logins
   printf 'StrictHostKeyChecking no\nBatchMode yes\n' >/etc/ssh/ssh_config.d/test.conf
-  # The guest may not set the clock, so chrony runs with -x.
-  mkdir /etc/systemd/system/chrony.service.d
-  printf '[Unit]\nConditionCapability=\n[Service]\nExecStart=\nExecStart=!/usr/sbin/chronyd -x\n' >/etc/systemd/system/chrony.service.d/test.conf
+  # A guest may not set the clock, so chrony runs with -x.
+  for unit in chrony chronyd; do
+    mkdir -p /etc/systemd/system/$unit.service.d
+    printf '%s\n' '[Unit]' ConditionCapability= ConditionVirtualization= '[Service]' Type=simple ExecStart= 'ExecStart=!/usr/sbin/chronyd -n -x' \
+      >/etc/systemd/system/$unit.service.d/test.conf
+  done
 settings:
+  base_time_sync: false
   base_groups: [admins]
   base_admins:
     - {name: ops, groups: [admins], keys: [$SSHKEY]}
@@ -52,5 +60,6 @@ steps:
 uninstalled: |
   ssh -i /root/key ops@localhost true 2>&1 | grep denied
   id intern
-  test -e /bin/ed -a -e /lib/systemd/systemd-timesyncd -a ! -e /usr/bin/tree -a ! -e /usr/sbin/chronyd
+  is_rhel || test -e /lib/systemd/systemd-timesyncd
+  test -e /bin/ed -a ! -e /usr/bin/tree -a ! -e /usr/sbin/chronyd
   test -z "$(ls /etc/sudoers.d | grep base)"

@@ -1,13 +1,14 @@
 optIn: true
 packages: [docker.io, apparmor, busybox-static]
-prepare: apt-get -qy install busybox-static; useradd -m deploy
+debian13: [docker-cli]
+prepare: add busybox-static; useradd -m deploy
 settings:
   docker_bridge_address: 10.199.0.1/24
 answers: |
   docker info | grep 'Live Restore Enabled: true'
   ip address show docker0 | grep 10.199.0.1/24
 steps:
-  - run: docker volume create data; tar -C / -c usr/bin/busybox | docker import - tiny
+  - run: docker volume create data; tar -C / -c "$(command -v busybox)" | docker import - tiny
     drift: systemctl stop docker.socket docker
   - set: {docker_options: {nonsense: 1}}
     fails: "don't match any configuration option"
@@ -26,4 +27,4 @@ steps:
       systemctl start muster-timer-docker-prune.service
   - set: {docker_users: []}
     check: runuser -u deploy -- docker ps 2>&1 | grep 'permission denied'
-uninstalled: test ! -e /usr/sbin/dockerd -a ! -e /etc/docker/daemon.json -a -d /var/lib/docker/volumes/data
+uninstalled: test ! -e /usr/sbin/dockerd -a ! -e /usr/bin/dockerd -a ! -e /etc/docker/daemon.json -a -d /var/lib/docker/volumes/data

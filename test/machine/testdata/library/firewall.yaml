@@ -1,7 +1,9 @@
+standIns: [ubuntu, el]
 packages: [openssh-server, netcat-openbsd, iputils-ping]
 # The namespace "outside" is another machine, with two addresses. The table "foreign" stands for that of Docker.
 prepare: |
-  apt-get -qy install openssh-server netcat-openbsd iputils-ping
+  if is_rhel; then add openssh-server nftables iproute nmap-ncat iputils; else add openssh-server nftables netcat-openbsd iputils-ping; fi
+  systemctl disable --now firewalld 2>/dev/null || true
   nft flush ruleset
   nft add table ip foreign
   ip netns add outside
@@ -11,11 +13,11 @@ prepare: |
   ip -n outside address add 192.0.2.2/24 dev lan
   ip -n outside address add 192.0.2.3/24 dev lan
   ip -n outside link set lan up
-  for port in 80 5432; do systemd-run nc -dlk $port; done
-  systemd-run ip netns exec outside nc -dlk 443
+  for port in 80 5432; do systemd-run --unit listener$port nc -lk $port; done
+  systemd-run --unit listener443 ip netns exec outside nc -lk 443
   echo 'ip netns exec outside nc -z -w 1 -s 192.0.2.$1 192.0.2.1 $2' >/usr/local/bin/open
   echo 'nc -z 127.0.0.1 $2 && ! open $1 $2' >/usr/local/bin/closed
-  chmod +x /usr/local/bin/*
+  chmod +x /usr/local/bin/open /usr/local/bin/closed
 answers: |
   open 2 22; closed 2 80
   ip netns exec outside ping -c 1 192.0.2.1
@@ -27,8 +29,14 @@ steps:
     fails: the firewall would close SSH
   - set: {firewall_ssh_ports: [22], firewall_tcp_ports: [80, 8000-8100], firewall_rules: [{ports: [5432], sources: [192.0.2.3]}]}
     check: open 2 80; open 3 5432; closed 2 5432
+  - run: nft 'add chain ip foreign closed { type filter hook input priority 0; policy drop; }; add rule ip foreign closed accept'
+    set: {firewall_take_over: true}
+    fails: another firewall would block the ports that this one opens (the nftables table ip foreign)
+  - run: nft delete chain ip foreign closed
+    set: {firewall_take_over: false}
   - set: {firewall_ssh_sources: [{name: jump, address: 192.0.2.3}], firewall_ping: false}
     check: open 3 22; closed 2 22; ip netns exec outside sh -c '! ping -c 1 -W 1 192.0.2.1'
   - set: {firewall_trusted_sources: [192.0.2.2], firewall_blocked_sources: [192.0.2.3]}
     check: open 2 5432; closed 3 22
 uninstalled: open 3 5432; nft list table ip foreign; test -z "$(nft list tables | grep muster)"
+cleanup: systemctl stop listener80 listener443 listener5432; ip netns delete outside

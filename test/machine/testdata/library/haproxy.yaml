@@ -1,5 +1,6 @@
+standIns: [el]
 packages: [haproxy, curl]
-prepare: apt-get -qy install curl
+prepare: add curl
 answers: curl -s localhost | grep 503 && curl -fsS localhost:8404/metrics | grep haproxy_process_uptime
 steps:
   - drift: systemctl stop haproxy
@@ -8,6 +9,7 @@ steps:
     fails: unknown keyword 'nonsense'
   - set:
       haproxy_extra_global: []
+      haproxy_backend_port: 8080
       haproxy_extra: [frontend web, " bind :::8080", " http-request return status 200 content-type text/plain string hello"]
       haproxy_backends: [{name: web 1, environment: Prod, address: "::1"}, {name: down, address: 127.0.0.1, port: 1}]
     check: |

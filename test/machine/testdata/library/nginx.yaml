@@ -1,5 +1,6 @@
+standIns: [el]
 packages: [nginx, curl]
-prepare: apt-get -qy install curl
+prepare: add curl
 answers: curl -fsS localhost | grep -x 'default on web1'
 steps:
   - run: cp /run/nginx.pid /root/pid

@@ -1,5 +1,5 @@
 packages: [prometheus-node-exporter, curl]
-prepare: apt-get -qy install curl
+prepare: add curl
 answers: curl -fsS localhost:9100/metrics | grep '^node_load1 '
 steps:
   - drift: systemctl stop prometheus-node-exporter

@@ -1,10 +1,10 @@
-packages: [postgresql-15]
-answers: su - postgres -c 'psql -Atc "show server_version"' | grep '^15'
+packages: [postgresql]
+answers: su - postgres -c 'psql -Atc "show server_version"' | grep "^$(ls /etc/postgresql)\."
 steps:
-  - drift: echo 'host all all all trust' >>/etc/postgresql/15/main/pg_hba.conf
+  - drift: echo 'host all all all trust' | tee -a /etc/postgresql/*/main/pg_hba.conf
   - set: {postgresql_options: {work_mem: much}}
     fails: invalid value for parameter "work_mem"
-  - run: head -1 /var/lib/postgresql/15/main/postmaster.pid >/root/pid
+  - run: head -1 /var/lib/postgresql/*/main/postmaster.pid >/root/pid
     set:
       postgresql_options: {work_mem: 8MB, log_statement: all, log_line_prefix: "it's \\ "}
       postgresql_passwords: {shop: "pl'anted $x"}
@@ -13,7 +13,7 @@ steps:
     check: |
       export PGPASSWORD="pl'anted \$x"
       psql -At -h localhost -U shop shop -c "select current_setting('work_mem'), similarity('a', 'a'), current_setting('log_line_prefix')" | grep -xF "8MB|1|it's \\ "
-      head -1 /var/lib/postgresql/15/main/postmaster.pid | cmp - /root/pid
+      head -1 /var/lib/postgresql/*/main/postmaster.pid | cmp - /root/pid
       if grep -rF 'anted $x' /var/log/postgresql; then exit 1; fi
   - drift: su - postgres -c "psql -c \"alter role shop password 'another'\""; systemctl restart muster-agent
   - set:
@@ -28,4 +28,4 @@ steps:
       export PGPASSWORD="pl'anted \$x" PGSSLMODE=verify-ca PGSSLROOTCERT=/root/certificate.pem
       psql -At -h $(hostname -I | cut -d' ' -f1) -p 5433 -U shop shop -c "select current_setting('max_connections'),
         array(select rolname from pg_roles where rolcanlogin order by 1), pg_has_role('pg_monitor', 'member')" | grep -xF '50|{postgres,shop}|f'
-uninstalled: test ! -e /usr/lib/postgresql/15/bin/postgres -a -e /var/lib/postgresql/15/main/PG_VERSION
+uninstalled: test ! -e /usr/lib/postgresql/*/bin/postgres -a -e /var/lib/postgresql/*/main/PG_VERSION

@@ -13,8 +13,8 @@ answers: |
 steps:
   - run: ask set first 1
     drift: sed -i /^requirepass/d /etc/redis/redis.conf; systemctl restart redis-server
-  - set: {redis_options: {nonsense: 1}}
-    fails: Bad directive
+  - set: {redis_options: {hz: often}}
+    fails: "'hz often'"
   - set: {redis_options: {hz: 20, lazyfree-lazy-expire: true, client-output-buffer-limit: [normal 0 0 0, pubsub 1mb 1mb 1]}, redis_bind: [192.0.2.99]}
     fails: undone
   - set: {redis_bind: [127.0.0.1], redis_maxmemory: 64mb, redis_password: "a#'$b", redis_denied_commands: [flushall]}

@@ -1,25 +1,28 @@
 optIn: true
+standIns: [ubuntu, el]
 packages: [openssh-server, sshpass]
 prepare: |
-  apt-get -qy install openssh-server sshpass
+  add openssh-server sshpass
+  allow_failed_logins
   echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/50-cloud-init.conf
-  ssh-keygen -q -t ed25519 -N '' -f /root/key
+  new_key key
   for user in ops guest; do
-    useradd -m $user
+    id $user || useradd -m $user
     echo $user:secret | chpasswd
     install -d -o $user /home/$user/.ssh
     install -o $user -m 600 /root/key.pub /home/$user/.ssh/authorized_keys
   done
   echo 'StrictHostKeyChecking no' >/etc/ssh/ssh_config.d/test.conf
   sshpass -p secret ssh ops@localhost true
-  systemctl show -P MainPID ssh >/root/pid
+  systemd-run --unit open-session ssh -i /root/key ops@localhost 'touch connected; sleep infinity'
+  timeout 60 sh -c 'until test -e /home/ops/connected; do sleep 0.1; done'
 answers: |
   ssh -i /root/key ops@localhost true
   sshpass -p secret ssh ops@localhost true 2>&1 | grep -F 'denied (publickey)'
   ssh -i /root/key -c aes128-ctr -m hmac-sha1 ops@localhost true 2>&1 | grep 'no matching MAC'
-  test $(systemctl show -P MainPID ssh) = $(cat /root/pid)
+  systemctl is-active open-session
 steps:
-  - drift: echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/00-muster.conf; systemctl reload ssh
+  - drift: echo 'PasswordAuthentication yes' >/etc/ssh/sshd_config.d/00-muster.conf; systemctl restart $SSHD
   - set: {ssh_hardening_options: {Nonsense: 1}}
     fails: Bad configuration option
   - set: {ssh_hardening_options: {MaxSessions: 4}, ssh_hardening_allow_users: [nobody-has-this-name]}
@@ -39,9 +42,10 @@ steps:
   - run: sed -i 1d /etc/ssh/sshd_config
     set: {ssh_hardening_matches: [{criteria: User ops, options: {PasswordAuthentication: true}}], ssh_hardening_ports: [2222]}
     check: sshpass -p secret ssh -p 2222 ops@localhost true; ssh ops@localhost true 2>&1 | grep refused
-  - set: {ssh_hardening_listen_addresses: [192.0.2.99]} # the machine lacks it, so sshd ends
+  - set: {ssh_hardening_listen_addresses: [192.0.2.99]} # the machine lacks it, so sshd cannot be reached
     fails: undone
   - set: {ssh_hardening_listen_addresses: [127.0.0.1]}
 uninstalled: |
   test ! -e /etc/ssh/sshd_config.d/00-muster.conf
   sshpass -p secret ssh guest@localhost true
+cleanup: systemctl stop open-session
