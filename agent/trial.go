@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -59,8 +61,17 @@ func (ex *execution) openTrial(title string) {
 
 // dispatchGuarded wraps dispatchStep for two special cases. A step that stops the agent's own service is left for the
 // next agent process to finish. A step that could not be recorded for a rollback fails without running.
+//
+// If the step fails, its error quotes what SELinux denied meanwhile. Programs report that only as "permission denied".
 func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	start := time.Now()
 	err := ex.dispatchStep(ctx, s, begun, r)
+	if r.Status == wire.StatusError {
+		for _, denial := range sys.Denials(start) {
+			r.Error += "\nSELinux denied " + denial
+		}
+	}
+
 	if ctx.Err() != nil && ex.stopsAgent(s) {
 		return errStopping // the next agent ends the step
 	}

@@ -48,6 +48,13 @@ func (p *Paths) Set(id string, names []string) {
 	}
 }
 
+// Get returns the files of a resource. The caller must not change the result.
+func (p *Paths) Get(id string) []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.byID[id]
+}
+
 // index maps each file to watch to the ids of its resources. It also returns a channel that is closed when Set changes
 // the files.
 func (p *Paths) index(ids []string) (map[string][]string, <-chan struct{}) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -24,17 +25,33 @@ func IsSecret(ctx context.Context, attribute string) bool {
 	return slices.Contains(attributes, attribute)
 }
 
-// Check calls c.Check and masks secrets.
+// Check calls c.Check and masks secrets. If nothing else differs, it also compares the SELinux labels of a FileOwner.
 func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
 	d, err := c.Check(withSecrets(ctx, secrets), id, want)
+	if err == nil && d.Empty() {
+		var wrong []sys.WrongLabel
+		wrong, err = findWrongLabels(ctx, c, id, want)
+		if len(wrong) > 0 {
+			d = LabelDiff(wrong)
+		}
+	}
+
 	return d.masked(secrets), secrets.MaskError(err)
 }
 
-// Apply calls c.Apply and masks secrets.
+// Apply calls c.Apply and masks secrets. It also corrects the SELinux labels of a FileOwner.
 func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
 	d, err := c.Apply(withSecrets(ctx, secrets), id, want)
+	if err == nil {
+		var corrected []sys.WrongLabel
+		corrected, err = correctLabels(ctx, c, id, want)
+		if d.Empty() && len(corrected) > 0 {
+			d = LabelDiff(corrected)
+		}
+	}
+
 	return d.masked(secrets), secrets.MaskError(err)
 }
 

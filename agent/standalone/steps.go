@@ -168,7 +168,7 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 			return false
 		}
 
-		d, err := r.collections[model.TypeFiles].Check(ctx, steps[i].Resource, agent.WantOf(steps[i]))
+		d, err := resource.Check(ctx, r.collections[model.TypeFiles], steps[i].Resource, agent.WantOf(steps[i]))
 		return err == nil && d.Empty()
 	})
 }

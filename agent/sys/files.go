@@ -170,6 +170,7 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 		if err != nil {
 			return err
 		}
+
 		defer unix.Close(fd) //nolint:errcheck // nothing was written
 		if err = requireRegular(unix.Fstat(fd, &st)); err == nil {
 			digest, err = digestOf(ctx, fd, st.Size, limit)
@@ -211,6 +212,7 @@ func digestOf(ctx context.Context, fd int, size, limit int64) (string, error) {
 func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	return m.inDir(path.Dir(name), func(dir directory) error {
 		w := writer{m: m, dir: dir.fd, dirOwner: dir.uid, base: path.Base(name), name: name}
+		w.realPath = path.Join(dir.name, w.base)
 		w.temp = dir.tempName(w.base)
 		if err := w.write(content, a); err != nil {
 			_ = unix.Unlinkat(w.dir, w.temp, 0) // the first error is returned
@@ -241,6 +243,7 @@ type writer struct {
 	dir              int
 	dirOwner         uint32
 	base, temp, name string
+	realPath         string // name with its links resolved
 }
 
 func (w writer) step(op Op, do func() error) error {
@@ -291,6 +294,7 @@ func (w writer) write(content []byte, a Attr) error {
 			return unwrapPathError(f.Chown(a.UID, a.GID))
 		}},
 		{OpWrite, func() error { return w.setXattrs(f, a) }},
+		{OpWrite, func() error { return w.m.selinux.setLabel(int(f.Fd()), w.realPath) }},
 		// The mode is set after the owner, because chown clears setuid and setgid.
 		{OpChmod, func() error { return unix.Fchmod(int(f.Fd()), a.Perm) }},
 		{OpSync, func() error { return unwrapPathError(f.Sync()) }},
@@ -415,6 +419,7 @@ func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t
 		if err != nil {
 			return err
 		}
+
 		defer unix.Close(fd) //nolint:errcheck // nothing was written
 
 		var st unix.Stat_t
@@ -479,8 +484,9 @@ func (m *Machine) Mkdir(name string, a Attr) error {
 	})
 }
 
-// initDirectory sets the owner and mode of the directory base that was just created in parent. name is its full path.
-// If parent belongs to an unprivileged user, that user is the default owner. A UID or GID of -1 is left unchanged.
+// initDirectory sets the label, owner and mode of the directory base that was just created in parent. name is its full
+// path. If parent belongs to an unprivileged user, that user is the default owner. A UID or GID of -1 is left
+// unchanged.
 func (m *Machine) initDirectory(parent directory, base, name string, a Attr) error {
 	fd, err := unix.Openat(parent.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -499,6 +505,10 @@ func (m *Machine) initDirectory(parent directory, base, name string, a Attr) err
 		if a.UID < 0 {
 			a.UID = int(parent.uid)
 		}
+	}
+
+	if err := m.selinux.setLabel(fd, path.Join(parent.name, base)); err != nil {
+		return err
 	}
 
 	if a.UID >= 0 || a.GID >= 0 {

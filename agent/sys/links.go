@@ -75,7 +75,7 @@ func (m *Machine) Symlink(target, name string, a Attr) error {
 			return err
 		}
 
-		err := chownLink(dir, temp, a)
+		err := m.initLink(dir, temp, base, a)
 		if err == nil {
 			err = unix.Renameat(dir.fd, temp, dir.fd, base)
 		}
@@ -88,12 +88,14 @@ func (m *Machine) Symlink(target, name string, a Attr) error {
 	})
 }
 
-// chownLink sets the owner of a new link, unless the owner of the directory has replaced it by something else.
-func chownLink(dir directory, base string, a Attr) error {
-	fd, err := unix.Openat(dir.fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+// initLink sets the label and owner of the new link temp, which will be renamed to base. It fails if the owner of the
+// directory has replaced the link with something else.
+func (m *Machine) initLink(dir directory, temp, base string, a Attr) error {
+	fd, err := unix.Openat(dir.fd, temp, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
+
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
 
 	var st unix.Stat_t
@@ -103,6 +105,10 @@ func chownLink(dir directory, base string, a Attr) error {
 
 	if st.Mode&unix.S_IFMT != unix.S_IFLNK || !isTrusted(st.Uid) {
 		return fmt.Errorf("%w: a link in %s was replaced while it was created", ErrUnsafePath, dir.name)
+	}
+
+	if err := m.selinux.setLabel(fd, path.Join(dir.name, base)); err != nil {
+		return err
 	}
 
 	return unix.Fchownat(fd, "", a.UID, a.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
@@ -117,6 +123,7 @@ func (m *Machine) Link(target, name string) error {
 		if err != nil {
 			return err
 		}
+
 		defer f.Close()
 
 		i, err := Stat(f)

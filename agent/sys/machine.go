@@ -1,8 +1,9 @@
 // Package sys is the agent's interface to the operating system: files, commands, accounts and change events.
 //
 // All names are absolute paths below one root directory, which is "/" unless the agent is confined. Paths are resolved
-// so that an unprivileged user cannot redirect the agent with a link or a rename. Tests can make any single operation
-// fail with Options.Before.
+// so that an unprivileged user cannot redirect the agent with a link or a rename. Every file, directory and link that
+// the package creates has the label that the SELinux policy specifies. Tests can make any single operation fail with
+// Options.Before.
 package sys
 
 import (
@@ -56,6 +57,7 @@ type Machine struct {
 	accounts     chan struct{}
 	users        accountCache[User]
 	groups       accountCache[Group]
+	selinux      *SELinux
 }
 
 // New returns the Machine whose files are below o.Root. It fails if o.Root is not a directory that can be opened. The
@@ -70,6 +72,7 @@ func New(o Options) (*Machine, error) {
 	}
 
 	if o.Root == "" || o.Root == "/" {
+		m.selinux = detectSELinux(m)
 		return m, nil
 	}
 

@@ -188,6 +188,7 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	if err != nil {
 		return "", false, &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
 	}
+
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
 
 	var st unix.Stat_t
@@ -226,6 +227,7 @@ func (m *Machine) CheckProtected(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	defer w.close()
 
 	if _, err := w.follow(dir, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -245,6 +247,7 @@ func (m *Machine) atDir(name string, do func(dir directory) error) error {
 	if err != nil {
 		return err
 	}
+
 	defer w.close()
 	if _, err := w.follow(name, false); err != nil {
 		return err
@@ -270,10 +273,19 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 // something that is not meant for them: somebody else's directory that the user moved there, or a hard link to somebody
 // else's file.
 func (d directory) checkAttributeChange(name string, st *unix.Stat_t) error {
+	if err := d.checkHardLinks(name, st); err != nil {
+		return err
+	}
+
+	return d.checkOwner(name, st.Uid)
+}
+
+// checkHardLinks returns ErrUnsafePath if name in d may be a hard link that an unprivileged user has made.
+func (d directory) checkHardLinks(name string, st *unix.Stat_t) error {
 	if shared := !isTrusted(d.uid) || d.mode&0o022 != 0; shared && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 1 {
 		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy",
 			ErrUnsafePath, name, st.Nlink)
 	}
 
-	return d.checkOwner(name, st.Uid)
+	return nil
 }

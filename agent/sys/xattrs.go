@@ -46,7 +46,7 @@ func readXattrs(fd int) (Xattrs, error) {
 
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
 		overLimit := strings.HasPrefix(name, "user.") && size > maxXattr
-		otherSecurity := strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName
+		otherSecurity := strings.HasPrefix(name, "security.") && name != labelName && name != capabilityName
 		if name == "" || overLimit || otherSecurity {
 			continue
 		}

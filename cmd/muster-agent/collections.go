@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/permissions"
 	"github.com/muster-hq/muster/agent/resource/repos"
+	"github.com/muster-hq/muster/agent/resource/selinux"
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/resource/system"
 	"github.com/muster-hq/muster/agent/resource/textfile"
@@ -60,6 +61,7 @@ func collections(
 		git.New(m),
 		plugin.New(m),
 		commands.New(m),
+		selinux.New(m),
 		repos.New(m, repos.Options{Manager: manager.packages}),
 		packages.New(m, packages.Options{Manager: manager.packages}),
 		units,

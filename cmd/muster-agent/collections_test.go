@@ -26,6 +26,25 @@ func TestAgentHasEveryDefinedCollection(t *testing.T) {
 	}
 }
 
+// A wrong SELinux label is drift only for the files of a resource.FileOwner.
+func TestEveryCollectionNamesItsFiles(t *testing.T) {
+	t.Parallel()
+	all, closeAll, err := collections(t.TempDir(), t.TempDir(), managerFlags{}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	defer closeAll()
+
+	// These create no files, or leave that to programs that the system or the user provides.
+	withoutFiles := strings.Fields("commands executables groups packages permissions plugin selinux services users")
+	for _, c := range all {
+		if _, ok := c.(resource.FileOwner); !ok && !slices.Contains(withoutFiles, c.Name()) {
+			t.Errorf("%s does not implement resource.FileOwner", c.Name())
+		}
+	}
+}
+
 func TestEntriesAreAppliedWithoutAnOrchestrator(t *testing.T) {
 	t.Parallel()
 	r := newTrial(t, `name: shop

@@ -107,11 +107,8 @@ func (e *Entry) attributes() map[string]any {
 
 // Placed returns when the entry is applied: its Place field, or else the default for its resource type.
 func (e *Entry) Placed() Place {
-	if d, _ := collection.Get(e.Collection); d.Early {
-		return cmp.Or(e.Place, BeforePackages)
-	}
-
-	return cmp.Or(e.Place, BeforeServices)
+	d, _ := collection.Get(e.Collection)
+	return cmp.Or(e.Place, Place(d.Place), BeforeServices)
 }
 
 // Restarts reports whether the services of the application restart when the entry changes the machine.
@@ -372,6 +369,8 @@ func (r ResourceRef) Label() string {
 		return "SSH keys of " + place
 	case collection.PermissionsName:
 		return "permissions of " + place
+	case "selinux":
+		return "SELinux " + place + " " + detail
 	case "hostname", "timezone":
 		return noun
 	}

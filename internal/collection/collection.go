@@ -35,9 +35,8 @@ type Definition struct {
 	Name    string // "links"
 	Noun    string // for one resource: "link"
 	Example string // valid attributes, as JSON
-	// Early is true if the resources are applied before packages and files. Other resources are applied after files and
-	// before services.
-	Early bool
+	// Place is the default for when the resources are applied. If it is empty, that is after files and before services.
+	Place string
 	// New returns a pointer to empty attributes.
 	New func() Attributes
 }

@@ -12,7 +12,7 @@ func hostname() Definition {
 	return Definition{
 		Name:    "hostname",
 		Noun:    "hostname",
-		Early:   true,
+		Place:   "before-packages",
 		New:     func() Attributes { return new(Hostname) },
 		Example: `{"name": "shop.example.com"}`,
 	}

@@ -24,7 +24,7 @@ func hosts() Definition {
 	return Definition{
 		Name:    "hosts",
 		Noun:    "hosts entry",
-		Early:   true,
+		Place:   "before-packages",
 		New:     func() Attributes { return new(HostsEntry) },
 		Example: `{"name": "db.example.com", "addresses": ["192.0.2.7"], "aliases": ["db"]}`,
 	}

@@ -21,6 +21,7 @@ func List() []Definition {
 		hostname(),
 		timezone(),
 		certificates(),
+		selinux(),
 		commands(),
 	}
 }

@@ -32,7 +32,7 @@ func mounts() Definition {
 	return Definition{
 		Name:    "mounts",
 		Noun:    "mount",
-		Early:   true,
+		Place:   "before-packages",
 		New:     func() Attributes { return new(Mount) },
 		Example: `{"path": "/srv/cache", "device": "tmpfs", "fstype": "tmpfs", "options": "size=64m,noexec"}`,
 	}

@@ -97,6 +97,10 @@ parameters:
     description: 'parameters of the kernel, such as `{vm.swappiness: 10}`'
     value: {}
     schema: {type: object, additionalProperties: {type: [string, integer]}}
+  - key: base_selinux_booleans
+    description: 'SELinux booleans, such as `{use_nfs_home_dirs: true}`; hosts without SELinux ignore them'
+    value: {}
+    schema: {type: object, additionalProperties: {type: boolean}}
   - key: base_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -131,6 +135,7 @@ packages:
   - {name: tzdata, when: "${base_timezone != ''}"}
   - {name: systemd-timesyncd, when: "${base_time_sync}", ensure: absent}
   - {name: chrony, when: "${base_time_sync}"}
+  - {name: policycoreutils-python-utils, when: "${(_facts.selinux!'disabled') != 'disabled' && base_selinux_booleans?has_content}"}
   - {name: "${item}", each: "${base_packages}"}
 files:
   - name: chrony
@@ -185,3 +190,5 @@ sysctl:
     each: "${base_sysctl}"
     key: "${item.key}"
     value: "${item.value}"
+selinux:
+  - {name: boolean, each: "${base_selinux_booleans}", boolean: "${item.key}", value: "${item.value}"}

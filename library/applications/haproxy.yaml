@@ -15,6 +15,9 @@
 # `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
 # HAProxy takes it. The old files then [return](../applications.md#risky-changes). The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
 #
+# With SELinux, the application allows HAProxy to use any port. Debian 13's policy also needs a module of your own, because it
+# denies HAProxy its master socket.
+#
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
 compatibility:
@@ -133,7 +136,18 @@ parameters:
       properties:
         socket: {type: string, pattern: '^/[\w./-]+$', description: the path of the administration socket}
         log: {type: string, pattern: '^[\w./: -]+$', description: the arguments of the global `log` directive}
-packages: [haproxy]
+packages:
+  - haproxy
+  - {name: policycoreutils-python-utils, when: &selinux "${(_facts.selinux!'disabled') != 'disabled'}"}
+selinux:
+  # Booleans allow the ports, because another type for a port such as 3306 would lock out its other users.
+  # The policies of Debian 12 and Ubuntu 24.04 don't confine HAProxy.
+  - name: ports
+    each: >-
+      ${((_facts.osFamily!'') == 'redhat')?then(['haproxy_connect_any'],
+      ((_facts.osMajorVersion!0) gte ((_facts.os!'') == 'ubuntu')?then(25, 13))?then(['haproxy_bind_all_tcp_ports', 'haproxy_connect_all_tcp_ports'], []))}
+    when: *selinux
+    boolean: "${item}"
 files:
   - name: certificate
     when: "${haproxy_certificate != ''}"

@@ -19,6 +19,9 @@
 # Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. nginx cannot reload another `address` for a port that
 # it listens on: restart it with `muster host service restart`.
 #
+# With SELinux, the application allows the sites' ports and proxies, and labels each `root` below `/srv`. If a `root` is neither below
+# `/srv` nor below `/var/www`, add an [SELinux rule](../resources/selinux.md) with the type `httpd_sys_content_t`.
+#
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
 description: Serves static sites, redirects and reverse proxies, with TLS
 compatibility:
@@ -139,6 +142,28 @@ parameters:
 packages:
   - nginx
   - {name: "${item}", each: "${nginx_modules}"}
+  - {name: policycoreutils-python-utils, when: &selinux "${(_facts.selinux!'disabled') != 'disabled'}"}
+selinux:
+  - {name: open-files, when: *selinux, boolean: httpd_setrlimit}
+  - name: proxy
+    when: "${(_facts.selinux!'disabled') != 'disabled' && nginx_sites?map(s -> [s] + (s.locations![]))?flatten?filter(s -> s.proxy??)?has_content}"
+    boolean: httpd_can_network_connect
+  # The policy already lets nginx listen on 80, 443 and 8080.
+  - name: port
+    each: >-
+      ${nginx_sites?map(s -> [s.port!80, (s.tls!(s.certificate_file??))?then(s.tls_port!443, 443)])?flatten?unique
+      ?filter(port -> ![80, 443, 8080]?seq_contains(port))}
+    when: *selinux
+    port: "${item}"
+    type: http_port_t
+  # Relabeling other directories could break the system.
+  - name: root
+    each: >-
+      ${nginx_sites?map(s -> [s] + (s.locations![]))?flatten?map(s -> (s.root!'')?remove_ending('/'))?unique
+      ?filter(root -> root?matches('/srv(/[A-Za-z0-9_][^/]*)+'))}
+    when: *selinux
+    path: "${item}"
+    type: httpd_sys_content_t
 files:
   - name: certificate
     when: "${nginx_certificate != ''}"

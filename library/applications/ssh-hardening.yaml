@@ -142,7 +142,12 @@ parameters:
         service: {type: string, pattern: '^[\w-]+$', description: the name of sshd's service}
         client: {type: string, description: the package with `ssh-keyscan`}
         directory: {type: string, pattern: '^/[\w./-]+$', description: the empty directory that sshd needs for privilege separation}
-packages: ["${ssh_hardening_system.client}", openssh-server]
+packages:
+  - "${ssh_hardening_system.client}"
+  - openssh-server
+  - {name: policycoreutils-python-utils, when: &selinux "${(_facts.selinux!'disabled') != 'disabled' && ssh_hardening_ports?filter(port -> port != 22)?has_content}"}
+selinux:
+  - {name: port, each: "${ssh_hardening_ports?filter(port -> port != 22)}", when: *selinux, port: "${item}", type: ssh_port_t}
 files:
   - name: banner
     when: "${ssh_hardening_banner != ''}"

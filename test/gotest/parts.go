@@ -72,6 +72,12 @@ func fullParts() []part {
 			},
 		},
 		{
+			name:    "emulated",
+			summary: "the agent on a virtual machine that enforces SELinux, and on arm64",
+			setup:   []string{setupLab, "qemu-user-static"},
+			tests:   []selector{lab("./test/machine", "TestSELinux*", "TestARM64*")},
+		},
+		{
 			name:    "machine",
 			summary: "the server and the agent together on guests",
 			setup:   []string{setupLab},

@@ -46,6 +46,7 @@ func sampleEntries() map[string]sampleEntry {
 		"links":       {"", "ln -sfn elsewhere /srv/shop/current"},
 		"mounts":      {"", "mount -o remount,exec /srv/cache"},
 		"permissions": {`{"path": "/etc/host*.allowed", "mode": "go-r"}`, "chmod 644 /etc/hosts.allowed"},
+		"selinux":     {`{"path": "/srv/shop", "type": "httpd_sys_content_t"}`, ""}, // does nothing without SELinux
 		"sshkeys":     {"", ": > /home/deploy/.ssh/authorized_keys"},
 		"sudoers":     {"", "rm /etc/sudoers.d/*sample*"},
 		"sysctl":      {`{"key": "net.ipv4.ip_default_ttl", "value": "65", "apply": false}`, "rm /etc/sysctl.d/*muster*"},
@@ -80,8 +81,10 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 
 		entries = append(entries,
 			fmt.Sprintf(`{"collection": %q, "name": "sample", "attributes": %s}`, d.Name, cmp.Or(sample.attributes, d.Example)))
-		drifts = append(drifts, sample.drift)
-		ids = append(ids, "applications/shop/"+d.Name+"/sample")
+		if sample.drift != "" {
+			drifts = append(drifts, sample.drift)
+			ids = append(ids, "applications/shop/"+d.Name+"/sample")
+		}
 	}
 
 	r.create(`{"name": "shop", "users": [{"name": "deploy"}], "directories": [{"name": "cache", "path": "/srv/cache", "mode": "755"}],

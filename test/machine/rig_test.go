@@ -46,6 +46,7 @@ type rig struct {
 	net   *guest.Network
 	site  *site.Site
 	guest *guest.Guest
+	limit time.Duration // of each wait, if not the default
 	// system is the operating system of the guests that boot starts.
 	system guest.System
 }
@@ -148,7 +149,7 @@ func (r *rig) must(err error) {
 
 // asAdministrator returns a command in whose environment muster works as the administrator.
 func (r *rig) asAdministrator(args ...string) *exec.Cmd {
-	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(limit.Seconds())}, args...)...)
+	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(cmp.Or(r.limit, limit).Seconds())}, args...)...)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
 		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir,
@@ -258,7 +259,7 @@ func (r *rig) contains(text string, parts ...string) {
 // wait repeats check until it returns nil.
 func (r *rig) wait(what string, check func() error) {
 	r.t.Helper()
-	if err := poll.Wait(context.Background(), what, limit,
+	if err := poll.Wait(context.Background(), what, cmp.Or(r.limit, limit),
 		func(context.Context) (bool, error) { return true, check() }); err != nil {
 		r.t.Fatal(err)
 	}

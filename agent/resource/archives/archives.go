@@ -346,3 +346,16 @@ func (c *Collection) listRemovable(have *manifest) []string {
 
 	return paths(gone)
 }
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner. It returns the members.
+func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+	have, err := c.storeOf(id).load()
+	if err != nil {
+		return nil, err
+	}
+
+	return paths(have.Members), nil
+}

@@ -62,6 +62,8 @@ func (ch *change) unpack(ctx context.Context) error {
 		return err
 	}
 
+	ch.prefetchLabels()
+
 	files := map[int][]string{} // paths to write, by entry
 	for _, name := range paths(ch.members) {
 		m := ch.members[name]
@@ -88,6 +90,16 @@ func (ch *change) unpack(ctx context.Context) error {
 
 	have.Complete = true
 	return ch.store.save(have)
+}
+
+// prefetchLabels asks the SELinux policy about all members together.
+func (ch *change) prefetchLabels() {
+	fileTypes := map[string]fs.FileMode{}
+	for name, m := range ch.members {
+		fileTypes[name] = m.Type
+	}
+
+	ch.sys.SELinux().Prefetch(fileTypes)
 }
 
 func (m *member) attr() sys.Attr { return sys.Attr{Perm: m.Perm, UID: m.UID, GID: m.GID} }
@@ -204,6 +216,7 @@ func (ch *change) copyFile(
 	if err != nil {
 		return err
 	}
+
 	defer f.Close()
 	return ch.writeFile(ctx, name, m, f)
 }
@@ -215,6 +228,7 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 	if err != nil {
 		return err
 	}
+
 	defer dir.Close()
 
 	_ = dir.Remove(tempFile) // if it stays, OpenFile fails
@@ -222,9 +236,13 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	defer f.Close()
 
 	err = m.fill(f, &limitedReader{ctx, content, m.Size})
+	if err == nil {
+		err = ch.sys.SELinux().LabelNew(f, name)
+	}
 
 	// For a larger archive, writeFiles syncs the whole file system once instead.
 	if err == nil && len(ch.members) < manyFiles {

@@ -20,6 +20,7 @@ type System interface {
 	posix.System
 	posix.Setter
 	dpkg.System
+	SELinux() *sys.SELinux
 	Users() ([]sys.User, error)
 	Digest(ctx context.Context, name string) (string, error)
 	Mkdir(name string, a sys.Attr) error
@@ -201,4 +202,12 @@ func (c *Collection) remove(id string) error {
 // Watch uses inotify on the parent directories.
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.sys.Watch(ctx, ids, changed)
+}
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner.
+func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+	return []string{id}, nil
 }

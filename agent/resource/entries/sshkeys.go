@@ -38,6 +38,16 @@ func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessag
 	return apply()
 }
 
+// Files implements resource.FileOwner. It adds the directory .ssh, which sshd must be allowed to search.
+func (c keyCollection) Files(ctx context.Context, id string, want json.RawMessage) ([]string, error) {
+	names, err := c.Collection.Files(ctx, id, want)
+	if len(names) > 0 && path.Base(path.Dir(names[0])) == ".ssh" {
+		names = append(names, path.Dir(names[0]))
+	}
+
+	return names, err
+}
+
 // triggers returns the additional paths to watch: /etc/passwd and, for a local user, the home and its .ssh directory.
 func (k sshKeys) triggers(id string) []string {
 	name, _, _ := strings.Cut(id, "#")

@@ -24,6 +24,7 @@ type System interface {
 	posix.System
 	posix.Setter
 	dpkg.System
+	SELinux() *sys.SELinux
 	Readlink(name string) (string, sys.Info, error)
 	Symlink(target, name string, a sys.Attr) error
 	Digest(ctx context.Context, name string) (string, error)
@@ -460,4 +461,12 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 // WatchAccounts implements resource.AccountWatcher.
 func (c *Collection) WatchAccounts(ctx context.Context, changed func()) error {
 	return c.sys.Watch(ctx, []string{"/etc/passwd", "/etc/group"}, func(string) { changed() })
+}
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner.
+func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+	return []string{id}, nil
 }

@@ -386,3 +386,11 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 	return plan, err
 }
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner. It returns the files that load the rules at boot.
+func (c *Collection) Files(context.Context, string, json.RawMessage) ([]string, error) {
+	return append(bootJob().Paths(), scriptFile), nil
+}

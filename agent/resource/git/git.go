@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -221,4 +222,40 @@ func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage
 // Watch uses inotify on the tracked files, HEAD, the branch, the index and the configuration.
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.watched.Watch(ctx, c.sys, ids, changed)
+}
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner. It returns the watched files, their directories, and git's own files. What git
+// creates inherits the label of its directory, but the policy may specify another label for names such as cgi-bin or
+// logs.
+func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+	names := append(c.listMetadata(id), id)
+	for _, name := range c.watched.Get(id) {
+		for ; strings.HasPrefix(name, id+"/"); name = path.Dir(name) {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// listMetadata returns up to resource.MaxPaths paths in a checkout's .git. It omits the objects, which are
+// numerous and have no meaningful names.
+func (c *Collection) listMetadata(id string) []string {
+	names := []string{id + "/.git"}
+	for i := 0; i < len(names) && len(names) < resource.MaxPaths; i++ {
+		if path.Base(names[i]) == "objects" {
+			continue
+		}
+
+		entries, _ := c.sys.ReadDir(names[i]) // it fails for anything but a directory
+		for _, entry := range entries[:min(len(entries), resource.MaxPaths-len(names))] {
+			names = append(names, path.Join(names[i], entry))
+		}
+	}
+
+	return names
 }

@@ -318,3 +318,16 @@ func (c *Collection) moveBack(aside, name string) error {
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.targets.Watch(ctx, c.sys, ids, changed)
 }
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner. A hard link is omitted, because it shares the label of its target.
+func (c *Collection) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
+	var link collection.Link
+	if err := collection.Decode(id, want, &link); err != nil || link.Hard() {
+		return nil, err
+	}
+
+	return []string{id}, nil
+}

@@ -239,3 +239,16 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 		}
 	})
 }
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+
+// Files implements resource.FileOwner.
+func (c *Collection) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
+	r, err := c.request(id, want)
+	if err != nil || r.skip {
+		return nil, err
+	}
+
+	return []string{r.file(id)}, nil
+}

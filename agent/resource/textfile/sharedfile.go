@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // An edit waits this long for another program to close the file.
@@ -223,4 +224,24 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 	}
 
 	return e.Put(ctx, createdNote(p), note)
+}
+
+// SELinux implements resource.FileOwner.
+func (c *Collection[A]) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
+
+// Files implements resource.FileOwner. It includes the files of which a resource has only some lines.
+func (c *Collection[A]) Files(ctx context.Context, id string, _ json.RawMessage) ([]string, error) {
+	parts, err := c.kind.Parts(ctx, id, c.newAttributes())
+	if err != nil {
+		return nil, err
+	}
+
+	var names []string
+	for _, p := range parts {
+		if loc, info, err := c.editor.locate(p); err == nil && info != nil && !p.Private {
+			names = append(names, loc.name)
+		}
+	}
+
+	return slices.Compact(names), nil
 }

@@ -44,6 +44,8 @@ func derivedName(resourceType string, fields *yamldoc.Node) (string, bool) {
 		return slug(text("user")), true
 	case "sysctl":
 		return slug(text("key")), true
+	case "selinux":
+		return slug(text("boolean"), text("port"), text("protocol"), text("path")), true
 	case "commands":
 		return slug(text("run")), true
 	case "hostname", "timezone":

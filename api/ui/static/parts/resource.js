@@ -7,7 +7,15 @@ import { sentence } from "../text.js";
 import { DiffBox } from "./diff.js";
 import { ErrorMessage } from "./error.js";
 
-const nouns = { directories: "directory", repos: "repository", hosts: "hosts entry", sshkeys: "SSH key", sudoers: "sudo rule", permissions: "permission rule" };
+const nouns = {
+  directories: "directory",
+  repos: "repository",
+  hosts: "hosts entry",
+  permissions: "permission rule",
+  selinux: "SELinux rule",
+  sshkeys: "SSH key",
+  sudoers: "sudo rule",
+};
 
 /** parseResource returns the parts of an id like applications/web/files/site, and the noun for its type. */
 export function parseResource(id = "") {
