@@ -375,6 +375,7 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 		plan.Description = selection.Description
 		plan.Selected = selection.Selected
 		plan.Skipped = selection.Skipped
+		plan.Missed = selection.Missed
 		plan.Refused = selection.Refused
 		plan.Count = selection.Count
 		plan.LeftOut = selection.LeftOut
@@ -384,12 +385,25 @@ func completePlan(c *call, r state.Reader, at scope, plan *model.Plan) {
 
 		// An action is tried only on its first hosts. It has a revision if it edits the desired state.
 		if c.gates.isReview && c.rollout != nil && len(c.rollout.Revisions) > 0 {
-			plan.AddUnknownSecrets(selection.Selected[max(0, len(selection.Selected)-selection.LeftOut):])
+			plan.AddUnknownSecrets(untriedHosts(&selection))
 		}
 	}
 
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)
 	plan.Warnings = append(plan.Warnings, triggerWarnings(c, true)...)
+}
+
+// untriedHosts returns the names of the hosts that the preview of an action counts in LeftOut.
+func untriedHosts(preview *model.Plan) []string {
+	isMissed := map[string]bool{}
+	for _, group := range preview.Missed {
+		for _, name := range group.Hosts {
+			isMissed[name] = true
+		}
+	}
+
+	names := slices.DeleteFunc(slices.Clone(preview.Selected), func(name string) bool { return isMissed[name] })
+	return names[max(0, len(names)-preview.LeftOut):]
 }
 
 // inheritedCanary returns the name of a rollout's canary, or "" if it has none or the caller may not read that host.

@@ -46,7 +46,7 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 	w.play([]exchange{
 		{"POST", runOnHosts + "?dry_run=true", set, 200, `"groups":[{"hosts":["Dev/h00","Dev/h01","Dev/h02"],"changes"`},
 		{"POST", runOnHosts, `{"dry_run": true, ` + set[1:], 200,
-			`"skipped":[{"hosts":["Dev/web1"],"reason":"the application is not installed"`},
+			`"missed":[{"hosts":["Dev/web1"],"reason":"the application is not installed"`},
 		{"POST", runOnHosts, `{"dry_run": true, "q": "name:h00,h0l", "action": "reapply"}`, 200,
 			`"warnings":["name:h0l matches no host"]`},
 		{"POST", runOnHosts + "?canary=web1", set, 400, "would be skipped"},

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -322,8 +323,7 @@ func newHeldError(c *call, tx *state.Tx, at scope, verdict access.Verdict, runAt
 	// The request's environment and host determine who may see and approve it.
 	if at.env != nil {
 		row.EnvID = at.env.ID
-	} else if c.rollout != nil && c.rollout.Action != nil && len(verdict.Gated) > 0 {
-		// An action on a selection needs no permission at the organization, so the request belongs to a gated environment.
+	} else if belongsToEnvironments(c, tx, verdict.Gated) {
 		row.EnvID = verdict.Gated[0]
 	}
 
@@ -346,6 +346,25 @@ func newHeldError(c *call, tx *state.Tx, at scope, verdict access.Verdict, runAt
 		"nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
 			"or send the header Prefer: %s", strings.Join(verdict.Reasons, "; "), spec.PreferAsync)
 	return &heldError{refusal, verdict.Verdict, row, at}
+}
+
+// belongsToEnvironments reports whether a request without an environment in its path needs no permission at the
+// organization, so that the members of the gated environments may decide on it. That is true for an action on a
+// selection, and for reverting or continuing a rollout that edits only those environments.
+func belongsToEnvironments(c *call, tx *state.Tx, gated []string) bool {
+	ro := c.rollout
+	switch {
+	case ro == nil || len(gated) == 0:
+		return false
+	case ro.Action != nil:
+		return true
+	case c.endpoint.need != model.PermVisit || ro.Edit == nil || ro.Edit.Applications:
+		return false
+	}
+
+	return !slices.ContainsFunc(ro.Edit.Owners, func(owner model.Owner) bool {
+		return !slices.Contains(gated, plan.DestinationOf(tx.Untracked(), owner).EnvID)
+	})
 }
 
 // storeHeldWrite stores a change that must wait, and responds with status 202 and the stored request. It does so only

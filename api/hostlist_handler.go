@@ -7,7 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// listUndeliveredHostLists returns the host lists whose current members a host that the caller may read still lacks.
+// listUndeliveredHostLists returns the host lists whose current members a host still lacks. The caller must be able
+// to read that host or one of the members.
 func listUndeliveredHostLists(c *call, r state.Reader, at scope) (any, error) {
 	// Matching all hosts against every list is expensive, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
@@ -34,22 +35,42 @@ func listUndeliveredHostLists(c *call, r state.Reader, at scope) (any, error) {
 			doc.Key = setting.Keys[0]
 		}
 
-		for _, id := range delivery.Members {
-			if host, ok := readable(id); ok {
-				doc.Members = append(doc.Members, host)
-			}
-		}
-
-		for _, reader := range delivery.Readers {
-			if host, ok := readable(reader.HostID); ok {
-				doc.Readers = append(doc.Readers, spec.ListReader{HostOfList: host, State: reader.State, Reason: reader.Reason})
-			}
-		}
-
-		if len(doc.Readers) > 0 {
+		addListHosts(&doc, delivery, readable)
+		if len(doc.Readers) > 0 || (doc.Hidden != "" && len(doc.Members) > 0) {
 			docs = append(docs, doc)
 		}
 	}
 
 	return unpagedList(docs), nil
+}
+
+// addListHosts adds the members and the readers of a list to its document. readable returns false for a hidden host.
+func addListHosts(
+	doc *spec.UndeliveredList, delivery orchestrate.ListDelivery, readable func(id string) (spec.HostOfList, bool),
+) {
+	for _, id := range delivery.Members {
+		if host, ok := readable(id); ok {
+			doc.Members = append(doc.Members, host)
+		}
+	}
+
+	for _, reader := range delivery.Readers {
+		if host, ok := readable(reader.HostID); ok {
+			doc.Readers = append(doc.Readers, spec.ListReader{HostOfList: host, State: reader.State, Reason: reader.Reason})
+		} else {
+			doc.Hidden = combinedState(doc.Hidden, reader.State)
+		}
+	}
+}
+
+// combinedState returns the state of two readers of a host list together. It is running if either makes progress,
+// because a failure is reported only once the list has gone as far as it can.
+func combinedState(a, b model.RolloutState) model.RolloutState {
+	for _, combined := range []model.RolloutState{model.RolloutRunning, model.RolloutFailed} {
+		if a == combined || b == combined {
+			return combined
+		}
+	}
+
+	return model.RolloutPending
 }

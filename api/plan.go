@@ -219,7 +219,8 @@ func comparePlan(c *call, view *state.View, current triedPlan) error {
 
 	// The first number of an id is a hash of the request alone.
 	if reviewed[0] != current.key.number("request") {
-		text = "the plan is of another request: its arguments, its waves, or the objects that it writes differ" + again
+		text = "the plan is out of date, or belongs to another request: it was already applied, someone has edited the " +
+			"same objects, or the files, arguments or waves have changed" + again
 		listIntro = ". This request would change these hosts"
 	} else if current.at.org != nil {
 		// The id also has checksums from which the differing hosts can be recovered. count includes deleted hosts, and is 0

@@ -277,21 +277,35 @@ func warnOfSiteEdits(all map[string]endpoint) {
 	for name, e := range all {
 		editsOwned := e.inSite != notInSite || strings.HasSuffix(name, "settings.update") || name == "host.drift.adopt" ||
 			workflowEdit.MatchString(name)
-		if !editsOwned || e.write == nil {
+		switch newSteps := e.newSteps; {
+		case !editsOwned:
 			continue
-		}
-
-		write := e.write
-		e.write = func(c *call, tx *state.Tx, at scope) (any, error) {
-			value, err := write(c, tx, at)
-			if err == nil && !c.partOfSite {
-				warnOfOwnedEdits(c, tx, at, func(owner model.Owner) bool { return owner.ID == at.owner.ID })
+		case e.write != nil:
+			e.write = withSiteWarnings(e.write)
+		case newSteps != nil:
+			e.newSteps = func() steps {
+				own := newSteps()
+				own.write = withSiteWarnings(own.write)
+				return own
 			}
-
-			return value, err
 		}
 
 		all[name] = e
+	}
+}
+
+// withSiteWarnings returns a function that calls write, and then warns if a site owns something that it has changed.
+func withSiteWarnings(write writeFunc) writeFunc {
+	return func(c *call, tx *state.Tx, at scope) (any, error) {
+		value, err := write(c, tx, at)
+		if err == nil && !c.partOfSite {
+			// An adoption names a host, but edits the settings of an application on it.
+			warnOfOwnedEdits(c, tx, at, func(owner model.Owner) bool {
+				return owner.ID == at.owner.ID || (c.selection.Adoption != nil && owner.Level == model.LevelContext)
+			})
+		}
+
+		return value, err
 	}
 }
 

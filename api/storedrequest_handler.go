@@ -142,8 +142,7 @@ func reviewStoredWrite(c *call, view *state.View, row *model.StoredRequestRow, d
 	// The dry run waits for its own share of the CPU, so release this request's share first.
 	c.endComputation()
 	err := c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
-		// The review is part of c, so it is not charged again. It must not need the permission for an emergency.
-		sub.chargedOrgID = c.chargedOrgID
+		// The review must not need the permission for an emergency.
 		sub.gates.isReview = true
 		sub.query.Del(spec.ParamEmergency)
 		response, err := dryRun(sub)
@@ -338,6 +337,10 @@ func (s *Server) asCall(
 	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, heldShares: &heldShares{}}
 	c.gates.stored = row
 
+	// The request counted toward the rate quotas when it was stored. If it counted again, the organization's other
+	// requests could keep it from ever running.
+	c.chargedOrgID = row.OrgID
+
 	conn := context.WithValue(ctx, callKey{}, c)
 	target := routingPath(s.cfg.Root, row.Write.Path) + "?" + row.Write.Query
 	req, err := http.NewRequestWithContext(conn, row.Write.Method, target, unadmittedBody{})
@@ -384,12 +387,7 @@ func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 		return nil
 	}
 
-	// reserveTransfer queues by c.chargedOrgID. Reset it afterward, so that scope still counts the request toward the
-	// quota.
-	c.chargedOrgID = row.OrgID
-	err := c.reserveTransfer()
-	c.chargedOrgID = ""
-	if err != nil {
+	if err := c.reserveTransfer(); err != nil {
 		return err
 	}
 

@@ -4303,6 +4303,16 @@ func (c *Client) SuggestSelector(ctx context.Context, org string, opts ...Option
 	return items[model.Suggestion](ctx, c.request("fleet.suggest", "", opts, org))
 }
 
+// GetHiddenHosts returns whether the hosts that the caller may not read are in their desired state.
+//
+//	GET /organizations/{org}/hosts/_hidden
+//
+// Options:
+//   - [WithOf]: Only the hosts of this object, such as environment:Prod, role:web, application:nginx, platform:kvm or distribution:debian. Repeat it for the hosts of any of several objects.
+func (c *Client) GetHiddenHosts(ctx context.Context, org string, opts ...Option) (spec.HiddenHosts, error) {
+	return result[spec.HiddenHosts](ctx, c.request("fleet.hidden.show", "", opts, org))
+}
+
 // ListHostCounts returns how many hosts had each status over time.
 //
 //	GET /organizations/{org}/hosts/_history
@@ -5381,6 +5391,9 @@ func WithObfuscate(value bool) Option { return withQuery("obfuscate", value) }
 
 // WithObject sets the query parameter object.
 func WithObject(value string) Option { return withQuery("object", value) }
+
+// WithOf sets the query parameter of.
+func WithOf(value string) Option { return withQuery("of", value) }
 
 // WithOffset sets the query parameter offset.
 func WithOffset(value int) Option { return withQuery("offset", value) }

@@ -272,6 +272,8 @@ type UndeliveredList struct {
 	Key     string       `json:"key,omitempty"` // key of its setting; missing if the caller may not see the setting
 	Members []HostOfList `json:"members"`       // hosts that are in the list, or are about to be
 	Readers []ListReader `json:"readers"`       // hosts that read the list, and may lack its current members
+	// Hidden is the combined state of such hosts that the caller may not read, if there are any.
+	Hidden model.RolloutState `json:"hidden,omitempty"`
 }
 
 // HostOfList identifies a host that is in a host list, or reads one.

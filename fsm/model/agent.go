@@ -91,6 +91,7 @@ type Presence struct {
 	Pause   AgentPause `json:"pause,omitzero"`
 
 	ReportedOffline bool `json:"reportedOffline,omitempty"` // people have been notified that it is not connected
+	Accepted        bool `json:"accepted,omitempty"`        // a person has accepted it, and it has not connected since
 
 	Started   time.Time `json:"started,omitzero"`   // when the agent's process started, by the machine's clock
 	Restarted time.Time `json:"restarted,omitzero"` // when Started last changed

@@ -344,6 +344,18 @@ func (a *Application) validateEntries(c *checker) {
 	}
 }
 
+// WithLabel returns an agent's error about the resource, with the resource's label in place of a key that only makes it
+// unique, such as migrate#d5566faf.
+func (r ResourceRef) WithLabel(text string) string {
+	noun, rest, ok := strings.Cut(text, " "+r.Key+": ")
+	startsWithKey := ok && !strings.ContainsAny(noun, ":\n")
+	if !startsWithKey || !IsEntryType(r.Type) || !strings.Contains(r.Key, "#") {
+		return text
+	}
+
+	return r.Label() + ": " + rest
+}
+
 // Label names a resource as people know it on the machine, such as "file /etc/motd" or "INI key Port in /etc/app.ini".
 // It omits the parts of the key that only make it unique.
 func (r ResourceRef) Label() string {

@@ -44,6 +44,7 @@ type Plan struct {
 	Description string      `json:"description,omitempty"`
 	Selected    []string    `json:"selected,omitempty"` // all hosts, as ENVIRONMENT/HOST
 	Skipped     []PlanGroup `json:"skipped,omitempty"`  // hosts with nothing to do
+	Missed      []PlanGroup `json:"missed,omitempty"`   // hosts that would be skipped although they need the change
 	Refused     []PlanGroup `json:"refused,omitempty"`  // hosts on which it would fail
 	Confirm     bool        `json:"confirm,omitempty"`  // the selector may match other hosts than meant
 	Warnings    []string    `json:"warnings,omitempty"` // warnings about the selector

@@ -24,6 +24,9 @@ type SiteWrites struct {
 	Claims   []SiteClaim `json:"claims,omitempty"`   // existing objects and settings that the site declares
 	TakeOver bool        `json:"takeOver,omitempty"` // allows claims on what another site owns
 	Forget   []string    `json:"forget,omitempty"`   // IDs of objects and settings that the site no longer owns
+	// Generated has the paths of the settings that the site declares with generate, such as "roles/db/settings/password".
+	// An apply keeps their values, so changing them causes no warning.
+	Generated []string `json:"generated,omitempty"`
 	// Override lists the canceled or reverted revisions whose changes the writes may restore.
 	Override []int `json:"override,omitempty"`
 
@@ -96,6 +99,7 @@ func (s *Site) Owns(id string) bool {
 type SiteRow struct {
 	OrgID string `json:"orgId"`
 	Site
+	Generated []string `json:"generated,omitempty"` // SiteWrites.Generated of the last apply
 }
 
 // Table names the table of sites.

@@ -111,7 +111,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 		other, tookOther := l.run("ansible", "all", "-i", addresses, "-u", "root",
 			"--private-key", filepath.Join(l.dir, "key"),
 			"-f", strconv.Itoa(*guestCount), "-e", "ansible_python_interpreter=/usr/bin/python3", "-m", "command", "-a", "uname")
-		if !strings.Contains(out, fmt.Sprintf("%d of %[1]d hosts succeeded", *guestCount)) ||
+		if !strings.Contains(out, fmt.Sprintf(": %d succeeded, 0 failed", *guestCount)) ||
 			!strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
 			b.Fatalf("not all guests have run it:\n%s\n%s", out, other)
 		}

@@ -135,7 +135,7 @@ func (p *running) ends(status int, wanted ...string) string {
 }
 
 func rolloutIn(text string) string {
-	return regexp.MustCompile(`rollout (?:output )?([0-9a-f]{12})`).FindStringSubmatch(text)[1]
+	return regexp.MustCompile(`[Rr]ollout (?:[a-z]+ )?([0-9a-f]{12})`).FindStringSubmatch(text)[1]
 }
 
 // untilGo is a line of sh that waits for the file go.
@@ -157,7 +157,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 
 	r.putFile("root-h02/odd", "")
 	out := r.shell("-l name:h*", "echo same; ! test -e odd").ends(3, "production/h00",
-		"production/h02: failed: exit status 1\n    same\n", "2 of 3 hosts succeeded")
+		"production/h02: failed: exit status 1\n    same\n", "2 succeeded, 1 failed")
 	r.expectMuster(0, 0, "rollout output "+rolloutIn(out),
 		"production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")
 	r.must(os.Remove(r.dir + "/root-h02/odd"))
@@ -188,8 +188,8 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 
 	r.putFile("script", "#!/bin/sh -e\necho \"got $1\"\n#"+strings.Repeat("x", model.MaxScript-64))
 	r.expectMuster(0, 0, "run -l name:h* --batch 1 --script "+r.dir+"/script -- --word",
-		"got --word", "3 of 3 hosts succeeded")
-	r.expectMuster(0, 3, "run -l name:h* --batch 1 -- false", "stopped", "1 failed, 2 pending")
+		"got --word", "3 succeeded, 0 failed")
+	r.expectMuster(0, 3, "run -l name:h* --batch 1 -- false", "stopped", "1 failed, 2 waiting")
 	if after := r.expectMuster(0, 0, "host list -o csv"); after != before {
 		t.Errorf("the hosts were\n%s\nand are\n%s", before, after)
 	}
@@ -239,7 +239,7 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(2)
 	r.startHosts(1, "--allow", "patch,sessions")
-	r.expectMuster(0, 1, "run -l name:h* --dry-run -- true",
+	r.expectMuster(0, 3, "run -l name:h* --dry-run -- true",
 		"production/h02: would fail: the machine does not allow commands")
 	r.expectMuster(0, 3, "run h02 -- touch ran", "refused: the machine does not allow commands")
 
@@ -256,7 +256,7 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 		"production/h01: failed: not run: agent offline")
 	out := r.expectMuster(0, 4, "run h00 h01 -- touch joined", "production/h01: pending: agent offline")
 	r.must(away.Start())
-	r.expectMuster(0, 0, "rollout output --follow "+rolloutIn(out), "2 of 2 hosts succeeded")
+	r.expectMuster(0, 0, "rollout output --follow "+rolloutIn(out), "2 succeeded, 0 failed")
 	for name, want := range map[string]bool{
 		"h01/held":    false,
 		"h01/expired": false,

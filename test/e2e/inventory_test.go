@@ -150,7 +150,7 @@ func TestOfflineHostAnswersToNextLeader(t *testing.T) {
 
 	r.awaitMuster(0, "host list agent:offline", "away")
 	id := regexp.MustCompile(`inventory runs (\w+)`).
-		FindStringSubmatch(r.expectMuster(0, 0, "inventory run large -n all", "1 offline", "/away"))[1]
+		FindStringSubmatch(r.expectMuster(0, 4, "inventory run large -n all", "1 offline", "/away"))[1]
 	if err := r.site.WaitVoters(r.ctx, 3); err != nil {
 		t.Fatal(err)
 	}

@@ -77,7 +77,7 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 	r.sh("systemctl disable --now muster-agent; systemctl enable nftables; nft delete table inet muster")
 	r.guest.Reboot(t)
 	r.expect(show, before)
-	r.sh("systemctl start muster-agent; nft insert rule inet muster output udp dport 53 accept")
+	r.sh("systemctl start muster-agent; nft insert rule inet muster 'output' udp dport 53 accept")
 	r.waitMuster([]string{"drift", "list", host}, "udp dport 53")
 }
 

@@ -687,7 +687,7 @@ func TestPlanOfAPromotionCoversItsRevisions(t *testing.T) {
 	}
 
 	s.do(set(org, "unused", "value"))
-	s.expectConflict(promote(prod).with("plan="+url.QueryEscape(plan.ID)), "the plan is of another request")
+	s.expectConflict(promote(prod).with("plan="+url.QueryEscape(plan.ID)), "belongs to another request")
 }
 
 func TestPromotionShowsNoSecretToAReader(t *testing.T) {

@@ -111,12 +111,21 @@ func (r *siteReader) readSource(name string) (file string, content []byte, err e
 		return file, nil, fmt.Errorf("%s would be an application itself: move it to a subdirectory, or rename it", file)
 	}
 
-	content, err = r.file(name, maxContent)
+	content, err = r.includedFile(name, maxContent)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = appyaml.MissingSource(file)
 	}
 
 	return file, content, err
+}
+
+// includedFile reads a file that the site's YAML names.
+func (r *siteReader) includedFile(name string, limit int64) ([]byte, error) {
+	if err := appyaml.CheckSource(r.root, name); err != nil {
+		return nil, err
+	}
+
+	return r.file(name, limit)
 }
 
 // shortenApplication returns an application's document in a site with short forms.

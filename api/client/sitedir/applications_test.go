@@ -1,7 +1,9 @@
 package sitedir
 
 import (
+	"errors"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -113,6 +115,31 @@ func TestComodITFormatNeedNotBeSpecifiedOnTheServer(t *testing.T) {
 		server.byPath()["applications/a"].Doc.RemoveValueForKey("format")
 		if got := Compare(local, server); len(got) != wantDifferences {
 			t.Errorf("with %q: %s", format, model.ToJSON(got))
+		}
+	}
+}
+
+func TestSiteIncludesNoHiddenFile(t *testing.T) {
+	t.Parallel()
+	for _, site := range []string{
+		"applications: {a: {files: [{path: /a, source: NAME}]}}", "settings: {a: !text NAME}",
+	} {
+		for name, want := range map[string]string{
+			".git/config": "is hidden", ".env": "is hidden", "x/../.git/config": "is hidden", "link/config": "symbolic link",
+		} {
+			dir := t.TempDir()
+			err := errors.Join(os.CopyFS(dir, fstest.MapFS{
+				SiteFile:      {Data: []byte("site: s\n" + strings.Replace(site, "NAME", name, 1))},
+				".git/config": {Data: []byte("token")},
+				".env":        {Data: []byte("token")},
+			}), os.Symlink(".git", filepath.Join(dir, "link")))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if _, err := ReadSite(dir, SiteOptions{}); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s with %s: %v", site, name, err)
+			}
 		}
 	}
 }

@@ -236,6 +236,26 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 	})
 }
 
+// HostOwners returns the environments, roles and applications whose hosts the tree concerns, as TYPE:NAME. If it
+// concerns all hosts, it returns nil and true.
+func (t *Tree) HostOwners() (owners []string, isAll bool) {
+	for _, o := range t.Objects {
+		hasSettings := !isEmpty(o.Doc.Get("settings"))
+		switch kind := o.Type.Name; {
+		case hasSettings && (kind == "organization" || kind == "hostgroup"):
+			return nil, true
+		case kind == "application", kind == "environment" && hasSettings && !t.IsPromoted(o.name):
+			owners = append(owners, kind+":"+o.name)
+		}
+	}
+
+	for _, name := range t.AssigningRoles() {
+		owners = append(owners, "role:"+name)
+	}
+
+	return owners, false
+}
+
 // AssigningRoles returns the names of the roles that assign applications or settings.
 func (t *Tree) AssigningRoles() (names []string) {
 	for _, o := range t.Objects {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -34,7 +35,9 @@ type SiteComparison struct {
 	released []string
 	// byRole holds the applications that roles have installed on hosts, as far as they have settings or services.
 	byRole []*Object
-	site   string
+	// generated holds the paths of the settings that the site declares with generate.
+	generated []string
+	site      string
 }
 
 // Owners says which objects and settings the sites of an organization own, by ID.
@@ -49,7 +52,7 @@ type Owners struct {
 // only deletes what the site owns. Even among those objects, it spares hosts with machines and objects that contain
 // something that must stay. server is nil if the organization does not exist, and should come from WithRenames.
 func CompareSite(local, server *Tree, owners Owners) SiteComparison {
-	c := SiteComparison{site: local.Site}
+	c := SiteComparison{site: local.Site, generated: local.all().generatedSettings()}
 	if server == nil {
 		c.Differences = Compare(local, nil)
 		return c
@@ -102,6 +105,20 @@ func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 
 	c.refuseStaleName(local.all(), server.all(), owned, foreign)
 	return c
+}
+
+// generatedSettings returns the paths of the settings that a site declares with generate.
+func (t *Tree) generatedSettings() (paths []string) {
+	for _, o := range t.Objects {
+		settings := items(o.Doc, "settings")
+		for _, key := range itemNames(o.Doc, "settings") {
+			if !isEmpty(settings[key].Get("generate")) {
+				paths = append(paths, path.Join(o.home, "settings", key))
+			}
+		}
+	}
+
+	return paths
 }
 
 // refuseStaleName sets c.Refusal if the site seems to name an object that another site has renamed. The site would
@@ -457,6 +474,7 @@ func (c *SiteComparison) ChangesOwnership() bool { return len(c.Claims)+len(c.re
 // exist. It returns a Conflict error if an object has changed since the comparison.
 func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org string) (model.SiteWrites, error) {
 	out := model.SiteWrites{Site: c.site, Claims: c.Claims, Forget: slices.Concat(c.forget, c.released)}
+	out.Generated = c.generated
 	all := slices.Clone(c.Differences)
 
 	// Renames come first, because all other requests use the new names.

@@ -154,8 +154,11 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	for _, key := range itemNames(o.Doc, "settings") {
 		setting := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
 
-		// The API adds a parameter's schema to the settings with its key, and a site need not repeat that.
-		if slices.Contains(declared[key], string(model.ToJSON(setting.Get("schema")))) {
+		// The API adds a parameter's schema to the settings with its key, and a site need not repeat that. The schema may
+		// also be the setting's own, so keep it if it is all that would make the setting secret without the parameter.
+		schema := model.ToJSON(setting.Get("schema"))
+		keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed")
+		if slices.Contains(declared[key], string(schema)) && !keepsSecret {
 			setting.RemoveValueForKey("schema")
 		}
 

@@ -260,7 +260,7 @@ func (r *siteReader) publicText(n *yamldoc.Node) string {
 		return ""
 	}
 
-	content, err := r.file(name, maxSecret)
+	content, err := r.includedFile(name, maxSecret)
 	if err != nil {
 		r.Add(n, "!text: %v", err)
 	} else if !utf8.Valid(content) {

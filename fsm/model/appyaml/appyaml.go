@@ -99,8 +99,24 @@ func nameOfFile(file string) string {
 	return name
 }
 
-// sourcesIn returns an Options.ReadSource for a directory. It follows no link that leaves the directory, so that an
-// application from someone else cannot upload the user's other files.
+// CheckSource returns an error if the path of a file that YAML includes leads through a hidden file or a symbolic link.
+// Such a file's content appears in plans and on hosts, so a pull request could otherwise read .git/config or .env. A
+// file that doesn't exist is left to the caller.
+func CheckSource(root *os.Root, name string) error {
+	for part := filepath.Clean(name); part != "." && part != filepath.Dir(part); part = filepath.Dir(part) {
+		if strings.HasPrefix(filepath.Base(part), ".") {
+			return fmt.Errorf("%s is hidden, and may hold credentials: use a name that doesn't start with a dot", part)
+		}
+
+		if info, err := root.Lstat(part); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+			return fmt.Errorf("%s must be a plain file or directory, not a symbolic link", part)
+		}
+	}
+
+	return nil
+}
+
+// sourcesIn returns an Options.ReadSource for a directory.
 func sourcesIn(dir string) func(name string) (string, []byte, error) {
 	return func(name string) (string, []byte, error) {
 		file := filepath.Join(dir, name)
@@ -110,6 +126,10 @@ func sourcesIn(dir string) func(name string) (string, []byte, error) {
 		}
 
 		defer func() { _ = root.Close() }()
+
+		if err := CheckSource(root, name); err != nil {
+			return file, nil, err
+		}
 
 		info, err := root.Stat(name)
 		switch {

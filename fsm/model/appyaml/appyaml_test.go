@@ -306,7 +306,7 @@ func TestSourceFollowsNoLinkOutOfTheDirectory(t *testing.T) {
 	}
 
 	_, err := appyaml.ReadFile(filepath.Join(dir, "a.yaml"), []byte("files: [{path: /a, source: link}]"), "")
-	if err == nil || !strings.Contains(err.Error(), "escapes") {
+	if err == nil || !strings.Contains(err.Error(), "not a symbolic link") {
 		t.Errorf("got %v", err)
 	}
 }

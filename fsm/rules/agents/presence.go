@@ -97,6 +97,7 @@ func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
 
 		p.Since = tx.Now()
 		p.ReportedOffline = false
+		p.Accepted = false
 	}
 
 	// Each of these updates one part of p, and logs it if it has changed.

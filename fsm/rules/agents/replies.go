@@ -125,7 +125,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	t.Changed = out.Changed
 	t.Output = out.Output
 	t.Interrupted = out.Interrupted
-	t.Error = out.Error
+	t.Error = model.ResourceRef{Type: t.Origin.Type, Key: t.Resource, Name: t.Origin.Name}.WithLabel(out.Error)
 
 	// Reported means that the text comes from the machine, so it may contain secrets.
 	t.Reported = !out.Skipped && out.Output+out.Error != ""

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
@@ -485,9 +486,11 @@ func isEmpty(value any) bool {
 
 // toYAML returns fields as YAML with sorted keys. It omits empty fields, except for a setting's value.
 func toYAML(fields map[string]any) []byte {
-	// JSON is valid YAML, and parsing it that way keeps large integers exact.
+	// The YAML decoder could read this too, but it compares each key of an object with all the others.
+	decoder := json.NewDecoder(bytes.NewReader(model.ToJSON(fields)))
+	decoder.UseNumber()
 	var decoded map[string]any
-	if err := yaml.Unmarshal(model.ToJSON(fields), &decoded); err != nil {
+	if err := decoder.Decode(&decoded); err != nil {
 		return append(model.ToJSON(fields), '\n')
 	}
 
@@ -499,6 +502,30 @@ func toYAML(fields map[string]any) []byte {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	_ = encoder.Encode(decoded) // it was decoded from YAML
+	_ = encoder.Encode(yamlValue(decoded, 0)) // it has only the types of JSON
 	return out.Bytes()
+}
+
+// yamlValue prepares decoded JSON for the YAML encoder, in place. Numbers keep their spelling. A deeply nested value
+// becomes a line of JSON, because indentation would multiply its size.
+func yamlValue(value any, depth int) any {
+	const maxDepth = 16
+	if depth > maxDepth {
+		return string(model.ToJSON(value))
+	}
+
+	switch value := value.(type) {
+	case json.Number:
+		return ordered.NumberToYAML(value)
+	case []any:
+		for i, item := range value {
+			value[i] = yamlValue(item, depth+1)
+		}
+	case map[string]any:
+		for key, item := range value {
+			value[key] = yamlValue(item, depth+1)
+		}
+	}
+
+	return value
 }

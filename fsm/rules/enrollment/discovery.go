@@ -251,7 +251,7 @@ func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error)
 		return nil, err
 	}
 
-	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
+	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now(), Accepted: true})
 }
 
 // AcceptByRule enrolls a candidate whose address matches an automatic rule. It returns Conflict if no rule matches, and

@@ -53,6 +53,8 @@ type record struct {
 	profile   profile
 	idle      bool   // see document.SetOwnState
 	planned   uint64 // sequence number of the last deferred plan processed for the host
+
+	isJustAccepted bool // its agent learns that it was accepted when it next asks
 }
 
 // A profile holds the IDs of the shared objects that a host refers to. Many hosts have the same profile, so results
@@ -234,6 +236,7 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	}
 
 	rec.base.AgentVersion = presence.Version
+	rec.isJustAccepted = presence.Accepted
 	if presence.Up {
 		rec.base.Agent = agentOnline
 	} else {
@@ -303,6 +306,10 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Reason, since = driftReason(rec.drift)
 	case host.Sync == model.SyncDrifted: // The individual reports were deleted or were too many to store.
 		summary.Status = model.StatusDrifted
+	case rec.isJustAccepted:
+		summary.Status = model.StatusOffline
+		summary.Reason = "accepted; its agent may take a minute to connect"
+		since = agentSince
 	case summary.Agent == agentOffline:
 		summary.Status = model.StatusOffline
 		summary.Reason = "agent offline"

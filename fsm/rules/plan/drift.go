@@ -86,7 +86,7 @@ func title(kind, key string) string {
 		return key
 	}
 
-	return collection.Noun(kind) + " " + key
+	return model.ResourceRef{Type: kind, Key: key}.Label()
 }
 
 // describeDifference describes for users how the value found for one attribute differs from the wanted value.

@@ -247,7 +247,7 @@ func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 	// Only items of the application's "resources" list, such as cron jobs, have a Place.
 	name := task.Resource
 	if task.Place != "" {
-		name = task.Collection + "/" + task.Origin.Name
+		name = task.Collection + "/" + nameDigest.ReplaceAllString(task.Origin.Name, "")
 	}
 
 	diff, note = o.unifiedDiff(name, old, cur, existed, exists)
@@ -291,6 +291,9 @@ func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
 
 	return keys
 }
+
+// nameDigest matches the end of a derived name, which only makes the name unique.
+var nameDigest = regexp.MustCompile(`-[0-9a-f]{8}$`)
 
 // unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. existed
 // and exists say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long,

@@ -1,7 +1,9 @@
 package plan
 
 import (
+	"cmp"
 	"encoding/json"
+	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -12,13 +14,42 @@ import (
 // Explain explains where the value of a setting comes from. It lists every setting that could apply at the owner o,
 // nearest first, and the path that a link follows. Values that the permission check see hides are omitted, or masked if
 // they are secret. It returns a NotFound error if the owner does not exist, or if the key has neither a setting nor a
-// default.
+// default. For a host, the candidates include the other values that its applications use.
 func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanation, error) {
-	return Explainer(r, o, see)(key)
+	out, err := Explainer(r, o, see)(key)
+	if o.Level != model.LevelHost || out.Key == "" {
+		return out, err
+	}
+
+	var ofApplications []model.Candidate
+	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
+		chain := ChainOf(r, lookup.OwnerOf(installed))
+		chosen := ActiveSetting(r, chain, key)
+		if chosen != nil && chosen.Owner.ID != installed.ID {
+			continue // it uses the host's value
+		}
+
+		// The first candidate is the installation's own setting, or else the default.
+		if candidates, secrecy := listCandidates(r, o.OrgID, chain, key, chosen, see); len(candidates) > 0 {
+			own := candidates[0]
+			own.Counts = false
+			own.Why = "application " + lookup.ApplicationName(r, installed.AppID) + " uses this one"
+			ofApplications = append(ofApplications, own)
+			out.Secret = out.Secret || secrecy != nil
+		}
+	}
+
+	if len(ofApplications) == 0 {
+		return out, err
+	}
+
+	slices.SortFunc(ofApplications, func(a, b model.Candidate) int { return cmp.Compare(a.Why, b.Why) })
+	out.Candidates = append(ofApplications, out.Candidates...)
+	return out, nil
 }
 
-// Explainer returns a function that works like Explain for any key of one owner. It evaluates the defaults that are
-// templates only once for all keys.
+// Explainer returns a function that works like Explain for any key of one owner, without a host's applications. It
+// evaluates the defaults that are templates only once for all keys.
 func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.Explanation, error) {
 	computed := defaultsOf(r, o, see)
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }

@@ -58,6 +58,9 @@ func (n needless) Unwrap() error { return skip(n) }
 
 func isSkip(err error) bool { return errors.As(err, new(skip)) }
 
+// isMiss reports whether err skips a host that needs the action.
+func isMiss(err error) bool { return isSkip(err) && !errors.As(err, new(needless)) }
+
 // skipHost ends a host's turn for a reason that is a skip.
 func skipHost(tx *state.Tx, row *model.RolloutHostRow, reason error) error {
 	row.Needless = errors.As(reason, new(needless))

@@ -173,7 +173,10 @@ func (h History) describe(number int, row *model.RevisionRow) model.Revision {
 		doc.Site = row.Source.Site
 		doc.Commit = row.Source.Commit
 		doc.Author = row.Source.Author
-		doc.Message = cmp.Or(row.Source.Message, row.Cause.Message)
+		doc.Message = row.Source.Message
+		if doc.Site == "" {
+			doc.Message = cmp.Or(doc.Message, row.Cause.Message)
+		}
 	}
 
 	return doc

@@ -199,13 +199,14 @@ func addToPlan(all *model.Plan, one model.Plan, step string) {
 		all.Operations = append(all.Operations, operations)
 	}
 
-	for _, groups := range [][]model.PlanGroup{one.Skipped, one.Refused} {
+	for _, groups := range [][]model.PlanGroup{one.Skipped, one.Missed, one.Refused} {
 		for i := range groups {
 			groups[i].Reason = step + ": " + groups[i].Reason
 		}
 	}
 
 	all.Skipped = append(all.Skipped, one.Skipped...)
+	all.Missed = append(all.Missed, one.Missed...)
 	all.Refused = append(all.Refused, one.Refused...)
 	all.Selected = append(all.Selected, one.Selected...)
 	slices.Sort(all.Selected)

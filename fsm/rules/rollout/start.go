@@ -291,7 +291,7 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 
 // preview runs a rollout's action in the dry run tx, and returns a plan that lists the selected hosts and groups the
 // skipped and refused ones by reason. Rendering is expensive, so only the first maxTried hosts that are not skipped are
-// tried. The others are counted in LeftOut, and assumed to change.
+// tried. The others are counted in LeftOut and assumed to change, unless the action doesn't apply to them.
 func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) model.Plan {
 	out := model.Plan{Description: ro.Title}
 	tried := 0
@@ -299,11 +299,21 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 		name := environmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		if tried >= maxTried && !actionOf(ro).executes() { // a command renders nothing
-			out.LeftOut++
+			if err := w.checkApplies(tx, ro, host); isMiss(err) {
+				out.Missed = addToGroup(out.Missed, err.Error(), name)
+			} else {
+				out.LeftOut++
+			}
+
 			continue
 		}
 
 		_, err := w.runAction(tx, ro, host.ID)
+		if isMiss(err) {
+			out.Missed = addToGroup(out.Missed, err.Error(), name)
+			continue
+		}
+
 		if isSkip(err) {
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
 			continue
@@ -319,6 +329,21 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 
 	out.Count += out.LeftOut
 	return out
+}
+
+// checkApplies returns a skip if a rollout's action doesn't apply to a host. It renders nothing.
+func (w World) checkApplies(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
+	if ro.Orchestration != nil {
+		_, err := enrolledHost(tx, ro.OrgID, host.ID)
+		return err
+	}
+
+	if ro.Action.Action == actionRevert { // each host has its own action
+		return nil
+	}
+
+	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: host, planned: ro.Created}
+	return t.checkApplies(actionOf(ro))
 }
 
 func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup {

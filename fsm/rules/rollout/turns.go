@@ -53,9 +53,12 @@ func hadNothingToDo(ro *model.RolloutRow, row *model.RolloutHostRow) bool {
 		return false
 	}
 
-	isBuiltIn := func(op model.RunOperation) bool { return op.Action != "" }
 	hasRun := func(result model.OperationResult) bool { return result.State != model.RolloutSkipped }
-	return slices.ContainsFunc(ro.Orchestration.Operations, isBuiltIn) && !slices.ContainsFunc(row.Turn.Begun, hasRun)
+	return hasBuiltInAction(ro) && !slices.ContainsFunc(row.Turn.Begun, hasRun)
+}
+
+func hasBuiltInAction(ro *model.RolloutRow) bool {
+	return slices.ContainsFunc(ro.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" })
 }
 
 // isAtPowerOperation reports whether the operation that a host is working on, or would start with, changes its power.
@@ -460,9 +463,12 @@ func (w World) tryOperations(
 		tried = append(tried, doc)
 	}
 
-	if len(skipped) == len(tried) {
-		return tried, skipped[0]
+	switch {
+	case len(skipped) < len(tried):
+		return tried, nil
+	case hasBuiltInAction(ro): // as in hadNothingToDo
+		return tried, needless(skipped[0].Error())
 	}
 
-	return tried, nil
+	return tried, skip(skipped[0].Error())
 }

@@ -151,12 +151,26 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 	}
 
 	for _, change := range state.Changed[model.SettingRow](tx) {
-		if setting := change.Old; setting != nil && isTarget(setting.Owner) {
+		if setting := change.Old; setting != nil && isTarget(setting.Owner) && !survivesApply(tx, change.New) {
 			warn(setting.ID, setting, "this change")
 		}
 	}
 
 	return warnings
+}
+
+// survivesApply reports whether a setting is a secret that its site declares with generate. An apply generates such a
+// secret only once, and keeps any later value. setting is nil if it was deleted.
+func survivesApply(tx *state.Tx, setting *model.SettingRow) bool {
+	if setting == nil || setting.Link+setting.Property+setting.Hosts+setting.Sealed != "" {
+		return false
+	}
+
+	r := tx.Untracked()
+	return model.ParseSecrecy(setting.Schema).Whole() && slices.ContainsFunc(
+		state.List[model.SiteRow](r, model.ObjectsOf(setting.Owner.OrgID)), func(site *model.SiteRow) bool {
+			return site.Owns(setting.ID) && slices.Contains(site.Generated, title(r, setting))
+		})
 }
 
 // OwnedHosts returns the hosts that a site owns.

@@ -18,6 +18,8 @@ const (
 	maxSites   = 100  // of an organization
 	maxAuthor  = 200  // bytes
 	maxMessage = 1000 // bytes
+
+	maxGenerated = 256 << 10 // bytes in all the paths of generated settings
 )
 
 // CheckRequest validates the description of an apply, and compares its base with the site's last apply. It returns an
@@ -55,6 +57,8 @@ func validate(doc model.SiteWrites) error {
 		return model.Errorf(model.Invalid, "author: specify at most %d bytes", maxAuthor)
 	case len(doc.Message) > maxMessage:
 		return model.Errorf(model.Invalid, "message: specify at most %d bytes", maxMessage)
+	case len(model.ToJSON(doc.Generated)) > maxGenerated:
+		return model.Errorf(model.Invalid, "generated: specify at most %d bytes of paths", maxGenerated)
 	}
 
 	return nil
@@ -94,6 +98,7 @@ func Record(tx *state.Tx, orgID string, doc model.SiteWrites, owned []string) (m
 	row.Objects = without(slices.Concat(row.Objects, owned), doc.Forget)
 	slices.Sort(row.Objects)
 	row.Objects = slices.Compact(row.Objects)
+	row.Generated = doc.Generated
 	row.LastApply = model.SiteApply{
 		ID:         cmp.Or(doc.ID, strings.ToLower(rand.Text())),
 		Time:       model.FormatTime(tx.Now()),

@@ -116,7 +116,7 @@ function workflowGroupsOf(plan) {
 
 /** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */
 export function affectedHosts(plan) {
-  const spared = [...(plan.skipped ?? []), ...(plan.refused ?? [])].flatMap((group) => group.hosts);
+  const spared = [plan.skipped, plan.missed, plan.refused].flatMap((groups) => groups ?? []).flatMap((group) => group.hosts);
   return plan.selected ? plan.selected.length - spared.length : (plan.count ?? 0);
 }
 
@@ -167,7 +167,8 @@ export function Plan({ plan }) {
       ${plan.newSecrets?.map(({ name, hosts }) => html`<p class="differs">New secrets: ${hostNames(hosts)} ${hosts.length === 1 ? "receives" : "receive"} ${name}</p>`)}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.offboarding?.map((report) => html`<${Offboarding} report=${report} />`)}
-      ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
+      ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.missed?.map(exception("removed", "Skips"))}
+      ${plan.skipped?.map(exception("muted", "Skips"))}
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}
       ${[...risks].map((risk) => html`<p class="remark differs">${risk}</p>`)}
       ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}

@@ -175,6 +175,10 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		op.Query.Set(spec.ParamPlan, plan.ID)
 	}
 
+	if slices.Contains([]string{"set", "unset", "install", "remove", "configure", "label", "move"}, action) {
+		s.edit = &selectionEdit{org: op.Params["org"], selector: req.Q, action: action, plan: plan}
+	}
+
 	if action == "pause" {
 		for _, name := range plan.Selected {
 			env, host, _ := strings.Cut(name, "/")
@@ -228,7 +232,7 @@ func (s *session) confirmAction(action string, plan *model.Plan, selection spec.
 	environments = slices.Compact(slices.Sorted(slices.Values(environments)))
 	sideEffect := ""
 	if action != "remove" {
-		sideEffect = uninstallText(plan)
+		sideEffect = uninstallText(plan, action == "label" || action == "move")
 	}
 
 	needsAnswer := s.review.alwaysAsks || len(environments) > 1 || selection.BareWords || sideEffect != ""

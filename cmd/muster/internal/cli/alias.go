@@ -123,10 +123,14 @@ func resolveWords(root *cobra.Command, typed []string) ([]string, error) {
 	words, isSwapped := nounFirst(root, slices.Clone(typed))
 	entry, rest, found := findSynonym(root, words)
 	switch {
+	case !found && isAdHocCommand(root, words):
+		return nil, unknownCommand(typed[:2], didYouMean("muster run -l SELECTOR -- PROGRAM"))
 	case !found:
 		return words, nil
 	case entry.operator == runs:
 		return append(strings.Fields(entry.replacement), rest...), nil
+	case isHelpOfTopic(root, words):
+		return words, nil
 	case takesArguments(root, words[0]): // "patch status" may name a host: see withCommandAdvice
 		return words, nil
 	case isSwapped:
@@ -136,10 +140,31 @@ func resolveWords(root *cobra.Command, typed []string) ([]string, error) {
 	return nil, unknownCommand(typed[:len(entry.words)], entry.advice(root, rest))
 }
 
+// isAdHocCommand reports whether a command line has Ansible's form PATTERN -m MODULE or PATTERN -a ARGUMENTS. The
+// pattern web is also the name of a command.
+func isAdHocCommand(root *cobra.Command, words []string) bool {
+	hasModule := slices.Contains(words, "-m") || slices.Contains(words, "-a")
+	switch {
+	case !hasModule || len(words) < 2 || strings.HasPrefix(words[0], cobra.ShellCompRequestCmd):
+		return false
+	case words[0] == "web":
+		return true
+	}
+
+	return subcommand(root, words[0]) == nil && len(similarCommands(root, words[0])) == 0
+}
+
 // takesArguments reports whether name is a top-level command without subcommands.
 func takesArguments(root *cobra.Command, name string) bool {
 	cmd := subcommand(root, name)
-	return cmd != nil && !cmd.HasSubCommands()
+	return cmd != nil && cmd.Runnable() && !cmd.HasSubCommands()
+}
+
+// isHelpOfTopic reports whether a command line names only a help topic. With more words, as in "output port", it
+// is the command of another tool.
+func isHelpOfTopic(root *cobra.Command, words []string) bool {
+	cmd := subcommand(root, words[0])
+	return cmd != nil && cmd.IsAdditionalHelpTopicCommand() && !startsWithWord(words[1:])
 }
 
 // nounFirst turns kubectl's order, as in "delete host web1" or "delete host/web1", into "host delete web1". It also

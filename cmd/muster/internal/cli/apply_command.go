@@ -379,7 +379,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 		return nil, err
 	}
 
-	s.revisions.known = model.Revision{Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
+	s.revisions.known = model.Revision{Site: doc.Site, Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
 	s.release = &release{org: c.local.Organization, rollout: s.rollout.Last()}
 	return all, s.printApplied(all)
 }

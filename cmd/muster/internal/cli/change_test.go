@@ -37,7 +37,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 		}
 	}
 
-	if strings.Contains(audit, "unrelated") || widest(list+audit) > tableWidth {
+	if strings.Contains(audit, "unrelated") {
 		t.Errorf("the audit log of the host:\n%s", audit)
 	}
 
@@ -62,7 +62,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh.env["MUSTER_PASSWORD_FILE"] = pw
 	list = sh.ok("rollout list --host web1")
 	audit = sh.ok("audit list --host web1")
-	if strings.Contains(list+audit, "greeting") ||
+	if strings.Contains(list+audit, "settings") ||
 		!strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
 		t.Errorf("a user of the host sees:\n%s%s", list, audit)
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -28,6 +29,8 @@ func healthCommand() command {
 		run:    probeHealth,
 		long: `Check whether one node is ready for requests. The command needs no login, so you can use it as a
 container's health check. To check the whole cluster, run muster cluster status.
+
+If the node serves HTTPS, its certificate is verified only if --server starts with https://.
 
 The exit status is 0 if the node is ready, 1 if it isn't, and 69 if it doesn't respond.`,
 		example: "  muster cluster health\n  muster cluster health --live --server n1:8000",
@@ -74,7 +77,21 @@ func probeNodes(s *session, path string) error {
 		}
 
 		url := strings.TrimSuffix(strings.TrimRight(apiRoot, "/"), "/api") + path
-		status, text, err := probe(s.ctx, url)
+		status, text, err := probe(s.ctx, http.DefaultClient, url)
+
+		// A container's health check knows neither whether its node has a certificate, nor the name in it. The user was
+		// prepared to trust plain HTTP, and the probe sends no credentials, so the certificate needs no verification.
+		if address, isPlain := strings.CutPrefix(url, "http://"); isPlain && status == http.StatusBadRequest {
+			transport := &http.Transport{
+				TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
+				DisableKeepAlives: true,
+			}
+
+			if tlsStatus, tlsText, err := probe(s.ctx, &http.Client{Transport: transport}, "https://"+address); err == nil {
+				status = tlsStatus
+				text = tlsText
+			}
+		}
 
 		// A node that is still starting responds with a JSON error instead of plain text.
 		var starting spec.Problem
@@ -101,7 +118,7 @@ func probeNodes(s *session, path string) error {
 }
 
 // probe returns the status of a GET, and the beginning of the response.
-func probe(ctx context.Context, url string) (status int, text string, err error) {
+func probe(ctx context.Context, cl *http.Client, url string) (status int, text string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
@@ -110,7 +127,7 @@ func probe(ctx context.Context, url string) (status int, text string, err error)
 		return 0, "", err
 	}
 
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := cl.Do(req)
 	if err != nil {
 		return 0, "", err
 	}

@@ -307,7 +307,7 @@ func (c command) call(s *session) error {
 // confirms on standard error what was done.
 func (c command) print(s *session, op client.Op) error {
 	var before editable
-	if s.tabular() && s.peek("dry-run") != "true" {
+	if (s.tabular() || (s.isWaiting && editsHosts(op))) && s.peek("dry-run") != "true" {
 		before = s.readEditable(op)
 	}
 
@@ -315,6 +315,10 @@ func (c command) print(s *session, op client.Op) error {
 	err = s.withApplicationLines(err)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
+	}
+
+	if err == nil {
+		s.expectIfUnchanged(op, before)
 	}
 
 	if err == nil && strings.HasSuffix(op.Name, ".content.set") && !s.rollout.HasChanges() {

@@ -151,7 +151,7 @@ func indentedWords(words []string) string {
 	var b strings.Builder
 	line := indent
 	for _, word := range words {
-		if line != indent && len(line)+len(word) >= tableWidth {
+		if line != indent && len(line)+len(word) >= textWidth {
 			b.WriteString(line + "\n")
 			line = indent
 		}

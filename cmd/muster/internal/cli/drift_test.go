@@ -98,7 +98,7 @@ func TestDriftIsReadable(t *testing.T) {
 	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd"} {
 		got := sh.ok(line)
 		if !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") ||
-			!strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
+			!strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > textWidth {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}

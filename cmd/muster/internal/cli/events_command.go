@@ -173,7 +173,8 @@ func (s *session) printEventList(all []json.RawMessage) error {
 
 	// Render the table first, so that its columns line up, and then insert the extra line after each row.
 	cols = slices.DeleteFunc(cols, func(c column) bool { return c.Field == "object" })
-	var table, out strings.Builder
+	var out strings.Builder
+	table := screenBuffer{width: screenWidth(s.w)}
 	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
 		return err
 	}

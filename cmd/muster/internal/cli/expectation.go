@@ -28,6 +28,11 @@ type expectation struct {
 	roles     []string // their hosts are concerned, too
 	withDrift bool     // a drifted host counts as a failure
 
+	// mayBeHidden means that the command also concerns hosts that the user may not see. These are the hosts of owners,
+	// such as "role:web", or all hosts if owners is empty.
+	mayBeHidden bool
+	owners      []string
+
 	hostIDs map[string]bool // the hosts that the last survey has selected
 }
 
@@ -49,18 +54,65 @@ func (s *session) expectDesiredState(op client.Op) {
 	if p["role"] != "" {
 		s.expected.selector = model.Term("role", p["role"])
 	}
+
+	s.expected.mayBeHidden = p["host"] == ""
+	for _, param := range []string{"env", "role", "app", "plat", "dist"} {
+		if p[param] != "" {
+			s.expected.owners = append(s.expected.owners, kindOfParam(param).name+":"+p[param])
+		}
+	}
 }
 
-// updateAndExpect sends an update. If that changes nothing, it makes the wait check the affected hosts anyway, because
-// the same update may have failed on them before.
-func (n noun) updateAndExpect(s *session, op client.Op) error {
-	before := s.readEditable(op)
-	err := command{columns: n.columns}.print(s, op)
-	if err == nil && !s.rollout.HasChanges() && len(editedFields(before, s.readEditable(op))) == 0 {
-		s.expectDesiredState(op)
+// editsHosts reports whether op updates an object that is part of the desired state of hosts.
+func editsHosts(op client.Op) bool {
+	return slices.Contains([]string{
+		"applications.update", "roles.update", "hosts.update", "host.applications.update",
+	}, op.Name)
+}
+
+// expectIfUnchanged is called after an update. If the update has changed nothing, it makes the wait check the affected
+// hosts anyway, because the same update may have failed on them before.
+func (s *session) expectIfUnchanged(op client.Op, before editable) {
+	if !s.isWaiting || !editsHosts(op) || s.rollout.HasChanges() {
+		return
 	}
 
-	return err
+	if len(editedFields(before, s.readEditable(op))) == 0 {
+		s.expectDesiredState(op)
+	}
+}
+
+// selectionEdit is an action that edits the desired state of the hosts of a selector.
+type selectionEdit struct {
+	org, selector string
+	action        string
+	plan          model.Plan
+}
+
+// expectUnchangedHosts makes the wait check the hosts whose desired state was already as an action would leave it.
+// hosts are the hosts of the action's rollout.
+func (s *session) expectUnchangedHosts(edit *selectionEdit, hosts []model.RolloutHost) {
+	unchanged := map[string]bool{}
+	candidates := hostsOfGroups(edit.plan.Skipped)
+
+	// Only "set" doesn't skip such hosts.
+	if edit.action == "set" {
+		candidates = edit.plan.Selected
+	}
+
+	for _, name := range candidates {
+		unchanged[name] = true
+	}
+
+	for _, host := range hosts {
+		name := fullHostName(host)
+		unchanged[name] = len(host.Changes) == 0 && (unchanged[name] || host.State == model.RolloutSkipped)
+	}
+
+	if slices.Contains(slices.Collect(maps.Values(unchanged)), true) {
+		concerns := func(h model.HostSummary) bool { return unchanged[h.Environment+"/"+h.Name] }
+		s.expected = &expectation{org: edit.org, selector: edit.selector, concerns: concerns}
+	}
 }
 
 // expectDirectory makes the wait check every host that a directory concerns, even if there is nothing to write, because
@@ -73,6 +125,14 @@ func (s *session) expectDirectory(local *sitedir.Tree) {
 		promoted:  local.IsPromoted,
 		roles:     local.AssigningRoles(),
 		withDrift: true,
+	}
+
+	// The names must fit into a URL. A site with more of them has few hosts that it doesn't concern.
+	const maxOwners = 100
+	owners, isAll := local.HostOwners()
+	s.expected.mayBeHidden = isAll || len(owners) > 0
+	if len(owners) <= maxOwners {
+		s.expected.owners = owners
 	}
 }
 
@@ -196,6 +256,10 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		s.note("%s", oneLine("not applied yet on "+someHosts(slices.Sorted(maps.Values(hosts.updating)))))
 	}
 
+	if hosts.isHiddenUpdating {
+		s.note("not applied yet on %s", hiddenHost)
+	}
+
 	for _, ro := range unfinished {
 		s.note("%s", oneLine("not all hosts have applied the site: rollout "+ro.ID+": "+progressText(ro)))
 	}
@@ -204,7 +268,7 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		s.note("%s", oneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
 	}
 
-	if len(unfinished)+len(hosts.behind)+len(hosts.updating)+len(gaps) > 0 {
+	if len(unfinished)+len(hosts.behind)+len(hosts.updating)+len(gaps) > 0 || hosts.isHiddenUpdating {
 		return errDifferences
 	}
 
@@ -250,7 +314,12 @@ type hostSurvey struct {
 	updating map[string]string // names of the hosts that have an open change, by ID
 	behind   []string          // descriptions of the hosts that have failed or lack a change
 	offline  []string          // names of the offline hosts without an open change
+
+	isHiddenUpdating bool // a host that the user may not see has an open change
 }
+
+// hiddenHost stands for the names of the hosts that the user may not read.
+const hiddenHost = "a host that you may not see"
 
 // surveyExpected reads the status of the expected hosts.
 //
@@ -286,12 +355,11 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		expected.hostIDs[h.UUID] = true
 		name := h.Environment + "/" + h.Name
 		switch {
-		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
+		case h.IsUpdating():
 			survey.updating[h.UUID] = name
 		case h.Status == model.StatusFailed && h.Failure != nil:
 			survey.behind = append(survey.behind, fmt.Sprintf("%s is failed: %s", name, h.Failure))
-		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied,
-			h.Status == model.StatusDrifted && expected.withDrift:
+		case h.LacksChange(), h.Status == model.StatusDrifted && expected.withDrift:
 			survey.behind = append(survey.behind,
 				strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
 		case h.Status == model.StatusOffline:
@@ -299,7 +367,33 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 		}
 	}
 
-	return survey, nil
+	err = s.surveyHidden(ctx, &survey)
+	return survey, err
+}
+
+// surveyHidden adds the expected hosts that the user may not see to a survey.
+func (s *session) surveyHidden(ctx context.Context, survey *hostSurvey) error {
+	if !s.expected.mayBeHidden {
+		return nil
+	}
+
+	var hidden spec.HiddenHosts
+	op := client.Op{
+		Name:   "fleet.hidden.show",
+		Params: map[string]string{"org": s.expected.org},
+		Query:  url.Values{"of": s.expected.owners},
+	}
+
+	if err := s.cl.Call(ctx, op, &hidden); err != nil {
+		return err
+	}
+
+	survey.isHiddenUpdating = hidden.Updating
+	if hidden.Behind || (hidden.Drifted && s.expected.withDrift) {
+		survey.behind = append(survey.behind, hiddenHost)
+	}
+
+	return nil
 }
 
 // checkExpected checks the expected hosts once. done is false while one of them is still updating. Once done, it
@@ -322,6 +416,13 @@ func (s *session) checkExpected(
 		}
 
 		blocked = blockedError(progress)
+	} else if hosts.isHiddenUpdating {
+		// The server doesn't say what that host waits for, so the wait could take days.
+		if !watch.givesUp(true) {
+			return false, nil
+		}
+
+		blocked = unfinishedf("not applied yet on %s: ask an administrator to run muster status", hiddenHost)
 	}
 
 	r.offline = hosts.offline

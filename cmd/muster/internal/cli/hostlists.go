@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// listGap is a host that lacks the current members of a host list.
+// listGap is a host that lacks the current members of a host list. It has no name if the user may not see it.
 type listGap struct {
 	key string // of the list, or "" if the user may not see it
 	spec.ListReader
@@ -21,6 +21,10 @@ func (g listGap) String() string {
 	list := "a host list"
 	if g.key != "" {
 		list = "the host list " + g.key
+	}
+
+	if g.Host == "" {
+		return oneLine(hiddenHost + " lacks " + list)
 	}
 
 	return oneLine(strings.TrimSuffix(fmt.Sprintf("%s/%s lacks %s: %s", g.Environment, g.Host, list, g.Reason), ": "))
@@ -41,6 +45,10 @@ func (s *session) listGaps(ctx context.Context, org string, concerns func(spec.H
 			if hasMember || concerns(reader.HostOfList) {
 				gaps = append(gaps, listGap{list.Key, reader})
 			}
+		}
+
+		if hasMember && list.Hidden != "" {
+			gaps = append(gaps, listGap{list.Key, spec.ListReader{State: list.Hidden}})
 		}
 	}
 

@@ -102,3 +102,14 @@ func TestRevertFailsIfAReaderOfAHostListFails(t *testing.T) {
 	e.expectWhile(settle, "revert --yes "+e.newestRevision(), exitTasksFailed,
 		"Dev/h00 lacks the host list backends: an application that reads the list has failed tasks")
 }
+
+func TestApplyFailsIfAHiddenReaderOfAHostListFails(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, false)
+	e.ok("setting set note 1 --host h02 --detach")
+	hosts.Failing = []string{"h00"}
+	e.expectWhile(settle, "apply "+e.folder, exitTasksFailed, "Dev/h00")
+
+	ray := e.newUser("ray", "users", model.GroupNoAccess+" --host h00")
+	ray.expectWhile(settle, "setting set note 1 --host h02", exitTasksFailed, hiddenHost+" lacks the host list backends")
+}

@@ -29,8 +29,9 @@ func TestInventoryRunTakesHostAsArgument(t *testing.T) {
 	sh.ok("env create Prod")
 	sh.ok("host create Prod/web1")
 	for _, line := range []string{"Prod/web1 ps", "web1 -c ps --env Prod", "ps -l env:Prod", "-c ps -n web1 --env Prod"} {
-		if out := sh.ok("inventory run " + line + " --dry-run -o jsonpath=[*].environment"); out != "Prod\n" {
-			t.Errorf("inventory run %s would ask %q", line, out)
+		out, errs, code := sh.run("inventory run " + line + " --dry-run -o jsonpath=[*].environment")
+		if out != "Prod\n" || code != exitTasksFailed || !strings.Contains(errs, "would skip Prod/web1: it has no agent") {
+			t.Errorf("inventory run %s would ask %q: exit status %d, %s", line, out, code, errs)
 		}
 	}
 }

@@ -28,7 +28,7 @@ muster run.
 
 The command returns when all connected hosts have responded. It lists the offline hosts, which
 respond if they reconnect within 7 days. The exit status is 3 if the inventory command failed on a
-host, and 4 if --timeout expires.`
+host, or a host has no agent. It is 4 if hosts are offline, or --timeout expires.`
 
 // previewLines is how much of each response is shown without --full.
 const previewLines = 12
@@ -131,11 +131,14 @@ func startRun(s *session) (err error) {
 		s.note("run %s: asking %s for %s", run.ID, hostCount(run.Hosts), run.Command)
 	}
 
-	if run.WithoutAgent > 0 {
-		s.note("skipped %s without an agent", hostCount(run.WithoutAgent))
+	// Hosts that will never respond take precedence over the ones that will respond later.
+	err = s.followRun(op.Params["org"], run.ID)
+	if run.WithoutAgent > 0 && (err == nil || exitStatus(err) == exitWaitOver) {
+		return failedf("skipped %s without an agent: to exclude such hosts, add -agent:none to the selector",
+			hostCount(run.WithoutAgent))
 	}
 
-	return s.followRun(op.Params["org"], run.ID)
+	return err
 }
 
 // runSelector returns the selector for an inventory run, from exactly one of HOST, --selector and -n. A name in -n that
@@ -176,7 +179,20 @@ func (s *session) previewRun(request spec.RunRequest) error {
 	}
 
 	s.note("Nothing was done. These hosts, if they have an agent, would be asked for %s:", request.Command)
-	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
+	err = printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
+
+	var withoutAgent []string
+	for _, host := range hosts.Items {
+		if host.Agent == "none" {
+			withoutAgent = append(withoutAgent, host.Environment+"/"+host.Name)
+		}
+	}
+
+	if err == nil && len(withoutAgent) > 0 {
+		return wouldSkipError(withoutAgent, "it has no agent")
+	}
+
+	return err
 }
 
 // followRun prints the responses to an inventory run, until all connected hosts have responded or --timeout expires.
@@ -302,8 +318,8 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 }
 
 // finishRun ends the output of an inventory run. It prints a summary for tables, or the collected responses for other
-// formats, and names the hosts that have not responded. It returns an error if the command failed on a host, or if the
-// run is neither open nor done.
+// formats, and names the hosts that have not responded. It returns an error unless the command has succeeded on all
+// hosts.
 func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
 	// Add a row for each host that has not responded, so that the list covers all hosts.
 	for _, h := range progress.Waiting {
@@ -334,14 +350,12 @@ func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer)
 
 	switch {
 	case progress.State != model.RunOpen && progress.State != model.RunDone:
-		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs",
-			progress.State)
-	case progress.Offline > 0:
-		s.note("they answer when they return: see muster inventory runs %s", progress.ID)
-	}
-
-	if progress.Failed > 0 {
+		return failedf("the run is %s, and no longer waits for these hosts: see muster inventory runs", progress.State)
+	case progress.Failed > 0:
 		return failedError(progress.Failed, "host")
+	case progress.Answered < progress.Hosts:
+		return unfinishedf("not all hosts have answered; they will when they reconnect: see muster inventory runs %s",
+			progress.ID)
 	}
 
 	return nil

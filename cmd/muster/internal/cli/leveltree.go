@@ -3,6 +3,9 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
@@ -12,7 +15,7 @@ import (
 type treeRow struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
-	Of          string `json:"of"` // application, platform or distribution
+	Of          string `json:"of"` // role, application, platform or distribution
 	Object      any    `json:"object"`
 }
 
@@ -60,16 +63,70 @@ func groupTree(s *session, op client.Op) error {
 		"object.users", "KEYS", "object.applicationKeys"))
 }
 
+// levelSettings has the settings of all levels.
+type levelSettings struct {
+	model.SettingTree
+	Roles []roleSettings `json:"roles"` // the API's tree is ComodIT's, which has no roles
+}
+
+type roleSettings struct {
+	Role     string          `json:"role"`
+	Settings []model.Setting `json:"settings"`
+}
+
+// readLevelSettings calls the route of the tree of settings, and adds the settings of roles.
+func (s *session) readLevelSettings(op client.Op) (levelSettings, error) {
+	tree := levelSettings{Roles: []roleSettings{}}
+	if err := s.cl.Call(s.ctx, op, &tree.SettingTree); err != nil {
+		return tree, err
+	}
+
+	query := url.Values{"obfuscate": {strconv.FormatBool(!s.on("show-secrets"))}}
+	roles, err := client.List[model.Role](s.ctx, s.cl, client.Op{Name: "roles.list", Params: op.Params, Query: query})
+	for _, role := range roles {
+		tree.Roles = append(tree.Roles, roleSettings{role.Name, role.Settings})
+	}
+
+	return tree, err
+}
+
+func levelColumns() []column {
+	return columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST", "host", "OF", "of")
+}
+
 // settingTree prints the settings of all levels.
 func settingTree(s *session, op client.Op) error {
-	return printTree(s, op, settingRows, columns("KEY", "object.key", "VALUE", "object.value",
-		"ENVIRONMENT", "environment", "HOST", "host", "OF", "of", "LINK", "object.link"))
+	tree, err := s.readLevelSettings(op)
+	if err != nil {
+		return err
+	}
+
+	if s.whole() {
+		return s.printDocument(model.ToJSON(tree))
+	}
+
+	return printStructs(s, settingRows(tree), append(levelColumns(), columns("LINK", "object.link")...))
+}
+
+// secretTree prints the secrets of all levels.
+func secretTree(s *session, op client.Op) error {
+	tree, err := s.readLevelSettings(op)
+	if err != nil {
+		return err
+	}
+
+	rows := slices.DeleteFunc(settingRows(tree), func(row treeRow) bool { return !isSecret(model.ToJSON(row.Object)) })
+	return printStructs(s, rows, levelColumns())
 }
 
 // settingRows flattens an organization's settings into one row per setting, each with the level that defines it.
-func settingRows(tree model.SettingTree) []treeRow {
+func settingRows(tree levelSettings) []treeRow {
 	// The arguments of rowsOf are the environment, the host and the owning object. They are "" above that level.
 	rows := rowsOf("", "", "", tree.Settings)
+	for _, role := range tree.Roles {
+		rows = append(rows, rowsOf("", "", "role "+role.Role, role.Settings)...)
+	}
+
 	for _, p := range tree.Platforms {
 		rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)
 	}

@@ -191,6 +191,11 @@ func updateFromLibrary(s *session, op client.Op) error {
 		return err
 	}
 
+	// An earlier upgrade may have failed on hosts.
+	if !old.CanPull && !old.Edited {
+		s.expectDesiredState(client.Op{Params: map[string]string{"org": org, "app": old.Name}})
+	}
+
 	// CanPull means that the library has a newer version.
 	if !s.tabular() || (!old.CanPull && !old.Edited) {
 		return s.writeCopy(op, "Application %s already matches the library")

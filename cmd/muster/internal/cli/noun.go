@@ -259,11 +259,6 @@ func (n noun) editObject(s *session) error {
 		op.Query = withParam(op.Query, "parts")
 	}
 
-	// Repeating an update that failed on hosts causes no new changes, so the wait must check the hosts themselves.
-	if s.isWaiting && n.Name == "application" {
-		return n.updateAndExpect(s, op)
-	}
-
 	return command{columns: n.columns}.print(s, op)
 }
 

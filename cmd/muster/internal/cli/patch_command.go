@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,11 +123,27 @@ func (s *session) refreshUpdates(org, query string) error {
 		stale = append(stale, h.Environment+"/"+h.Host)
 	}
 
+	s.unrefreshed = stale
 	if len(stale) > 0 {
 		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s", someHosts(stale))
 	}
 
 	return nil
+}
+
+// unrefreshedError returns an error if a patch has skipped hosts only because of the updates that they reported
+// earlier. hosts are the hosts of its rollout.
+func (s *session) unrefreshedError(hosts []model.RolloutHost) error {
+	skipped := slices.DeleteFunc(slices.Clone(s.unrefreshed), func(name string) bool {
+		return slices.ContainsFunc(hosts, func(h model.RolloutHost) bool {
+			return fullHostName(h) == name && h.State != model.RolloutSkipped
+		})
+	})
+	if len(skipped) == 0 {
+		return nil
+	}
+
+	return failedf("skipped %s without a current list of updates: patch again when the agent responds", someHosts(skipped))
 }
 
 // listUpdates prints the pending updates, and names the hosts whose list may be incomplete.

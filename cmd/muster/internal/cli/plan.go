@@ -13,22 +13,34 @@ import (
 )
 
 // printPlan prints the plan of a dry run, which the client returns as a PlanError. It returns any other error
-// unchanged, and an error of its own if an action would fail on some of its hosts. Because the plan is an error, a
-// command that sends several requests stops after the first, whose result the others would need.
+// unchanged, and an error of its own if an action would fail on some of its hosts, or skip some that need it. Because
+// the plan is an error, a command that sends several requests stops after the first, whose result the others would
+// need.
 func (s *session) printPlan(err error) error {
 	var dryRun *client.PlanError
 	if !errors.As(err, &dryRun) {
 		return err
 	}
 
-	failsOnSelection := dryRun.Plan.Selected != nil && len(dryRun.Plan.Refused) > 0
-	if err := s.printDryRun(dryRun); err != nil || !failsOnSelection {
+	if err := s.printDryRun(dryRun); err != nil {
 		return err
 	}
 
 	// A script must not take a dry run for a success if the real request would fail.
-	first := dryRun.Plan.Refused[0]
-	return fmt.Errorf("this would fail on %s: %s", someHosts(first.Hosts), oneLine(first.Reason))
+	switch plan := dryRun.Plan; {
+	case plan.Selected != nil && len(plan.Refused) > 0:
+		return failedf("this would fail on %s: %s", someHosts(plan.Refused[0].Hosts), oneLine(plan.Refused[0].Reason))
+	case len(plan.Missed) > 0:
+		return wouldSkipError(plan.Missed[0].Hosts, plan.Missed[0].Reason)
+	}
+
+	return nil
+}
+
+// wouldSkipError ends a dry run whose real request would skip hosts that need the change.
+func wouldSkipError(hosts []string, reason string) error {
+	return failedf("this would skip %s: %s; fix that, or exclude such hosts from the selection", someHosts(hosts),
+		oneLine(reason))
 }
 
 // printDryRun prints a plan in the session's output format.
@@ -160,6 +172,10 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	writePlanOperations(b, p.Operations)
 	for _, g := range p.Skipped {
 		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
+	}
+
+	for _, g := range p.Missed {
+		fmt.Fprintf(b, "\n%s: would be skipped without the change: %s\n", someHosts(g.Hosts), oneLine(g.Reason))
 	}
 
 	for _, g := range p.Refused {

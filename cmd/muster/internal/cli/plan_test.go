@@ -172,7 +172,7 @@ func TestPlanOfASiteDoesNotUndoALaterEdit(t *testing.T) {
 	e.edit("applications/web.yaml", "v2", "v3")
 	e.ok(apply)
 	e.edit("applications/web.yaml", "v3", "v2")
-	e.expect(apply+plan, exitConflict, "the objects that it writes differ")
+	e.expect(apply+plan, exitConflict, "the plan is out of date")
 }
 
 func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {

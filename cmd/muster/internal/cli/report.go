@@ -297,6 +297,11 @@ func (r *report) noteNextSteps() {
 		}
 	}
 
+	r.noteRolloutSteps()
+}
+
+// noteRolloutSteps says why the rollout has stopped, and what can be done about it.
+func (r *report) noteRolloutSteps() {
 	if r.progress.State == model.RolloutStopped {
 		r.note("  the rollout has stopped: %s", r.progress.Reason)
 	}

@@ -9,7 +9,10 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 const nginxFile = `defaults: {port: 80}
@@ -295,5 +298,22 @@ lines: [{path: /etc/issue, line: hello}]
 				t.Errorf("%q is missing in\n%s", want, output)
 			}
 		}
+	}
+}
+
+func TestCommandIsNamedWithoutItsDigest(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1, "applications/db.yaml", "commands: [{run: ./migrate, check: 'false'}]")
+	expectPrinted(e.shell, "app install db h00 --dry-run", "+++ b/commands/migrate\n")
+	e.ok("app install db h00 --detach")
+	site.Lead()
+
+	order := site.Order(site.IDs["h00"], "O1")
+	change, _ := state.Get[model.Change](e.db.Local(), order.ChangeID)
+	id := lookup.WithTasks(e.db.Local(), change).Tasks[0].Resource
+	site.Reply("h00", "O1", agents.StepOutcome{Error: "command " + id + ": its script exited with status 1"})
+	expectPrinted(e.shell, "host show h00", "its script exited")
+	if got := e.ok("host show h00") + e.ok("rollout show --host h00"); strings.Contains(got, "#") {
+		t.Errorf("the output has the internal name %s:\n%s", id, got)
 	}
 }

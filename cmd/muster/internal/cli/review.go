@@ -68,8 +68,8 @@ func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (
 	switch {
 	case s.review.alwaysAsks:
 		question = "This will " + s.verb + " " + objectOf(routeNamed(op.Name, op.Level), op.Params, "") + "."
-	case uninstallText(plan) != "":
-		question = uninstallText(plan)
+	case uninstallText(plan, mayUninstall) != "":
+		question = uninstallText(plan, mayUninstall)
 	case len(plan.Environments) < 2:
 		return "", nil
 	}
@@ -82,8 +82,10 @@ func (s *session) reviewRequest(op client.Op, try func() (*model.Plan, error)) (
 	return s.confirmPlan(strings.TrimPrefix(b.String(), nothingDone), cmp.Or(s.review.question, question), plan.ID)
 }
 
-// uninstallText says which applications a plan uninstalls from which hosts, or returns "" if there are none.
-func uninstallText(plan *model.Plan) string {
+// uninstallText says which applications a plan uninstalls from which hosts, or returns "" if it is known to uninstall
+// none. A plan describes only its first hosts. mayUninstall says whether the request could take the others out of a
+// role.
+func uninstallText(plan *model.Plan, mayUninstall bool) string {
 	var applications, hosts []string
 	for _, host := range plan.Hosts {
 		if len(host.Uninstalls) > 0 {
@@ -92,16 +94,18 @@ func uninstallText(plan *model.Plan) string {
 		}
 	}
 
-	if len(hosts) == 0 {
-		return ""
-	}
-
+	isPartial := plan.LeftOut > 0 || plan.NoAccessToAllResources || plan.Untried != ""
 	text := "This uninstalls " + someHosts(applications) + " from " + someHosts(hosts)
-	if plan.LeftOut > 0 {
-		text += ", and possibly from hosts that the plan doesn't show"
+	switch {
+	case len(hosts) > 0 && isPartial:
+		return text + ", and possibly from hosts that the plan doesn't show."
+	case len(hosts) > 0:
+		return text + "."
+	case mayUninstall && isPartial:
+		return "This may uninstall applications from hosts that the plan doesn't show, if they leave a role."
 	}
 
-	return text + "."
+	return ""
 }
 
 // mayReachSeveralEnvironments reports whether a request needs a dry run to find out where it changes hosts.

@@ -139,3 +139,19 @@ func TestRemovingARoleFromAHostAsksFirst(t *testing.T) {
 		site.Settle()
 	}
 }
+
+func TestPlanOfTheFirstHostsSpeaksForAll(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 101, "applications/nginx.yaml", nginxFile)
+	e.ok("role create front -l name:h99 --app nginx --detach")
+	e.ok("host create planned --env Dev --detach")
+	site.Settle()
+
+	// The hosts after the first 100 are h99 and planned.
+	got, status := e.runWithInput(pipeWithYes(t), "host label -l * tier=db --detach")
+	if status != exitUsage || !strings.Contains(got, "This may uninstall applications from hosts") {
+		t.Errorf("exit status %d:\n%s", status, got)
+	}
+
+	e.expect("host reapply -l * --dry-run", exitTasksFailed, "would skip Dev/planned")
+}

@@ -125,10 +125,11 @@ func revisionColumns() []column {
 		"TITLE", "title")
 }
 
-// abbreviated returns a revision as a table shows it: with a short commit, and the commit's subject as the title.
+// abbreviated returns a revision as a table shows it: with a short commit, and the subject of an apply's message as the
+// title.
 func abbreviated(rev model.Revision) model.Revision {
 	const commitLength = 7
-	if rev.Commit != "" && rev.Message != "" {
+	if (rev.Commit != "" || rev.Site != "") && rev.Message != "" {
 		rev.Title, _, _ = strings.Cut(rev.Message, "\n")
 	}
 

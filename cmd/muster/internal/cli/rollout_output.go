@@ -93,6 +93,7 @@ type outputFollower struct {
 	params                            map[string]string
 	host                              string // "" is all
 	stream, waitsForOffline, allNames bool
+	start                             time.Time
 
 	mu       sync.Mutex // of the terminal
 	status   statusLine
@@ -106,6 +107,7 @@ func (s *session) newOutputFollower(org, id string) *outputFollower {
 	return &outputFollower{
 		s:        s,
 		params:   map[string]string{"org": org, "rollout": id},
+		start:    time.Now(),
 		status:   s.statusLine(),
 		streamed: map[string]string{},
 		shown:    map[string]string{},
@@ -430,17 +432,21 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 		f.s.note("%s", f.heading(g))
 	}
 
-	if progress.Hosts > 1 || progress.State != model.RolloutSucceeded {
-		f.s.note("%s", oneLine("rollout "+progress.ID+": "+progressText(progress.Rollout)))
-		f.s.noteNextSteps(progress.Rollout)
-	}
+	outcome := f.s.rolloutError(progress, nil)
 
 	// Nothing has failed, but we stopped waiting for hosts that are offline.
 	isHealthy := progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded
 	if len(unfinished) > 0 && isHealthy && progress.Failed == 0 {
-		return unfinishedf("some hosts are offline, and will run the command if they reconnect in time: see "+
+		outcome = unfinishedf("some hosts are offline, and will run the command if they reconnect in time: see "+
 			"muster rollout output %s", progress.ID)
 	}
 
-	return f.s.rolloutError(progress, nil)
+	if progress.Hosts > 1 || progress.State != model.RolloutSucceeded {
+		r := &report{s: f.s, line: f.status, start: f.start, progress: progress}
+		r.hosts, _ = f.s.cl.ListRolloutHosts(ctx, f.params["org"], progress.ID) // the summary has counts without them
+		r.note("%s", r.summary(outcome))
+		r.noteRolloutSteps()
+	}
+
+	return outcome
 }

@@ -100,7 +100,7 @@ func runHostCommand(s *session) error {
 	follower.stream = s.on("stream") || started.Hosts == 1
 	follower.waitsForOffline = s.on("wait-offline")
 	if started.Hosts > 1 && s.tabular() {
-		s.note("rollout %s: %s on %d hosts", started.ID, oneLine(started.Description), started.Hosts)
+		s.note("Rollout %s to %s", started.ID, hostCount(started.Hosts))
 	}
 
 	ended := make(chan struct{})

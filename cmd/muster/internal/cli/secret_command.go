@@ -29,13 +29,16 @@ func secretCommand() command {
 				level: settingLevel,
 				flags: settingLevelFlags,
 				send:  listSecrets,
-				variants: []command{{
-					when:    "shared",
-					short:   "list the shared secrets of all levels instead, and where they are shared",
-					route:   "shares.list",
-					list:    true,
-					columns: columns("SETTING", "setting", "WITH", "with"),
-				}},
+				variants: []command{
+					{when: "all", short: "list the secrets of all levels", route: "tree.settings.list", send: secretTree},
+					{
+						when:    "shared",
+						short:   "list the shared secrets of all levels instead, and where they are shared",
+						route:   "shares.list",
+						list:    true,
+						columns: columns("SETTING", "setting", "WITH", "with"),
+					},
+				},
 			},
 			{
 				use:     "show KEY",
@@ -44,7 +47,7 @@ func secretCommand() command {
 				level:   settingLevel,
 				flags:   settingLevelFlags,
 				request: checkIsSecret,
-				columns: settingColumns(),
+				send:    showSetting,
 			},
 			{
 				use:   "set KEY[=VALUE] [VALUE]",
@@ -159,7 +162,7 @@ func checkIsSecret(s *session, op *client.Op) error {
 	var doc json.RawMessage
 	show := client.Op{Name: "settings.show", Level: op.Level, Params: op.Params, Query: withParam(nil, "obfuscate")}
 	if err := s.cl.Direct().Call(s.ctx, show, &doc); err != nil || isSecret(doc) {
-		return err
+		return s.explainMissing(show, err)
 	}
 
 	return usagef("%s is not a secret: use muster setting %s", s.args[0], s.cmd.Name())

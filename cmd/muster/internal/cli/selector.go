@@ -152,7 +152,10 @@ func (s *session) noteWarnings(warnings []string) {
 			s.text("emergency")
 		}
 
-		s.note("warning: %s", oneLine(warning))
+		// A request and its dry run have the same warnings.
+		if _, isRepeated := s.warnings.LoadOrStore(warning, true); !isRepeated {
+			s.note("warning: %s", oneLine(warning))
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -34,9 +35,14 @@ type session struct {
 
 	isWaiting bool                // the command waits for the work that it starts or shows
 	expected  *expectation        // what the wait checks besides these changes; may be nil
+	edit      *selectionEdit      // the command's action, if it edits the desired state of a selection
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
 
 	application *appyaml.Application // the application that the command has read from text, or nil
+
+	unrefreshed []string // names of the hosts that have not refreshed their package index for a patch
+
+	warnings sync.Map // the server's warnings that were printed, as keys
 
 	review review // decides whether the user must confirm a request
 

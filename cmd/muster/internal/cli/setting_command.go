@@ -58,12 +58,12 @@ and keys, use muster secret.`,
 				},
 			},
 			{
-				use:     "show KEY",
-				short:   "Show a setting as it is set on one level",
-				route:   "settings.show",
-				level:   settingLevel,
-				flags:   settingLevelFlags,
-				columns: settingColumns(),
+				use:   "show KEY",
+				short: "Show a setting as it is set on one level",
+				route: "settings.show",
+				level: settingLevel,
+				flags: settingLevelFlags,
+				send:  showSetting,
 			},
 			setSettingCommand(),
 			{
@@ -92,6 +92,55 @@ func settingColumns() []column {
 	return columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts",
 		"PROBLEM", "problem")
 }
+
+// showSetting prints a setting or a secret of one level.
+func showSetting(s *session, op client.Op) error {
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return s.explainMissing(op, err)
+	}
+
+	err := s.printOne(doc, settingColumns())
+	if s.tabular() && isSecret(doc) && s.peek("show-secrets") != "true" {
+		s.note("The value is masked. To see it, pass --show-secrets.")
+	}
+
+	return err
+}
+
+// explainMissing says where else to look if err means that the level of op doesn't have the setting.
+func (s *session) explainMissing(op client.Op, err error) error {
+	key := op.Params["key"]
+	if model.CodeOf(err) != model.NotFound || !strings.HasPrefix(err.Error(), "setting ") {
+		return err
+	}
+
+	var e model.Explanation
+	explain := client.Op{
+		Name:   "settings.explain.show",
+		Level:  op.Level,
+		Params: op.Params,
+		Query:  withParam(nil, "obfuscate"),
+	}
+
+	if s.cl.Direct().Call(s.ctx, explain, &e) != nil || len(e.Candidates) == 0 {
+		return model.Errorf(model.NotFound, "%s on %s: to search all levels, run %s list --all",
+			err, settingOwner(op), s.cmd.Parent().CommandPath())
+	}
+
+	source := e.Candidates[max(0, slices.IndexFunc(e.Candidates, func(c model.Candidate) bool { return c.Counts }))]
+	value := runewidth.Truncate(field(parse(model.ToJSON(source)), "value"), maxShownValue, "…")
+	line := "muster setting explain " + model.ShellWord(key)
+	for _, flag := range s.given("env", "role", "host", "app", "platform", "distribution") {
+		line += " --" + flag + " " + model.ShellWord(s.peek(flag))
+	}
+
+	return model.Errorf(model.NotFound, "%s is not set on %s; its value %s comes from %s: see %s",
+		key, settingOwner(op), cmp.Or(value, `""`), sourceOf(source.From, key), line)
+}
+
+// maxShownValue is the width of a setting's value in a message.
+const maxShownValue = 40
 
 // settingWriteFlags adds the flags of the commands that change a setting.
 func settingWriteFlags(f *pflag.FlagSet) {
@@ -415,7 +464,7 @@ func (s *session) shownSetting(bulk client.Op) string {
 		return hostCount(len(list.Value)) + " of " + list.Hosts
 	}
 
-	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
+	return runewidth.Truncate(field(parse(doc), "value"), maxShownValue, "…")
 }
 
 // explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the

@@ -223,3 +223,11 @@ func TestApplyRestoresCanceledRevisionOnlyWithOverride(t *testing.T) {
 	e.expectWhile(site.Settle, "apply "+e.folder+" "+override, exitTasksFailed, "Dev/h00")
 	site.ExpectFiles("h01")
 }
+
+func TestMessageNamesAnApplyOutsideGit(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	e.edit("muster.yaml", "hello", "hi")
+	e.expect("apply "+e.folder+" --detach -m Shorter", exitDone, ": Shorter\n")
+	expectPrinted(e.shell, "revision list", "Shorter", "Apply site shop")
+}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -250,5 +251,41 @@ func TestSettingOfRemovedInstallationStaysSecret(t *testing.T) {
 	site.Settle()
 	if got := e.ok("setting show pw --host Dev/h00 --app vault"); !strings.Contains(got, model.MaskText) {
 		t.Errorf("the secret is not masked: %s", got)
+	}
+}
+
+func TestOnlyEditsThatAnApplyWouldUndoWarn(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.env["TOKEN"] = "from the environment"
+	e.edit("muster.yaml", "{port: 80}", "{port: 80, password: !setting {generate: 32}, token: !env TOKEN}")
+	e.ok("apply " + e.folder + " --detach")
+	site.Settle()
+	site.Report("h00", "web", "files/motd", `{"mode": "0600"}`, model.Correction{})
+
+	for _, c := range []struct {
+		line     string
+		warnings int
+	}{
+		{"secret set password --generate --env Dev", 0},
+		{"secret set token --generate --env Dev", 1},
+		{"secret delete password --env Dev", 1},
+		{"drift adopt h00 /etc/motd --yes", 1},
+	} {
+		_, errs, code := e.run(c.line + " --detach")
+		if code != exitDone || strings.Count(errs, "warning: site shop owns") != c.warnings {
+			t.Errorf("muster %s: exit status %d, %s", c.line, code, errs)
+		}
+	}
+}
+
+func TestExportKeepsASettingSecretWithoutItsParameter(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1, "applications/db.yaml", "parameters: [{key: token, schema: {secret: true}}]")
+	e.ok("setting set token --host h00 --detach -f " + e.file("token.yaml", "{property: token, schema: {secret: true}}"))
+	dir := filepath.Join(e.dir, "exported")
+	e.ok("export " + dir)
+	if text, err := os.ReadFile(filepath.Join(dir, "muster.yaml")); !strings.Contains(string(text), "secret: true") {
+		t.Errorf("the site is\n%s\n%v", text, err)
 	}
 }

@@ -33,7 +33,24 @@ func refuseUnknownCommand(group *cobra.Command, args []string) error {
 	}
 
 	words := append(strings.Fields(group.CommandPath())[1:], args[0])
-	return unknownCommand(words, cmp.Or(searchTree(group, args), "see "+group.CommandPath()+" --help"))
+	return unknownCommand(words, cmp.Or(searchTree(group, args), commandsOf(group)))
+}
+
+// commandsOf says what a group offers. It is the advice when no single command is known to fit.
+func commandsOf(group *cobra.Command) string {
+	if !group.HasParent() {
+		return "Muster has nothing by that name; its main commands are muster host, role, app, setting, plan, apply, " +
+			"drift and run: see muster --help"
+	}
+
+	var names []string
+	for _, cmd := range group.Commands() {
+		if cmd.IsAvailableCommand() {
+			names = append(names, cmd.Name())
+		}
+	}
+
+	return fmt.Sprintf("%s has the commands %s: see %[1]s --help", group.CommandPath(), strings.Join(names, ", "))
 }
 
 // withCommandAdvice adds advice to the error of a line such as "patch list", whose argument may be a guessed
@@ -70,7 +87,7 @@ func (s synonym) advice(root *cobra.Command, next []string) string {
 		case len(arguments) > 0:
 			suggestions = append(suggestions, "muster "+replacement)
 		case cmd.HasSubCommands():
-			return cmp.Or(adviceForCommand(root, append(words, next...)), didYouMean(suggestionFor(cmd, nil)))
+			return cmp.Or(adviceForCommand(root, append(words, next...)), commandsOf(cmd))
 		default:
 			suggestions = append(suggestions, suggestionFor(cmd, nil))
 		}
@@ -119,6 +136,10 @@ func suggestionFor(cmd *cobra.Command, next []string) string {
 // searchTree says what someone may mean who types args after group, if the first is not a subcommand. It returns "" if
 // nothing fits.
 func searchTree(group *cobra.Command, args []string) string {
+	if !group.HasParent() && strings.ContainsAny(args[0], "0123456789.") {
+		return "write the command first, as in muster host show HOST, muster run HOST -- PROGRAM or muster apply DIR"
+	}
+
 	found := commandsMeant(group, args[0])
 	if len(found) == 0 {
 		if advice := cmp.Or(adviceForOwnedNoun(group, args), adviceForCompound(group, args[0])); advice != "" {
@@ -132,8 +153,17 @@ func searchTree(group *cobra.Command, args []string) string {
 		return adviceForName(group, args)
 	}
 
-	if len(found) == 0 || len(found) > maxSuggestions {
+	if len(found) == 0 {
 		return ""
+	}
+
+	if len(found) > maxSuggestions {
+		var paths []string
+		for _, cmd := range found {
+			paths = append(paths, cmd.CommandPath())
+		}
+
+		return "name the type of object: " + strings.Join(paths, ", ")
 	}
 
 	var suggestions []string
@@ -185,7 +215,13 @@ func isCommonVerb(word string) bool {
 // commandsMeant returns the commands that someone may mean who types a verb after group. The same verb in another group
 // usually acts on something else, so that counts only among the groups whose commands act on hosts.
 func commandsMeant(group *cobra.Command, verb string) []*cobra.Command {
-	found := descendantsNamed(group, verb)
+	// The commands that are buried deeper, or that maintain the cluster, share only the word with what was meant.
+	found := slices.DeleteFunc(descendantsNamed(group, verb), func(cmd *cobra.Command) bool {
+		owner := strings.Fields(cmd.CommandPath())[1]
+		isForCluster := owner == "cluster" || owner == "backup" || owner == "account"
+		return cmd.Parent() != group && (isForCluster || (!group.HasParent() && cmd.Parent().Parent() != group))
+	})
+
 	aboutHosts := []string{"host", "machine", "agent"}
 	if len(found) == 0 && slices.Contains(aboutHosts, group.Name()) {
 		found = slices.DeleteFunc(descendantsNamed(group.Root(), verb), func(cmd *cobra.Command) bool {
@@ -249,6 +285,12 @@ func adviceForCompound(group *cobra.Command, word string) string {
 	entry, _, _ := findSynonym(group.Root(), words)
 	if subcommand(group, noun) == nil && len(entry.words) <= len(path) {
 		return adviceForOwnedNoun(group, []string{noun, verb})
+	}
+
+	// In a word such as ssh-key, the first part is not a verb.
+	if cmd, _ := findCommand(group.Root(), words); !isCommonVerb(verb) && cmd.Name() != verb &&
+		len(entry.words) < len(words) && !group.HasParent() {
+		return ""
 	}
 
 	return adviceForCommand(group.Root(), words)
@@ -350,5 +392,25 @@ func adviceForFlag(cmd *cobra.Command, typed string) string {
 		return didYouMean(similar[0])
 	}
 
-	return "see " + cmd.CommandPath() + " --help"
+	return flagsOf(cmd)
+}
+
+// flagsOf lists a command's own flags. It is the advice when no single flag is known to fit.
+func flagsOf(cmd *cobra.Command) string {
+	if cmd.HasSubCommands() {
+		return commandsOf(cmd)
+	}
+
+	var names []string
+	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden && f.Name != "help" && f.Annotations[flagSection] == nil {
+			names = append(names, "--"+f.Name)
+		}
+	})
+
+	if len(names) == 0 {
+		return fmt.Sprintf("omit it, because %s takes only the global flags: see %[1]s --help", cmd.CommandPath())
+	}
+
+	return fmt.Sprintf("%s takes %s: see %[1]s --help", cmd.CommandPath(), strings.Join(names, ", "))
 }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	tableWidth     = 100 // of tables in columns of the terminal; -o wide has no limit
+	textWidth      = 100 // of wrapped text, in columns of the terminal
 	minColumnWidth = 8   // the first column is only truncated when the others are narrower
 	maxCellLines   = 4   // of the last cell of a row in a list
 
@@ -21,8 +21,8 @@ const (
 )
 
 // printTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table
-// into tableWidth: the last column is wrapped to at most maxLines lines, where 0 means no limit, and the other columns
-// are truncated.
+// into the terminal: the last column is wrapped to at most maxLines lines, where 0 means no limit, and the other
+// columns are truncated. Without a terminal, each row is one complete line, as programs such as grep expect.
 func (p printer) printTable(rows [][]string, maxLines int) error {
 	if p.form == formCSV {
 		return p.writeCSV(rows)
@@ -35,9 +35,9 @@ func (p printer) printTable(rows [][]string, maxLines int) error {
 		}
 	}
 
-	if p.form != formWide {
+	if width := screenWidth(p.w); width > 0 && p.form != formWide {
 		// Two spaces separate the columns.
-		shrink(widths, tableWidth-2*(len(widths)-1))
+		shrink(widths, width-2*(len(widths)-1))
 	}
 
 	var b strings.Builder
@@ -59,6 +59,25 @@ func (p printer) printTable(rows [][]string, maxLines int) error {
 
 	_, err := io.WriteString(p.w, b.String())
 	return err
+}
+
+// screenBuffer collects output that will appear on a screen with the given number of columns.
+type screenBuffer struct {
+	strings.Builder
+	width int
+}
+
+// screenWidth returns the number of columns of the terminal that w writes to, or 0 if there is none.
+func screenWidth(w io.Writer) int {
+	if buffer, ok := w.(*screenBuffer); ok {
+		return buffer.width
+	}
+
+	if line := newStatusLine(w); line.width != nil {
+		return line.width()
+	}
+
+	return 0
 }
 
 // shrink reduces widths in place until their sum is at most maxTotal. It narrows long columns first, then short ones

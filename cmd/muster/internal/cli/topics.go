@@ -100,7 +100,8 @@ func helpTopics() []*cobra.Command {
    1   failed: the server refused the request, or the object does not exist
    2   done, and there are differences (only with --detailed-exitcode)
    3   some hosts lack the change: a host failed or had to be skipped, even one that you may not see, or the
-       rollout was stopped or canceled; for cluster commands, part of the cluster is unhealthy
+       rollout was stopped or canceled; for a dry run, hosts would be skipped or refuse the action;
+       for cluster commands, part of the cluster is unhealthy
    4   not done yet: the change is waiting for offline or paused hosts, a maintenance window, an approval or its
        scheduled time, or --timeout or Ctrl-C ended the wait, or you may not see the hosts; the work continues on
        the server
@@ -116,7 +117,7 @@ An error is one line on standard error. Standard output contains only the result
 			Short: "Choose an output format with -o",
 			Long: `Pass -o FORMAT to choose how a command prints its result:
 
-  table                 human-readable columns (the default)
+  table                 human-readable columns, shortened to fit a terminal (the default)
   wide                  a table with additional columns and nothing truncated
   csv                   CSV with a header row; a cell that looks like a formula starts with an apostrophe
   json, yaml            complete objects, in the format that create -f reads
@@ -126,7 +127,8 @@ An error is one line on standard error. Standard output contains only the result
 EXPRESSION is either one JSONPath, which prints one value per line, or text with JSONPaths in braces.
 A list is a JSON array, so a JSONPath for a list starts with [*].
 
-Secrets are masked in every format unless you pass --show-secrets.`,
+Secrets are masked in every format unless you pass --show-secrets. To read values, as terraform output
+does, run muster setting list.`,
 			Example: `  muster host list --env Dev -o name
   muster host list --env Dev -o jsonpath='[*].name'
   muster host list --env Dev -o jsonpath='[?@.state == "READY"].name'

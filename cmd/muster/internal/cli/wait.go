@@ -63,6 +63,10 @@ func (s *session) waitForHosts() error {
 			return err
 		}
 
+		if s.edit != nil {
+			s.expectUnchangedHosts(s.edit, r.hosts)
+		}
+
 		// This comes second, because the command's own rollout may correct the earlier ones.
 		if err := s.waitForSite(ctx, r); err != nil {
 			return err
@@ -77,6 +81,10 @@ func (s *session) waitForHosts() error {
 		}
 
 		if err := s.waitForPauses(ctx); err != nil {
+			return err
+		}
+
+		if err := s.unrefreshedError(r.hosts); err != nil {
 			return err
 		}
 
@@ -241,7 +249,7 @@ func blockedError(p model.RolloutProgress) error {
 		text = fmt.Sprintf("not applied yet on %s (%s: %s)", strings.Join(hosts, ", "), p.Waiting[0].Host,
 			p.Waiting[0].Waiting)
 	case p.Hidden.Open():
-		text = "not applied yet on a host that you may not see"
+		text = "not applied yet on " + hiddenHost
 	}
 
 	return unfinishedf("%s; rollout %s continues later: see muster rollout show %[2]s", oneLine(text),

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"io"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -358,13 +357,7 @@ func TestHiddenHostsDecideTheExitStatus(t *testing.T) {
 	e.ok("env create Prod")
 	e.ok("host move Dev/h01 Prod --detach")
 	site.Settle()
-	password := e.file("ray", "ray's password")
-	e.ok("user create ray --new-password-file " + password)
-	e.ok("group add readonly ray --env Dev")
-	ray := *e.shell
-	ray.env = maps.Clone(e.env)
-	ray.env["MUSTER_USER"] = "ray"
-	ray.env["MUSTER_PASSWORD_FILE"] = password
+	ray := e.newUser("ray", "readonly --env Dev")
 
 	site.SetOnline("h01", false)
 	e.ok("setting set greeting hi --detach")
@@ -394,6 +387,11 @@ func TestSkippedHostFailsTheCommandUnlessItNeedsNothing(t *testing.T) {
 	site.Settle()
 
 	const noMachine = "skipped Dev/planned: it has no machine"
+	for _, line := range []string{"host reapply -l *", "workflow run again", "run -l * --script " + e.file("s", "#!/bin/sh")} {
+		e.expect(line+" --dry-run", exitTasksFailed, "would skip Dev/planned: it has no machine")
+	}
+
+	e.expect("app uninstall nginx -l name:h* --dry-run", exitDone, "")
 	e.expectWhile(site.Settle, "host reapply -l *", exitTasksFailed, noMachine)
 	e.expect("rollout show --follow", exitTasksFailed, noMachine)
 	e.expectWhile(site.Settle, "workflow run again", exitTasksFailed, noMachine)

@@ -61,8 +61,31 @@ func TestProgressIsOneLine(t *testing.T) {
 	}
 }
 
-// A table is at most 100 columns wide with any names, and -o wide truncates nothing.
-func TestTablesFit100Columns(t *testing.T) {
+const tableWidth = 100
+
+func TestTablesUseTheWidthOfTheTerminalAndAreCompleteInAPipe(t *testing.T) {
+	t.Parallel()
+	long := strings.TrimSpace(strings.Repeat("word ", 30))
+	rows := [][]string{{"A", "B"}, {long, long}}
+	var pipe bytes.Buffer
+	terminal := screenBuffer{width: 200}
+	for _, w := range []io.Writer{&pipe, &terminal} {
+		if err := (printer{w, formTable}).printTable(rows, maxCellLines); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if !strings.HasSuffix(pipe.String(), "\n"+long+"  "+long+"\n") {
+		t.Errorf("in a pipe:\n%s", &pipe)
+	}
+
+	if got := widest(terminal.String()); got > 200 || got < 190 {
+		t.Errorf("on a terminal with 200 columns:\n%s", &terminal)
+	}
+}
+
+// A table fits the terminal with any names, and -o wide truncates nothing.
+func TestTablesFitTheTerminal(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{
 		"a", strings.Repeat("x", 40), strings.Repeat("x", 300), strings.Repeat("long words ", 90), strings.Repeat("漢字", 90),
@@ -82,7 +105,8 @@ func TestTablesFit100Columns(t *testing.T) {
 			}
 
 			for _, form := range []string{formTable, formWide} {
-				var list, one bytes.Buffer
+				list := screenBuffer{width: tableWidth}
+				one := screenBuffer{width: tableWidth}
 				p := printer{&list, form}
 				err := p.printList([]json.RawMessage{raw, raw}, columns(pairs...))
 				p.w = &one
@@ -132,7 +156,7 @@ func widest(text string) (most int) {
 func TestLongColumnsAreTruncatedFirst(t *testing.T) {
 	t.Parallel()
 	const at = "2026-12-21 23:38:03"
-	var b bytes.Buffer
+	b := screenBuffer{width: tableWidth}
 	long := strings.Repeat("word ", 12)
 	if err := (printer{&b, formTable}).printTable([][]string{
 		{"NUMBER", "TIME", "USER", "STATE", "WHAT", "CAUSE", "WAITS"},
