@@ -25,14 +25,18 @@ type Patcher interface {
 	Upgrade(
 		ctx context.Context, wanted []patch.Upgrade, begin func(expected []patch.Upgrade) error,
 	) ([]patch.Upgrade, error)
-	// RestartStale restarts the services that run deleted code, and returns them.
-	RestartStale(ctx context.Context) ([]string, error)
+	// RestartStale restarts the services that run deleted code. It returns them, and the ones that it has skipped.
+	RestartStale(ctx context.Context, args patch.Restart) (restarted, skipped []string, err error)
 	// RebootReasons returns why the machine needs a reboot.
 	RebootReasons() []string
 	// Reboot begins an orderly reboot.
 	Reboot(ctx context.Context) error
 	// WaitForBoot returns when the machine has started its services.
 	WaitForBoot(ctx context.Context)
+	// BeginTurn records which services run, once for each order.
+	BeginTurn(ctx context.Context, order string) error
+	// Verify returns an error if such a service no longer works or a package is unfinished, and otherwise a summary.
+	Verify(ctx context.Context) (string, error)
 }
 
 // shutdownGrace is how long the agent waits to be stopped after the reboot command has failed. The shutdown itself may
@@ -75,40 +79,84 @@ func (ex *execution) missedReboot() bool {
 	})
 }
 
-// runPatchStep runs a step that installs package updates, reboots the machine, or restarts the services that still run
-// replaced code. begun is non-nil if the step was running when the agent last stopped.
+// runPatchStep runs a step that installs package updates, restarts the services that still run replaced code, reboots
+// the machine, or checks that it works afterward. begun is non-nil if the step was running when the agent last stopped.
 //
 // A failure of the step goes into r. A returned error means that the step has no outcome, for example because the agent
 // is stopping.
 func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
-	switch {
-	case ex.a.patcher == nil:
+	if ex.a.patcher == nil {
 		fail(r, errors.New(
 			"this agent is confined to a directory or simulated, so it neither patches nor reboots the real machine"))
 		return nil
-	case s.Verb == patch.VerbReboot:
-		return ex.reboot(ctx, s, begun, r)
-	case s.Verb == patch.VerbUpgrade:
-		return ex.installUpdates(ctx, s, begun, r)
 	}
 
-	// The remaining verb restarts services. guard adds a timeout, and turns a panic into an error.
-	var restarted []string
-	err := caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "restart", func(ctx context.Context) (err error) {
-		restarted, err = ex.a.patcher.RestartStale(ctx)
+	if err := ex.a.patcher.BeginTurn(ctx, ex.order.ID); err != nil {
+		return failUnlessStopping(ctx, r, err)
+	}
+
+	switch s.Verb {
+	case patch.VerbReboot:
+		return ex.reboot(ctx, s, begun, r)
+	case patch.VerbUpgrade:
+		return ex.installUpdates(ctx, s, begun, r)
+	case patch.VerbRestart:
+		ex.restartStale(ctx, s, r)
+		return nil
+	}
+
+	summary, err := ex.a.patcher.Verify(ctx)
+	if err != nil {
+		return failUnlessStopping(ctx, r, err)
+	}
+
+	r.Output = asJSON(resource.Output{Stdout: summary}, r)
+	return nil
+}
+
+// failUnlessStopping fails a step that can safely run again. If the agent is stopping, which an update of its own
+// package causes, it returns errStopping instead, so that the next agent process repeats the step.
+func failUnlessStopping(ctx context.Context, r *wire.StepResult, err error) error {
+	if ctx.Err() != nil {
+		return errStopping
+	}
+
+	fail(r, err)
+	return nil
+}
+
+// restartStale restarts the services that still run replaced code, and lists them in the step's output.
+func (ex *execution) restartStale(ctx context.Context, s step, r *wire.StepResult) {
+	args, err := patch.ParseRestart(s.Args)
+	if err != nil {
+		fail(r, err)
+		return
+	}
+
+	// guard adds a timeout, and turns a panic into an error.
+	var restarted, skipped []string
+	err = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "restart", func(ctx context.Context) (err error) {
+		restarted, skipped, err = ex.a.patcher.RestartStale(ctx, args)
 		return err
 	})
 
-	r.Changed = len(restarted) > 0
-	if r.Changed {
-		r.Output = asJSON(resource.Output{Stdout: "restarted " + strings.Join(restarted, ", ")}, r)
+	var lines []string
+	if len(restarted) > 0 {
+		r.Changed = true
+		lines = append(lines, "restarted "+strings.Join(restarted, ", "))
+	}
+
+	if len(skipped) > 0 {
+		lines = append(lines, "still running old code: "+strings.Join(skipped, ", "))
+	}
+
+	if len(lines) > 0 {
+		r.Output = asJSON(resource.Output{Stdout: strings.Join(lines, "\n")}, r)
 	}
 
 	if err != nil {
 		fail(r, err)
 	}
-
-	return nil
 }
 
 // installUpdates upgrades the packages that a step lists, and reports their old and new versions and any need for a
@@ -150,7 +198,7 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 	}
 
 	done = withFirstAttempt(done, first, err == nil)
-	r.Changed = slices.ContainsFunc(done, func(u patch.Upgrade) bool { return u.Before != u.After })
+	r.Changed = slices.ContainsFunc(done, patch.Upgrade.IsChange)
 
 	// List the unplanned upgrades first. The orchestrator cuts the middle out of a long output, and can restore only the
 	// planned lines.
@@ -179,6 +227,9 @@ func withFirstAttempt(done, first []patch.Upgrade, succeeded bool) []patch.Upgra
 	for _, u := range first {
 		if i := slices.IndexFunc(done, func(d patch.Upgrade) bool { return d.Name == u.Name }); i >= 0 {
 			done[i].Before = u.Before
+			if done[i].Note == patch.Repair && u.Before != u.After { // the repair has only completed this upgrade
+				done[i].Note = ""
+			}
 		} else if succeeded {
 			done = append(done, u)
 		}

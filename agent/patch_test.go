@@ -19,11 +19,16 @@ type FakePatcher struct {
 	upgrades, reboots, boots atomic.Int32
 }
 
-func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage)  {}
-func (*FakePatcher) Read(context.Context, bool) patch.Updates       { return patch.Updates{} }
-func (*FakePatcher) RestartStale(context.Context) ([]string, error) { return nil, nil }
-func (*FakePatcher) RebootReasons() []string                        { return nil }
-func (*FakePatcher) WaitForBoot(context.Context)                    {}
+func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage) {}
+func (*FakePatcher) Read(context.Context, bool) patch.Updates      { return patch.Updates{} }
+func (*FakePatcher) BeginTurn(context.Context, string) error       { return nil }
+func (*FakePatcher) Verify(context.Context) (string, error)        { return "", nil }
+func (*FakePatcher) RebootReasons() []string                       { return nil }
+func (*FakePatcher) WaitForBoot(context.Context)                   {}
+
+func (*FakePatcher) RestartStale(context.Context, patch.Restart) (restarted, skipped []string, err error) {
+	return nil, nil, nil
+}
 
 func (p *FakePatcher) Upgrade(context.Context, []patch.Upgrade, func([]patch.Upgrade) error) ([]patch.Upgrade, error) {
 	p.upgrades.Add(1)

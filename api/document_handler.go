@@ -366,13 +366,14 @@ func checkListSize(c *call, rows, valueBytes int) error {
 }
 
 // packagesOf returns a host's packages whose names match a pattern. With updates=true or security=true in the query, it
-// returns only packages that have such an update.
+// returns only packages that have such an update, or are partly installed. The latter may be an unfinished security
+// update.
 func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.Update) {
 	security := c.query.Get("security") == "true"
 	if security || c.query.Get("updates") == "true" {
 		return slices.DeleteFunc(inventory.UpdatesAt(r, hostID, r.Now()).Packages, func(p patch.Update) bool {
 			matches, _ := path.Match(pattern, p.Name) // the caller has checked the pattern
-			return !matches || (security && !p.Security)
+			return !matches || (security && !p.Security && !p.Unfinished)
 		})
 	}
 
@@ -422,6 +423,8 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 					Offered:     pkg.Offered,
 					Security:    pkg.Security,
 					Held:        pkg.Held,
+					Successor:   pkg.Successor,
+					Unfinished:  pkg.Unfinished,
 					Since:       cmp.Or(dates[pkg.Name].Changed, firstReport),
 					Installed:   cmp.Or(dates[pkg.Name].Installed, firstReport),
 					FirstReport: firstReport,

@@ -24,7 +24,7 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "hosts.show", Params: host()}, &web)
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error {
 		h, _ := state.Get[model.HostRow](tx, web.UUID)
-		return inventory.Put(tx, h, model.DocumentUpdates, fmt.Appendf(nil, `{"refreshed": %q, "reboot": ["a kernel"], "packages": [
+		return inventory.Put(tx, h, model.DocumentUpdates, fmt.Appendf(nil, `{"refreshed": %q, "reboot": ["a kernel"], "restart": ["db.service", "web.service"], "packages": [
 			{"name": "editor", "installed": "1", "offered": "2"}, {"name": "tls", "installed": "1", "offered": "3", "security": true}]}`, tx.Now().Format(time.RFC3339)))
 	})
 	if err != nil {
@@ -49,6 +49,9 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 		{"PUT", web1 + "/_patch", `{"reboot": "soon"}`, 400, "specify one of never, if-needed, always"},
 		{"PUT", web1 + "/_patch", `{"for": "5m"}`, 400, "reboot is never"},
 		{"PUT", web1 + "/_patch", `{"reboot": "always", "restart": true}`, 400, "leave out restart"},
+		{"PUT", web1 + "/_patch", `{"except": "db"}`, 400, "requires restart"},
+		{"PUT", web1 + "/_patch", `{"restart": true, "except": "a b"}`, 400, "not a list of services"},
+		{"PUT", web1 + "/_patch?dry_run=true", `{"restart": true, "except": "d*"}`, 200, `"diff":"web.service\nany`},
 		{"PUT", web1 + "/_reboot", `{"for": "3h"}`, 400, "from 1s to 2h"},
 		{"PUT", web1 + "/_reboot", `{"security": true}`, 400, "has no argument"},
 		{"PUT", web1 + "/_patch?dry_run=true", `{"security": true}`, 200, `"diff":"tls 1 -`},

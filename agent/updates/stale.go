@@ -1,8 +1,6 @@
 package updates
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/agent/resource/apt"
-	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
@@ -107,37 +103,4 @@ func rebootReasons(root fs.FS, stale []string) []string {
 // RebootReasons returns why the machine needs a reboot now.
 func (m *Machine) RebootReasons() []string {
 	return rebootReasons(os.DirFS("/"), staleServices(os.DirFS("/")))
-}
-
-// RestartStale restarts the services that still run deleted code, and returns them. It skips the agent, one-shot units,
-// and D-Bus and logind, whose restart would end users' sessions.
-func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err error) {
-	defer m.rescan()
-	root := os.DirFS("/")
-	return restartServices(ctx, m.sys, slices.DeleteFunc(staleServices(root), func(unit string) bool {
-		return isBus(unit) || unit == "systemd-logind.service" || unit == unitOf(root, "proc/self")
-	}))
-}
-
-// restartServices restarts the units that are running, and returns them along with any errors. It skips one-shot units,
-// such as a backup or cloud-init, because a restart would kill their work and run it a second time.
-func restartServices(ctx context.Context, r apt.Runner, units []string) (restarted []string, err error) {
-	for _, unit := range units {
-		shown, failed := pkgmgr.Query(ctx, r, "systemctl", "show", "--property=Type", "--", unit)
-		if failed == nil && strings.TrimSpace(shown.Stdout) == "Type=oneshot" {
-			continue
-		}
-
-		if failed == nil {
-			_, failed = pkgmgr.Query(ctx, r, "systemctl", "try-restart", "--", unit)
-		}
-
-		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("restart %s: %w", unit, failed))
-		} else {
-			restarted = append(restarted, unit)
-		}
-	}
-
-	return restarted, err
 }

@@ -1,7 +1,6 @@
 package updates
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"testing/fstest"
 	"time"
 
-	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
@@ -33,31 +31,6 @@ func TestOnlyServicesWithDeletedCodeAreStale(t *testing.T) {
 
 	if got := staleServices(root); !slices.Equal(got, []string{"db@main.service", "nginx.service"}) {
 		t.Errorf("stale: %v", got)
-	}
-}
-
-// fakeSystemd has the types of units, and notes their restarts.
-type fakeSystemd struct {
-	types     map[string]string
-	restarted []string
-}
-
-func (f *fakeSystemd) Run(_ context.Context, c sys.Command) (sys.Result, error) {
-	unit := c.Argv[len(c.Argv)-1]
-	if c.Argv[1] == "show" {
-		return sys.Result{Stdout: "Type=" + f.types[unit] + "\n"}, nil
-	}
-
-	f.restarted = append(f.restarted, unit)
-	return sys.Result{}, nil
-}
-
-func TestOneShotUnitOfFakeSystemdIsNotRestarted(t *testing.T) {
-	t.Parallel()
-	f := &fakeSystemd{types: map[string]string{"cloud-final.service": "oneshot", "nginx.service": "forking"}}
-	got, err := restartServices(t.Context(), f, []string{"cloud-final.service", "nginx.service"})
-	if err != nil || !slices.Equal(got, []string{"nginx.service"}) || !slices.Equal(f.restarted, got) {
-		t.Errorf("restarted %v, reported %v: %v", f.restarted, got, err)
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package updates keeps a machine patched. It reports pending package updates, installs them, restarts the services
-// that still run replaced code, and reboots. See DESIGN.md.
+// that still run replaced code, reboots, and checks that the services work afterward. See DESIGN.md.
 package updates
 
 import (
@@ -43,6 +43,7 @@ type Machine struct {
 	file     string // keeps index; "" for none
 	declared func() packages.Declared
 	earliest time.Time // of a refresh that nobody requested
+	services *services
 
 	mu              sync.Mutex
 	index           index
@@ -58,9 +59,11 @@ type index struct {
 	Next      time.Time `json:"next"`
 }
 
-// New returns the machine with a collection of packages. The outcome of refreshes is kept in file, unless that is "".
+// New returns the machine with a collection of packages. The outcome of refreshes is kept in file, and the services
+// to check in a file next to it. If file is "", nothing is kept.
 func New(m *sys.Machine, c *packages.Collection, file string) *Machine {
 	u := &Machine{sys: m, packages: c, file: file, declared: func() packages.Declared { return nil }}
+	u.services = openServices(m, file)
 	u.earliest = time.Now().Add(firstAfter + rand.N(firstJitter))
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &u.index) != nil {
 		u.index = index{}
@@ -100,8 +103,7 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 
 	if time.Since(m.scanned) > scanAge {
 		m.scanned = time.Now()
-		m.doc.Restart = staleServices(os.DirFS("/"))
-		m.doc.Reboot = rebootReasons(os.DirFS("/"), m.doc.Restart)
+		m.scan(ctx)
 	}
 
 	doc := m.doc
@@ -110,6 +112,26 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	}
 
 	return doc
+}
+
+// scan reads the services that are stale or broken, and the reasons for a reboot.
+func (m *Machine) scan(ctx context.Context) {
+	root := os.DirFS("/")
+	stale := staleServices(root)
+	m.doc.Reboot = rebootReasons(root, stale)
+
+	var err error
+	if m.doc.Restart, m.doc.Spared, err = splitRestartable(ctx, m.sys, root, stale); err != nil {
+		m.doc.Spared = stale // a restart asks systemd again, and reports the error
+	}
+
+	var byReboot bool
+	m.doc.Broken, byReboot = m.services.stillBroken(ctx)
+
+	// This keeps the host in the selection reboot:required, so that repeating a reboot doesn't pass over it.
+	if byReboot && len(m.doc.Broken) > 0 {
+		m.doc.Reboot = append(m.doc.Reboot, "services have not come back from the last reboot")
+	}
 }
 
 // isDue reports whether a refresh is due, or the clock was set back.
@@ -150,12 +172,13 @@ func (m *Machine) list(ctx context.Context, declared packages.Declared) {
 		return
 	}
 
-	all, err := m.packages.Updates(ctx, declared)
+	all, unclassified, err := m.packages.Updates(ctx, declared)
 	if err != nil {
 		m.doc.Error = cmp.Or(m.doc.Error, publicText(err))
 		m.listed = time.Now().Add(scanAge - listAge) // retry after scanAge
 	}
 
+	m.doc.Unclassified = unclassified
 	m.doc.Packages = append(m.doc.Packages, all...)
 }
 
@@ -190,4 +213,32 @@ func (m *Machine) Upgrade(
 	ctx context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error,
 ) ([]patch.Upgrade, error) {
 	return m.packages.Upgrade(ctx, wanted, m.declared(), begin)
+}
+
+// BeginTurn records which services run, so that Verify can tell which ones a patch or a reboot has broken. It does
+// nothing if it was already called for the same order, even before a reboot.
+func (m *Machine) BeginTurn(ctx context.Context, order string) error {
+	if !hasSystemd() || m.services.hasBegun(order) {
+		return nil
+	}
+
+	// A host that was offline may get its order before its services have started.
+	m.WaitForBoot(ctx)
+	return m.services.begin(ctx, order, unitOf(os.DirFS("/"), "proc/self"))
+}
+
+// Verify waits until the services have settled. It returns an error if a service that ran before this turn, or before
+// an earlier turn that it didn't survive, is out of order, or if a package is only partly installed. Otherwise it
+// returns what it has checked.
+func (m *Machine) Verify(ctx context.Context) (string, error) {
+	defer m.rescan()
+	if err := m.packages.CheckFinished(ctx); err != nil {
+		return "", fmt.Errorf("%w: patch the host to complete them", err)
+	}
+
+	if !hasSystemd() {
+		return "the services were not checked, because the machine doesn't use systemd", nil
+	}
+
+	return "no service has failed", m.services.verify(ctx)
 }

@@ -3997,7 +3997,7 @@ func (c *Client) RetireHost(ctx context.Context, org string, env string, host st
 	return result[model.Rollout](ctx, c.request("hosts.retire", "", opts, org, env, host).json(body))
 }
 
-// PatchHost queues a change that installs the updates that a host has last reported. It uses security, reboot, restart and for.
+// PatchHost queues a change that installs the updates that a host has last reported. It uses security, reboot, restart, except and for.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/_patch

@@ -248,6 +248,9 @@ type InstalledPackage struct {
 	Offered  string `json:"offered,omitempty"`  // with updates or security: the newer version
 	Security bool   `json:"security,omitempty"` // the newer version fixes a vulnerability
 	Held     string `json:"held,omitempty"`     // why patching leaves it alone: hold, pinned, phased or kept back
+
+	Successor  string `json:"successor,omitempty"`  // the package that replaces it, in the offered version
+	Unfinished bool   `json:"unfinished,omitempty"` // the package is only partly installed
 }
 
 func (p InstalledPackage) sortKey() string {

@@ -192,7 +192,7 @@ func rollouts() []Section {
 			Response: jsonOrDone[model.ChangeView](),
 			Func:     "PatchHost",
 			Doc: "queues a change that installs the updates that a host has last reported. It uses security, reboot, " +
-				"restart and for.",
+				"restart, except and for.",
 		},
 		{
 			Name:     "hosts.reboot",

@@ -76,7 +76,7 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 
 // Package is a package of an application.
 type Package struct {
-	// Name is the package's name. It is required.
+	// Name is the package's name, or a dnf module stream such as `@nodejs:20`. It is required.
 	Name string `json:"name"`
 	// Names is the package's name for package managers that use a different one, by manager: `apt`, `dnf` (also for
 	// yum), `zypper`, `pacman` or `apk`.

@@ -20,18 +20,26 @@ type UpdatesState string
 
 // The states of updates.
 const (
-	UpdatesUnknown  UpdatesState = "unknown" // the package index is old, missing or incomplete
-	UpdatesSecurity UpdatesState = "security"
-	UpdatesAny      UpdatesState = "any"
-	UpdatesNone     UpdatesState = "none"
+	UpdatesUnknown UpdatesState = "unknown" // the package index is old, missing or incomplete
+	// UpdatesUnfinished means that packages are only partly installed, or that a patch or reboot has broken a service.
+	UpdatesUnfinished UpdatesState = "unfinished"
+	UpdatesSecurity   UpdatesState = "security"
+	UpdatesAny        UpdatesState = "any"
+	UpdatesHeld       UpdatesState = "held" // patching would install none of the updates, and none is for security
+	UpdatesNone       UpdatesState = "none"
 )
 
-// HostUpdates summarizes the package updates that are available for a host. Held packages are not counted.
+// HostUpdates summarizes the package updates that are available for a host.
 type HostUpdates struct {
 	State    UpdatesState `json:"state"`
 	Pending  int          `json:"pending"`          // number of packages that patching would upgrade
-	Security int          `json:"security"`         // how many of them are for security
+	Security int          `json:"security"`         // number of missing security updates, including held ones
+	Held     int          `json:"held,omitempty"`   // number of updates that patching would not install
 	Reboot   bool         `json:"reboot,omitempty"` // the machine needs a reboot
+	// Unfinished is the number of partly installed packages, and of services that a patch or reboot has broken.
+	Unfinished int `json:"unfinished,omitempty"`
+	// Unclassified means that the host's repositories don't say which updates are for security.
+	Unclassified bool `json:"unclassified,omitempty"`
 }
 
 // Execution describes one execution of an inventory command.

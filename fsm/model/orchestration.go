@@ -58,6 +58,7 @@ type OperationAction struct {
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
 	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
+	Except   string `json:"except,omitempty"`   // comma-separated patterns of the services that it must not restart
 	For      string `json:"for,omitempty"`      // time limit of a reboot, or length of a new agent's trial
 	Verb     string `json:"verb,omitempty"`     // what the action power does: start, stop, off, reboot, pause or resume
 }
@@ -185,7 +186,7 @@ func (a *OperationAction) validateActionFields() error {
 		"":                    nil,
 		OperationCommand:      {"argv", "script", "as", "limit", "expires", "host"},
 		OperationCheck:        {"argv", "script", "as", "limit", "expires", "host"},
-		OperationPatch:        {"security", "reboot", "restart", "for"},
+		OperationPatch:        {"security", "reboot", "restart", "except", "for"},
 		OperationReboot:       {"for"},
 		OperationReapply:      nil,
 		OperationReapplyDrift: nil,

@@ -1,8 +1,10 @@
 package model
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
@@ -33,6 +35,10 @@ func (p *Package) Apply() (string, map[string]any) {
 		want["ensure"] = p.Ensure
 	}
 
+	if _, _, ok := pkgname.Stream(p.Name); ok {
+		title = strings.Replace(title, " package ", " module stream ", 1)
+	}
+
 	if p.Recommends != nil && !p.Absent() { // not an error, because ensure may come from a template
 		want["recommends"] = *p.Recommends
 	}
@@ -55,7 +61,11 @@ func (p *Package) Apply() (string, map[string]any) {
 // validate reports invalid names, versions and repositories to c, as well as fields that contradict Ensure.
 func (p *Package) validate(c *checker) {
 	c.packageName(p.Name)
-	c.unique("package", p.Name)
+	if module, _, ok := pkgname.Stream(p.Name); ok && !p.Absent() {
+		c.unique("module", module) // only one of its streams can be enabled
+	} else {
+		c.unique("package", p.Name)
+	}
 
 	// Names maps a package manager to the package's name there.
 	for _, manager := range slices.Sorted(maps.Keys(p.Names)) {
@@ -74,7 +84,11 @@ func (p *Package) validate(c *checker) {
 		c.fail("package %q: %v", p.Name, err)
 	}
 
+	_, _, isStream := pkgname.Stream(cmp.Or(p.Names[pkgname.Dnf], p.Name))
+	hasPackageOptions := p.Latest() || p.Version != "" || p.Hold != nil || p.Recommends != nil
 	switch {
+	case isStream && hasPackageOptions:
+		c.fail("package %q: a module stream has no version, hold, recommends or latest: set them on its packages", p.Name)
 	case p.Latest() && p.Version != "":
 		c.fail("package %q: ensure is latest, but a version is specified: remove one of them", p.Name)
 	case p.Absent() && (p.Version != "" || (p.Hold != nil && *p.Hold)):
@@ -85,9 +99,14 @@ func (p *Package) validate(c *checker) {
 }
 
 func (c *checker) packageName(name string) {
+	_, _, isStream := pkgname.Stream(name)
 	switch {
 	case name == "":
 		c.fail("package: name is missing: specify one")
+	case isStream:
+	case strings.HasPrefix(name, "@"):
+		c.fail("package: name %q is not a module stream such as @nodejs:20: for a group or a profile, list its packages",
+			name)
 	case !pkgname.Valid(name):
 		c.fail("package: name %q cannot be used on a machine: use letters, digits and + - . _", name)
 	}

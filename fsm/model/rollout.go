@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"github.com/muster-hq/muster/internal/collection/patch"
 	"time"
 )
 
@@ -348,6 +349,8 @@ type RolloutHost struct {
 
 	Packages []PackageChange `json:"packages,omitempty"` // packages to upgrade, and their dependencies
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`
+	// OpenUpdates describes the requested updates that patching has not installed, because they are held.
+	OpenUpdates []string `json:"openUpdates,omitempty"`
 }
 
 // HostEffects lists the tasks that have changed a machine. It is empty if the machine needed no change.
@@ -361,6 +364,15 @@ type PackageChange struct {
 	Name   string `json:"name"`
 	Before string `json:"before,omitempty"` // missing for a new dependency
 	After  string `json:"after"`            // the same as before if the installation failed
+	// Successor is the package that has replaced it. The version in after is then the successor's.
+	Successor string `json:"successor,omitempty"`
+	// Note is "repair" if an earlier installation was completed, or "unfinished" if the package is only partly installed.
+	Note string `json:"note,omitempty"`
+}
+
+// IsInstalled reports whether patching has changed the package, and installed it completely.
+func (p PackageChange) IsInstalled() bool {
+	return patch.Upgrade(p).IsChange() && p.Note != patch.Unfinished
 }
 
 // RebootOutcome says whether a host was rebooted in its turn.

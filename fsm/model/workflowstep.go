@@ -38,6 +38,7 @@ type PatchStep struct {
 	Security bool   `json:"security,omitempty"`                             // install only security updates
 	Reboot   string `json:"reboot,omitempty" enum:"never,if-needed,always"` // when to reboot; never by default
 	Restart  bool   `json:"restart,omitempty"`                              // restart services that run replaced code
+	Except   string `json:"except,omitempty"`                               // services not to restart: mysql,php*
 	Timeout  string `json:"timeout,omitempty"`                              // how long the reboot may take: 15m by default
 }
 
@@ -154,6 +155,7 @@ func (s WorkflowStep) Operation() Operation {
 			Security: s.Patch.Security,
 			Reboot:   s.Patch.Reboot,
 			Restart:  s.Patch.Restart,
+			Except:   s.Patch.Except,
 			For:      s.Patch.Timeout,
 		}
 	case s.Reboot != nil:
@@ -194,7 +196,13 @@ func (op *Operation) Step() WorkflowStep {
 
 	switch op.Action {
 	case OperationPatch:
-		return WorkflowStep{Patch: &PatchStep{Security: op.Security, Reboot: op.Reboot, Restart: op.Restart, Timeout: op.For}}
+		return WorkflowStep{Patch: &PatchStep{
+			Security: op.Security,
+			Reboot:   op.Reboot,
+			Restart:  op.Restart,
+			Except:   op.Except,
+			Timeout:  op.For,
+		}}
 	case OperationReboot:
 		return WorkflowStep{Reboot: &RebootStep{Timeout: op.For}}
 	case OperationReapply, OperationReapplyDrift:

@@ -70,7 +70,7 @@ func ForVerb(verb string) (Permission, bool) {
 	switch verb {
 	case "apply", "act", "forget", "release", "upgrade":
 		return Changes, true
-	case "patch", "restart-stale", "reboot":
+	case "patch", "restart-stale", "reboot", "verify":
 		return Patch, true
 	}
 

@@ -47,6 +47,8 @@ type Guest struct {
 	Root string
 	// Address is the guest's IPv4 address on the network, without a prefix length; "" without a network.
 	Address string
+	// MayBeDegraded lets Start and Reboot succeed although units fail.
+	MayBeDegraded bool
 	// System is the guest's operating system.
 	System System
 
@@ -251,7 +253,7 @@ func (g *Guest) waitUntilBooted() error {
 
 		out, _ := g.Run("systemctl", "is-system-running")
 		last = strings.TrimSpace(out)
-		if last == "running" {
+		if last == "running" || (last == "degraded" && g.MayBeDegraded) {
 			return nil
 		}
 

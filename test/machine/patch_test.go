@@ -309,7 +309,7 @@ func patchesWithoutOtherRights(f *farm) {
 	f.muster("patch", "--yes", "web1")
 	web1.expect("dpkg-query -W -f '${Version} ' specified worker; "+invocation, "1.0 1.1 "+before)
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "worker=1.0,worker=1.1,not needed")
-	f.waitHosts("updates:none document.updates.restart:worker.service", "web1")
+	f.waitHosts("updates:held document.updates.restart:worker.service", "web1")
 	f.muster("patch", "--yes", "web1", "--restart", "--reboot", "if-needed")
 	if web1.sh(invocation) == before {
 		f.t.Error("the stale service was not restarted")
@@ -327,7 +327,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 
 	f.publish()
 	out, reboots, err := f.withFirmware(nil, "patch", "--yes", "-l", "name:web1", "--reboot", "always")
-	f.contains(out, "a reboot is pending")
+	f.contains(out, "apt-get failed")
 	if err == nil || reboots[0] != 0 {
 		f.t.Fatalf("the host rebooted %d times: %v", reboots[0], err)
 	}
@@ -339,7 +339,7 @@ func staysUpAfterFailedInstallation(f *farm) {
 		f.t.Fatalf("in the retry, the host rebooted %d times: %v", reboots[0], err)
 	}
 
-	f.waitHosts("updates:none reboot:no state:in-sync", "web1")
+	f.waitHosts("updates:held reboot:no state:in-sync", "web1")
 }
 
 func stopsAtHostThatStaysDown(f *farm) {

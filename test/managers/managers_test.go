@@ -51,6 +51,7 @@ func TestPackageManagers(t *testing.T) {
 				{"only what was asked for is removed", removals},
 				{"a package goes with the plugin that it brought", recommendations},
 				{"names are exact or virtual", names},
+				{"a declared dependency counts as installed by hand", marks},
 				{"uninstalling restores", uninstalling},
 				{"a transaction outlives the agent", transactions},
 				{"pacman neither upgrades in part nor trusts its cache", pacmanTraps},
@@ -59,6 +60,10 @@ func TestPackageManagers(t *testing.T) {
 				{"shared suite for packages", packageSuite},
 				{"shared suite for repositories", repositorySuite},
 				{"updates are listed and installed as planned", patching},
+				{"a successor replaces its package", replacements},
+				{"security updates are unknown without advisories", missingAdvisories},
+				{"partly installed packages are completed", unfinishedPackages},
+				{"module streams are switched and restored", moduleStreams},
 			} {
 				if !t.Run(part.name, func(t *testing.T) { part.run(m.with(t)) }) {
 					return
@@ -175,6 +180,43 @@ func names(m machine) {
 	m.has("demo 2.0 postman 1.0")
 	uninstall(1)
 	m.has("demo 2.0")
+}
+
+func marks(m machine) {
+	m.sh("by_hand app; automatic lib")
+	if d, err := m.packages.Check(m.Context(), "lib", nil); err != nil || d.Observed["automatic"] != true {
+		m.Errorf("Check = %+v, %v, want the mark as a difference", d, err)
+	}
+
+	uninstall := m.install(step("packages", "lib", `{}`))
+	m.sh("! automatic lib")
+	uninstall(1)
+	m.sh("automatic lib")
+	m.install(step("packages", "lib", absent), step("packages", "app", absent))
+	m.has("demo 2.0")
+}
+
+func moduleStreams(m machine) {
+	if m.manager != "dnf" {
+		m.refuses("@nodejs:20", `{}`, "has no module streams")
+		return
+	}
+
+	const installed = "rpm -q --qf '%{VERSION} ' nodejs; grep stream= /etc/dnf/modules.d/nodejs.module"
+	m.sh("add_modules")
+	m.fails(m.try(m.packages, "@nodejs:22", `{}`), "nodejs:22")
+	uninstall := m.install(step("packages", "@nodejs:18", `{}`), step("packages", "nodejs", `{}`))
+	m.prints(installed, "18.0 stream=18")
+	if d, err := m.packages.Check(m.Context(), "@nodejs:20", nil); err != nil || d.Observed["stream"] != "18" {
+		m.Errorf("Check = %+v, %v, want the other stream", d, err)
+	}
+
+	switchBack := m.install(step("packages", "@nodejs:20", `{}`))
+	m.prints(installed, "20.0 stream=20")
+	switchBack(1)
+	m.prints(installed, "18.0 stream=18")
+	uninstall(2)
+	m.prints("! rpm -q --quiet nodejs && grep stream= /etc/dnf/modules.d/nodejs.module", "stream=")
 }
 
 func uninstalling(m machine) {

@@ -54,6 +54,10 @@ func (m *fakeMachine) Read(_ context.Context, refresh bool) patch.Updates {
 	return doc
 }
 
+func (*fakeMachine) RestartStale(context.Context, patch.Restart) (restarted, skipped []string, err error) {
+	return nil, nil, nil
+}
+
 func (m *fakeMachine) Upgrade(
 	_ context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error,
 ) ([]patch.Upgrade, error) {
@@ -74,12 +78,13 @@ func (m *fakeMachine) RebootReasons() []string {
 	return nil
 }
 
-func (*fakeMachine) PackagesStamp() string                          { return "" }
-func (*fakeMachine) Plugins() fs.FS                                 { return fstest.MapFS{} }
-func (*fakeMachine) SetDeclared(func() map[string]json.RawMessage)  {}
-func (*fakeMachine) RestartStale(context.Context) ([]string, error) { return nil, nil }
-func (*fakeMachine) Reboot(context.Context) error                   { return errors.ErrUnsupported }
-func (*fakeMachine) WaitForBoot(context.Context)                    {}
+func (*fakeMachine) PackagesStamp() string                         { return "" }
+func (*fakeMachine) Plugins() fs.FS                                { return fstest.MapFS{} }
+func (*fakeMachine) SetDeclared(func() map[string]json.RawMessage) {}
+func (*fakeMachine) BeginTurn(context.Context, string) error       { return nil }
+func (*fakeMachine) Verify(context.Context) (string, error)        { return "", nil }
+func (*fakeMachine) Reboot(context.Context) error                  { return errors.ErrUnsupported }
+func (*fakeMachine) WaitForBoot(context.Context)                   {}
 func (*fakeMachine) Execute(context.Context, []string) (sys.Result, error) {
 	return sys.Result{}, errors.ErrUnsupported
 }

@@ -72,6 +72,12 @@ func Update(ctx context.Context, r Runner, lockWait time.Duration, options ...st
 	}
 }
 
+// IsAboutSignature reports whether a message of apt says why a signature was rejected. apt 2 verifies signatures with
+// gpgv, and apt 3 with sqv.
+func IsAboutSignature(text string) bool {
+	return strings.Contains(text, "GPG error") || strings.Contains(text, "signature verification failed")
+}
+
 // ErrorText summarizes why an apt command failed, in one line. It combines the first unmet dependencies, which apt
 // prints on standard output, with the last lines of standard error. Warnings are omitted unless they are about
 // signatures.
@@ -88,7 +94,7 @@ func ErrorText(r sys.Result) string {
 
 	for line := range strings.Lines(r.Stderr) {
 		line = strings.TrimSpace(line)
-		if strings.HasPrefix(line, "W: ") && !strings.Contains(line, "GPG error") {
+		if strings.HasPrefix(line, "W: ") && !IsAboutSignature(line) {
 			continue
 		}
 

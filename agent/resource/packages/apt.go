@@ -119,7 +119,7 @@ func (p aptGet) versions(ctx context.Context, name string) ([]string, error) {
 }
 
 func (p aptGet) watch(ctx context.Context, changed func()) error {
-	return p.sys.Watch(ctx, []string{pkgmgr.DpkgStatus}, func(string) { changed() })
+	return p.sys.Watch(ctx, []string{pkgmgr.DpkgStatus, aptMarks}, func(string) { changed() })
 }
 
 func (p aptGet) refresh(ctx context.Context) error {
@@ -196,8 +196,12 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 // configurePending lets dpkg finish configuring the packages it has unpacked. A package that fails is not an error,
 // because it may be the one that is about to be removed or reinstalled.
 func (p aptGet) configurePending(ctx context.Context) error {
-	_, err := apt.Run(ctx, p.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
+	_, err := p.configureAll(ctx)
 	return err
+}
+
+func (p aptGet) configureAll(ctx context.Context) (sys.Result, error) {
+	return apt.Run(ctx, p.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
 }
 
 // simulate returns the packages that apt-get would remove for t. A removal is simulated as if nothing were on hold, and

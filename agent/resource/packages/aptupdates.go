@@ -39,9 +39,9 @@ func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []
 		return nil, err
 	}
 
-	possible, _, err := p.simulateArguments(ctx, upgradeArguments([]string{"--with-new-pkgs", "upgrade"}, nil, keep))
+	possible, err := p.simulateArguments(ctx, upgradeArguments([]string{"--with-new-pkgs", "upgrade"}, nil, keep))
 	for name, o := range offers {
-		if possible[name] == o.version {
+		if possible.installed[name] == o.version {
 			o.held = ""
 		} else if o.held == "" {
 			o.held = patch.KeptBack
@@ -51,6 +51,16 @@ func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []
 	}
 
 	return offers, err
+}
+
+// unclassifiedReason implements updater. apt knows a security update only by the suite that it comes from.
+func (p aptGet) unclassifiedReason(ctx context.Context) (string, error) {
+	text, err := p.query(ctx, "apt-cache", "policy", apt.NoStatusCache)
+	if err != nil || slices.Contains(slices.Collect(maps.Values(parseSources(text))), true) {
+		return "", err
+	}
+
+	return "none of its apt sources is a security suite", nil
 }
 
 var (
@@ -141,32 +151,28 @@ func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []
 
 var aptInstalls = regexp.MustCompile(`(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)`)
 
-func (p aptGet) simulateArguments(
-	ctx context.Context, args []string,
-) (installed map[string]string, removed []string, err error) {
+func (p aptGet) simulateArguments(ctx context.Context, args []string) (simulation, error) {
 	r, err := p.sys.Run(ctx, sys.Command{
 		Limit: listLimit,
 		Argv:  slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args),
 	})
 	if err != nil {
-		return nil, nil, err
+		return simulation{}, err
 	}
 
 	if r.ExitCode != 0 {
-		return nil, nil, fmt.Errorf("apt refuses the updates: %s", apt.ErrorText(r))
+		return simulation{}, fmt.Errorf("apt refuses the updates: %s", apt.ErrorText(r))
 	}
 
-	installed = map[string]string{}
+	installed := map[string]string{}
 	for _, m := range aptInstalls.FindAllStringSubmatch(r.Stdout, -1) {
 		installed[m[1]] = m[2]
 	}
 
-	return installed, parseRemoved(r.Stdout), nil
+	return simulation{installed: installed, removed: parseRemoved(r.Stdout)}, nil
 }
 
-func (p aptGet) simulateUpgrades(
-	ctx context.Context, upgrades []patch.Upgrade, keep []status,
-) (map[string]string, []string, error) {
+func (p aptGet) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (simulation, error) {
 	return p.simulateArguments(ctx, upgradeArguments([]string{"install"}, upgrades, keep))
 }
 
@@ -187,4 +193,29 @@ func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, ke
 	_, unmarked := pkgmgr.Change(ctx, p.sys,
 		append([]string{"apt-mark", "auto", exactNames, apt.NoStatusCache, "--"}, strings.Fields(automatic)...)...)
 	return errors.Join(err, unmarked)
+}
+
+// finish implements finisher. A package whose files are incomplete must be unpacked again, and dpkg can configure the
+// others.
+func (p aptGet) finish(ctx context.Context, unfinished []status) error {
+	var damaged []patch.Upgrade
+	for _, s := range unfinished {
+		if s.state == halfInstalled {
+			damaged = append(damaged, patch.Upgrade{Name: s.name, After: s.version})
+		}
+	}
+
+	if len(damaged) > 0 {
+		args := upgradeArguments([]string{"--no-remove", "--reinstall", "install"}, damaged, nil)
+		if err := p.run(ctx, append(apt.Get(p.lockWait), args...), false); err != nil {
+			return err
+		}
+	}
+
+	r, err := p.configureAll(ctx)
+	if err == nil && r.ExitCode != 0 {
+		return fmt.Errorf("dpkg failed: %s", apt.ErrorText(r))
+	}
+
+	return err
 }

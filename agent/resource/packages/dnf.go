@@ -17,6 +17,10 @@ type dnf struct {
 	rpm     *rpmDatabase
 	program string
 	options []string // for installing; see withOptions
+	marks   *dnfMarks
+
+	followsObsoletes bool     // see forPatching
+	moduleFiles      []string // to watch
 }
 
 // holds returns the setting that excludes packages, which the agent uses for holds. Locking versions would require a
@@ -39,7 +43,7 @@ func (p dnf) read(ctx context.Context) (db database, err error) {
 }
 
 func (p dnf) watch(ctx context.Context, changed func()) error {
-	return p.rpm.watch(ctx, p.holds().file, changed)
+	return p.rpm.watch(ctx, append([]string{p.holds().file}, p.moduleFiles...), changed)
 }
 
 func (p dnf) hold(_ context.Context, s status, on bool) error {
@@ -48,7 +52,12 @@ func (p dnf) hold(_ context.Context, s status, on bool) error {
 
 // command returns a command line. With obsoletes, dnf would install the successor of the named package.
 func (p dnf) command(args ...string) []string {
-	return slices.Concat([]string{p.program, "--setopt=*.skip_if_unavailable=1", "--setopt=obsoletes=0"}, p.options, args)
+	argv := []string{p.program, "--setopt=*.skip_if_unavailable=1"}
+	if !p.followsObsoletes {
+		argv = append(argv, "--setopt=obsoletes=0")
+	}
+
+	return slices.Concat(argv, p.options, args)
 }
 
 const dnfIgnoreHolds = "--setopt=disable_excludes=main"
@@ -91,8 +100,8 @@ func (p dnf) providers(ctx context.Context, name string) ([]string, error) {
 }
 
 func (p dnf) candidate(ctx context.Context, name string) (string, error) {
-	installed, _, err := p.resolve(ctx, dnfIgnoreHolds, "upgrade", name)
-	return installed[name], err
+	upgrade, err := p.resolve(ctx, dnfIgnoreHolds, "upgrade", name)
+	return upgrade.installed[name], err
 }
 
 func (p dnf) refresh(ctx context.Context) error {
@@ -137,37 +146,44 @@ func withArchitectures(t transaction, installed []status) transaction {
 }
 
 // resolve returns the transaction that a command proposes.
-func (p dnf) resolve(ctx context.Context, args ...string) (installed map[string]string, removed []string, err error) {
+func (p dnf) resolve(ctx context.Context, args ...string) (simulation, error) {
 	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("--assumeno"), args...)...)
 	table, _, proposed := strings.Cut(r.Stdout, "\nTransaction Summary")
 	if !proposed || r.ExitCode > 1 {
-		return nil, nil, err
+		return simulation{}, err
 	}
 
-	installed, removed = parseDnfTransaction(table)
-	return installed, removed, nil
+	return parseDnfTransaction(table), nil
 }
 
 // dnfRow matches a heading, a row with name, architecture and version, or the package that a row replaces.
 var dnfRow = regexp.MustCompile(`(?m)^(?:(\w.*):$| (\S+)\s+(\w+)\s+(?:0:)?(\S+-\S+)| +replacing +(\S+))`)
 
-func parseDnfTransaction(text string) (installed map[string]string, removed []string) {
-	installed = map[string]string{}
+func parseDnfTransaction(text string) simulation {
+	result := simulation{installed: map[string]string{}, successors: map[string][]string{}}
 	heading := ""
+	last := "" // the package that a "replacing" line belongs to
 	for _, row := range dnfRow.FindAllStringSubmatch(text, -1) {
 		switch name := rpmName(row[2] + "." + row[3]); {
 		case row[1] != "":
 			heading = row[1]
+		case strings.HasPrefix(heading, "Skip"):
 		case row[5] != "":
-			removed = append(removed, rpmName(row[5]))
+			replaced := rpmName(row[5])
+			result.removed = append(result.removed, replaced)
+			result.successors[replaced] = sorted(append(result.successors[replaced], last))
 		case strings.HasPrefix(heading, "Removing"):
-			removed = append(removed, name)
-		case !strings.HasPrefix(heading, "Skip"):
-			installed[name] = row[4]
+			result.removed = append(result.removed, name)
+		default:
+			result.installed[name] = row[4]
+			last = name
 		}
 	}
 
-	return installed, sorted(without(removed, slices.Collect(maps.Keys(installed))))
+	// An upgrade replaces or removes an older version of the same package.
+	result.removed = sorted(without(result.removed, slices.Collect(maps.Keys(result.installed))))
+	maps.DeleteFunc(result.successors, func(name string, _ []string) bool { return result.installed[name] != "" })
+	return result
 }
 
 func (p dnf) simulate(ctx context.Context, t transaction) ([]string, error) {
@@ -176,8 +192,8 @@ func (p dnf) simulate(ctx context.Context, t transaction) ([]string, error) {
 		return nil, err
 	}
 
-	_, removed, err := p.resolve(ctx, p.arguments(withArchitectures(t, installed))...)
-	return removed, err
+	simulated, err := p.resolve(ctx, p.arguments(withArchitectures(t, installed))...)
+	return simulated.removed, err
 }
 
 func (p dnf) commit(ctx context.Context, t transaction) error {
@@ -199,12 +215,6 @@ func (p dnf) automatic(ctx context.Context, names []string) ([]string, error) {
 		return names, nil
 	}
 
-	r, err := pkgmgr.Query(ctx, p.sys, p.program, "-q", "--disablerepo=*", dnfIgnoreHolds, "repoquery",
-		"--userinstalled", "--qf", "%{name}.%{arch} ")
-	var chosen []string
-	for name := range strings.FieldsSeq(r.Stdout) {
-		chosen = append(chosen, rpmName(name))
-	}
-
-	return without(names, chosen), err
+	manual, err := p.userInstalled(ctx)
+	return without(names, manual), err
 }

@@ -1,5 +1,5 @@
 // Package packages manages packages with apt, dnf or yum, zypper, pacman and apk. The id is the package's name, with
-// its architecture if needed, in the format of pkgname.ID.
+// its architecture if needed, in the format of pkgname.ID. With dnf, it can also be a module stream.
 package packages
 
 import (
@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -37,6 +38,7 @@ type Collection struct {
 	sys      System
 	options  Options
 	rpm      *rpmDatabase
+	dnfMarks dnfMarks
 	changing chan struct{} // held during a change
 }
 
@@ -96,6 +98,11 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 		return w, err
 	}
 
+	_, _, isStream := pkgname.Stream(pkgname.For(id, manager))
+	if isStream && (w.Version != "" || w.Hold != nil || w.Ensure == Latest) {
+		return w, errors.New("a module stream has no version, hold or latest; set them on its packages")
+	}
+
 	if w.Version != "" && w.Ensure != resource.Present {
 		return w, fmt.Errorf("version cannot be combined with ensure %q; it goes with %q only", w.Ensure, resource.Present)
 	}
@@ -132,6 +139,11 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	m, _, err := c.want(id, nil)
 	if err != nil {
 		return nil, err
+	}
+
+	if stream, ok := m.stream(id); ok {
+		setting, err := stream.setting()
+		return resource.State{"installed": setting.Stream == stream.name, "stream": setting.Stream}, err
 	}
 
 	db, s, err := m.find(ctx, id)
@@ -178,7 +190,7 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 
 	d, err := m.compare(ctx, id, w)
 	if err == nil && needsTransaction(d) {
-		_, err = m.plan(ctx, id, w)
+		err = m.preview(ctx, id, w)
 	}
 
 	if err == nil || isNotAvailable(err) || errors.Is(err, errShared) {
@@ -186,6 +198,16 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 	}
 
 	return fmt.Errorf("package %s: %w", id, err)
+}
+
+// preview returns the error with which change would refuse.
+func (m manager) preview(ctx context.Context, id string, w Want) error {
+	if stream, ok := m.stream(id); ok {
+		return stream.check(ctx, stream.wanted(w))
+	}
+
+	_, err := m.plan(ctx, id, w)
+	return err
 }
 
 // Apply installs, upgrades or removes the package, and downgrades it only to a declared version. It keeps modified
@@ -218,14 +240,14 @@ func (c *Collection) apply(ctx context.Context, m manager, id string, w Want) (r
 	return d, nil
 }
 
-// needsTransaction reports whether more than the hold differs.
+// needsTransaction reports whether more than the hold and the automatic mark differ.
 func needsTransaction(d resource.Diff) bool {
-	return len(d.Expected) > 1 || (!d.Empty() && d.Expected["hold"] == nil)
+	return len(without(slices.Collect(maps.Keys(d.Expected)), []string{"hold", "automatic"})) > 0
 }
 
 // apply brings a package into the desired state and returns what differed. It waits for other package managers, runs a
-// transaction if one is needed, and sets the hold. Finally it compares again, because a tool may succeed without doing
-// what was asked.
+// transaction if one is needed, sets the hold, and marks the package as installed by hand. Finally it compares again,
+// because a tool may succeed without doing what was asked.
 //
 // A hold tells the package manager not to upgrade or remove a package. No transaction is needed if only the hold
 // differs.
@@ -254,6 +276,11 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 		err = m.setHold(ctx, id, *w.Hold)
 	}
 
+	// A declared package may have come as a dependency, and would then go with the next cleanup.
+	if err == nil && !w.removes() {
+		err = m.setAutomatic(ctx, id, false)
+	}
+
 	if err != nil {
 		return diff, err
 	}
@@ -272,6 +299,16 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	m, err := c.manager()
 	if err != nil {
 		return fmt.Errorf("packages: %w", err)
+	}
+
+	if p, ok := m.provider.(dnf); ok {
+		for _, id := range ids {
+			if stream, ok := m.stream(id); ok {
+				p.moduleFiles = append(p.moduleFiles, stream.file())
+			}
+		}
+
+		m.provider = p
 	}
 
 	return m.watch(ctx, func() {
@@ -306,6 +343,10 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 // compare returns how a package differs from w. While a package manager is running or the package is partly installed,
 // it sets Diff.Settle, so that an upgrade in progress is not reported as drift.
 func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	if stream, ok := m.stream(id); ok {
+		return stream.compare(w)
+	}
+
 	// Check the lock both before and after reading, because a package manager may start or finish in between.
 	busy := pkgmgr.Lock(m.sys, m.name) != ""
 	db, pkg, err := m.find(ctx, id)
@@ -361,6 +402,17 @@ func (m manager) diff(ctx context.Context, db database, s status, w Want) (resou
 
 	if held := db.isHeld(s.name); w.Hold != nil && s.installed() && held != *w.Hold {
 		d.Add("hold", *w.Hold, held)
+	}
+
+	if s.installed() {
+		automatic, err := m.isAutomatic(ctx, db, s)
+		if err != nil {
+			return d, err
+		}
+
+		if automatic {
+			d.Add("automatic", false, true)
+		}
 	}
 
 	// rpm installs several versions of a kernel side by side, and any of them may be the declared one.

@@ -58,6 +58,7 @@ func FuzzParse(f *testing.F) {
 		parseRPMs(text)
 		parseDnfList(text, "x")
 		parseDnfTransaction(text)
+		parseCheckUpdate(text)
 		parseSolvables(text)
 		parsePacmanInfo(text)
 		new(database).addApkLine(text)

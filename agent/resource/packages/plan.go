@@ -147,8 +147,12 @@ func (m manager) findAvailable(ctx context.Context, s status, declared string) (
 	return t, nil
 }
 
-// change installs or removes a package.
+// change installs or removes a package, or switches the stream of a module.
 func (m manager) change(ctx context.Context, id string, w Want) error {
+	if stream, ok := m.stream(id); ok {
+		return stream.set(ctx, stream.wanted(w))
+	}
+
 	t, err := m.plan(ctx, id, w)
 	if err != nil {
 		return err

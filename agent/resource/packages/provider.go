@@ -38,6 +38,10 @@ type provider interface {
 	commit(ctx context.Context, t transaction) error
 	// hold puts an installed package on hold, or ends that.
 	hold(ctx context.Context, s status, on bool) error
+	// isAutomatic reports whether an installed package is marked as a mere dependency, which a cleanup may remove.
+	isAutomatic(ctx context.Context, db database, s status) (bool, error)
+	// markAutomatic sets or clears that mark.
+	markAutomatic(ctx context.Context, s status, on bool) error
 }
 
 // recommender is a provider whose dependencies include recommended packages, which a person may have installed for
@@ -89,13 +93,20 @@ func (c *Collection) detect() (pkgmgr.Manager, error) {
 // Provider implements resource.Detector.
 func (c *Collection) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
 
-// Canonical implements resource.Aliaser. It returns the name that the package has on this machine.
+// Canonical implements resource.Aliaser. It returns the name that the package has on this machine. All streams of a
+// module are values of one setting, so they share a name.
 func (c *Collection) Canonical(_ context.Context, id string) string {
-	if found, err := c.detect(); err == nil {
-		return pkgname.For(id, found.Name)
+	found, err := c.detect()
+	if err != nil {
+		return id
 	}
 
-	return id
+	name := pkgname.For(id, found.Name)
+	if module, _, ok := pkgname.Stream(name); ok {
+		return "@" + module
+	}
+
+	return name
 }
 
 func (c *Collection) manager() (manager, error) {
@@ -105,7 +116,7 @@ func (c *Collection) manager() (manager, error) {
 	case pkgname.Apt:
 		m.provider = aptGet{sys: c.sys, lockWait: m.lockWait}
 	case pkgname.Dnf:
-		m.provider = dnf{sys: c.sys, rpm: c.rpm, program: found.Program}
+		m.provider = dnf{sys: c.sys, rpm: c.rpm, program: found.Program, marks: &c.dnfMarks}
 	case pkgname.Zypper:
 		m.provider = zypper{sys: c.sys, rpm: c.rpm}
 	case pkgname.Pacman:
@@ -125,6 +136,14 @@ var (
 
 func checkName(id, manager string) error {
 	name := pkgname.For(id, manager)
+	if _, _, ok := pkgname.Stream(name); ok {
+		if manager != pkgname.Dnf {
+			return fmt.Errorf("%s has no module streams; limit %q to hosts with dnf by using when", manager, name)
+		}
+
+		return nil
+	}
+
 	refused := notPlain
 	advice := "letters, digits and + - . _"
 	if manager == pkgname.Apt {

@@ -13,9 +13,10 @@ import (
 
 // original is a package as the agent found it.
 type original struct {
-	Version  string
-	Held     bool `json:",omitempty"`
-	Replaced bool `json:",omitempty"` // the application declared a version, or declared the package absent
+	Version   string
+	Held      bool `json:",omitempty"`
+	Replaced  bool `json:",omitempty"` // the application declared a version, or declared the package absent
+	Automatic bool `json:",omitempty"` // it was marked as a mere dependency
 }
 
 // Record implements resource.Restorer. A package counts as existing even if it is half installed or only provided by
@@ -29,16 +30,26 @@ func (c *Collection) Record(
 		return resource.Original{}, err
 	}
 
+	if stream, ok := m.stream(id); ok {
+		return stream.record()
+	}
+
 	var recorded resource.Original
+	var automatic bool
 	db, s, err := m.find(ctx, id)
+	if err == nil && s.present() {
+		automatic, err = m.isAutomatic(ctx, db, s)
+	}
+
 	if err == nil && s.present() {
 		// Replaced tells Restore that the declaration pins or removes the installed package, so its version has to be
 		// restored. If s is another package that merely provides the name id, only some package managers remove it.
 		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
 		recorded, err = resource.Found(original{
-			Version:  s.version,
-			Held:     db.isHeld(s.name),
-			Replaced: w.Version != "" || removed,
+			Version:   s.version,
+			Held:      db.isHeld(s.name),
+			Replaced:  w.Version != "" || removed,
+			Automatic: automatic,
 		})
 	} else if err == nil {
 		var names []string
@@ -70,8 +81,17 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{}, err
 	}
 
+	if stream, ok := m.stream(id); ok {
+		return stream.restore(r)
+	}
+
 	if !r.Added && !r.Purge {
-		return c.planOriginal(ctx, m, id, r)
+		plan, err := c.planOriginal(ctx, m, id, r)
+		if err != nil {
+			return plan, err
+		}
+
+		return m.withOriginalMark(ctx, id, r, plan)
 	}
 
 	plan := resource.Plan{Effect: resource.Removed}
@@ -112,7 +132,9 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped {
 			// Other packages depend on this one. If an edit dropped it from the application, the package that replaces it may be
 			// among them, so it stays instead of failing the change.
-			return resource.InUse("it is needed by " + needed.others), nil
+			plan = resource.InUse("it is needed by " + needed.others)
+			plan.Do = func(ctx context.Context) error { return m.setAutomatic(ctx, id, true) }
+			return plan, nil
 		} else if err != nil {
 			return plan, fmt.Errorf("package %s: %w", id, err)
 		}
@@ -188,6 +210,42 @@ func (c *Collection) planOriginal(
 	}, nil
 }
 
+// withOriginalMark extends the plan for a package that stays, so that it is marked as a dependency again if it was one.
+func (m manager) withOriginalMark(
+	ctx context.Context, id string, r resource.Release, plan resource.Plan,
+) (resource.Plan, error) {
+	var old original
+	if err := r.Decode(&old); err != nil || !old.Automatic || plan.Effect.Gone() {
+		return plan, err
+	}
+
+	restore := plan.Do
+	if restore == nil {
+		db, pkg, err := m.find(ctx, id)
+		if err != nil || !pkg.installed() {
+			return plan, err
+		}
+
+		if automatic, err := m.isAutomatic(ctx, db, pkg); err != nil || automatic {
+			return plan, err
+		}
+
+		plan = resource.Plan{Effect: resource.Restored}
+		restore = func(context.Context) error { return nil }
+	}
+
+	plan.Detail = strings.TrimPrefix(plan.Detail+", its mark as a dependency", ", ")
+	plan.Do = func(ctx context.Context) error {
+		if err := restore(ctx); err != nil {
+			return err
+		}
+
+		return m.setAutomatic(ctx, id, true)
+	}
+
+	return plan, nil
+}
+
 // removal is the simulated removal of all unwanted packages of a change. Simulating each package separately would make
 // a dry run too slow.
 type removal struct {
@@ -209,6 +267,10 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	}
 
 	for _, id := range unwanted {
+		if _, ok := m.stream(id); ok {
+			continue
+		}
+
 		d, err := m.compare(ctx, id, w)
 		s, statusErr := m.status(ctx, db, id)
 		if err = errors.Join(err, statusErr); err != nil {

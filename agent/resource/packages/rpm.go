@@ -98,12 +98,13 @@ func rpmTarget(t transaction) string {
 	return t.target("-") + arch
 }
 
-// watch calls changed when the database or the file holds changes. Queries cause inotify events too, so it ignores
-// events that leave the database's stamp unchanged.
-func (d *rpmDatabase) watch(ctx context.Context, holds string, changed func()) error {
+// watch calls changed when the database or one of the settings files changes. Queries cause inotify events too, so it
+// ignores events that leave the database's stamp unchanged.
+func (d *rpmDatabase) watch(ctx context.Context, settings []string, changed func()) error {
 	last := ""
-	return d.sys.Watch(ctx, append(pkgmgr.RPMFiles(), holds), func(name string) {
-		if stamp, err := pkgmgr.Stamp(d.sys, pkgmgr.RPMFiles()...); err != nil || stamp != last || name == holds {
+	return d.sys.Watch(ctx, append(pkgmgr.RPMFiles(), settings...), func(name string) {
+		stamp, err := pkgmgr.Stamp(d.sys, pkgmgr.RPMFiles()...)
+		if err != nil || stamp != last || slices.Contains(settings, name) {
 			last = stamp
 			changed()
 		}

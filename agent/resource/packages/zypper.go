@@ -43,7 +43,7 @@ func (p zypper) read(ctx context.Context) (database, error) {
 }
 
 func (p zypper) watch(ctx context.Context, changed func()) error {
-	return p.rpm.watch(ctx, zypperLocks, changed)
+	return p.rpm.watch(ctx, []string{zypperLocks, zypperMarks}, changed)
 }
 
 func (p zypper) change(ctx context.Context, args ...string) error {
@@ -203,6 +203,6 @@ func (p zypper) dependencies(ctx context.Context, names []string) ([]string, err
 }
 
 func (p zypper) automatic(_ context.Context, names []string) ([]string, error) {
-	text, err := pkgmgr.ReadFile(p.sys, "/var/lib/zypp/AutoInstalled")
+	text, err := pkgmgr.ReadFile(p.sys, zypperMarks)
 	return without(names, without(names, strings.Split(text, "\n"))), err
 }

@@ -74,6 +74,7 @@ func (p aptSources) find(id string) (f sourceFile, exists bool, err error) {
 	if err != nil {
 		return f, false, err
 	}
+
 	defer reader.Close()
 
 	text, err := io.ReadAll(io.LimitReader(reader, sizeLimit))
@@ -116,7 +117,7 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 	switch {
 	case err == nil:
 		return nil
-	case strings.Contains(err.Error(), "GPG error"):
+	case apt.IsAboutSignature(err.Error()):
 		return fmt.Errorf("it is not added, because it is signed with another key than expected; "+
 			"name the file of its key before the URL, as [signed-by=/etc/apt/keyrings/NAME.asc]: %w", err)
 	}

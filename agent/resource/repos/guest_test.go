@@ -75,6 +75,31 @@ func TestApt(t *testing.T) {
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
 }
 
+func TestApt3SaysWhyItRejectsASignature(t *testing.T) {
+	if !guest.Inside() {
+		own := guest.NewRepo(t)
+		own.Add(t, guest.Deb{Name: "only-there", Version: "2"})
+		own.Sign(t)
+		g := guest.Boot(t, guest.Options{System: guest.Debian13})
+		own.Copy(t, g, "/srv/signed")
+		g.Put(t, guest.NewRepo(t).Sign(t), "/srv/wrong.asc", 0o644)
+		g.RunInside(t)
+		return
+	}
+
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	location := want("[signed-by=/srv/wrong.asc] file:/srv/signed ./")
+	_, err = repos.New(m, repos.Options{}).Apply(t.Context(), "site", json.RawMessage(location))
+	t.Log(err)
+	if err == nil || !strings.Contains(err.Error(), "Missing key") || !strings.Contains(err.Error(), "another key") {
+		t.Error("the error doesn't say that the key is wrong")
+	}
+}
+
 func want(location string) string {
 	b, _ := json.Marshal(map[string]string{"location": location})
 	return string(b)

@@ -29,8 +29,9 @@ export const inWords = (text) =>
 /** updatesText says what a host's summary has about updates: the most urgent count, and whether it needs a reboot. */
 export function updatesText(updates) {
   if (!updates) return "";
-  const { state, security, pending, reboot } = updates;
-  return ({ security: `${security} security`, any: `${pending} pending` }[state] ?? sentence(state)) + (reboot ? ", reboot" : "");
+  const { state, security, pending, held, unclassified, reboot } = updates;
+  const counts = { security: `${security} security`, any: `${pending} pending`, held: `${held} held` };
+  return (counts[state] ?? sentence(state)) + (unclassified ? ", security unknown" : "") + (reboot ? ", reboot" : "");
 }
 
 /** The options of useData for lists of hosts, and of changes. */

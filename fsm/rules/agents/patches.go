@@ -36,6 +36,18 @@ func PatchResult(tasks []model.Task) (packages []model.PackageChange, reboot mod
 	return packages, reboot
 }
 
+// OpenUpdates describes the held updates that the last patch among tasks has not installed.
+func OpenUpdates(tasks []model.Task) []string {
+	for _, t := range slices.Backward(tasks) {
+		if t.Verb == patch.VerbVerify {
+			args, _ := patch.ParseVerify(t.Args) // the server has written them
+			return args.Open
+		}
+	}
+
+	return nil
+}
+
 // addUpgrades adds the upgrades that a task made to versions, by package name. A long output omits upgrades that went
 // as planned, so the plan of a successful task fills the gaps.
 func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {

@@ -19,9 +19,7 @@ func (rec *record) updatesWord() string {
 }
 
 // updatesField returns the field (how to read and compare a host's values) for the selector key "updates", which
-// selects hosts by their pending package updates. A host has one main value, and synonyms that match too. A host with
-// security updates also matches updates:any. So does a host whose state is "unknown" because its package index is
-// outdated, if that index lists updates.
+// selects hosts by their pending package updates. A host has one main value, and synonyms that match too.
 func (q *query) updatesField() *field {
 	return &field{
 		key: keyUpdates,
@@ -29,24 +27,42 @@ func (q *query) updatesField() *field {
 			q.noteMissing(h.updatesWord() == string(model.UpdatesUnknown), "their updates")
 			return h.updatesWord()
 		}),
-		synonyms: func(h *Host, list []string) []string {
-			if u := h.Summary.Updates; u != nil && u.Security > 0 {
-				return append(list, string(model.UpdatesSecurity), string(model.UpdatesAny))
-			} else if u != nil && u.Pending > 0 {
-				return append(list, string(model.UpdatesAny))
-			}
-
-			return list
-		},
+		synonyms: func(h *Host, list []string) []string { return appendUpdateStates(list, h.Summary.Updates) },
 		choices: func() []string {
 			return []string{
+				string(model.UpdatesUnfinished),
 				string(model.UpdatesSecurity),
 				string(model.UpdatesAny),
+				string(model.UpdatesHeld),
 				string(model.UpdatesNone),
 				string(model.UpdatesUnknown),
 			}
 		},
 	}
+}
+
+// appendUpdateStates appends every state that applies to a host, not only the most urgent one. For example, a host with
+// security updates also matches updates:any, even if its package index is outdated. u may be nil.
+func appendUpdateStates(list []string, u *model.HostUpdates) []string {
+	if u == nil {
+		return list
+	}
+
+	add := func(state model.UpdatesState, applies bool) {
+		if applies {
+			list = append(list, string(state))
+		}
+	}
+
+	// A host on which a patch has gone wrong stays in the selections that patch. Otherwise, repeating the command would
+	// pass over it and break the next host.
+	isUnfinished := u.Unfinished > 0
+	add(model.UpdatesUnfinished, isUnfinished)
+	add(model.UpdatesSecurity, isUnfinished || u.Security > 0)
+	add(model.UpdatesAny, isUnfinished || u.Security > 0 || u.Pending > 0)
+	add(model.UpdatesHeld, u.Held > 0)
+	add(model.UpdatesUnknown, u.Unclassified)
+	return list
 }
 
 func (q *query) rebootField() *field {

@@ -20,35 +20,53 @@ type updateCounts struct {
 	refreshed time.Time
 }
 
-// UnmarshalJSON parses an "updates" document, counts its pending and security updates, and derives the host's update
-// state. Packages that are held back do not count.
+// UnmarshalJSON parses an "updates" document, counts its updates, and derives the host's update state.
 func (c *updateCounts) UnmarshalJSON(data []byte) error {
 	u, err := patch.ParseUpdates(data)
 	*c = updateCounts{
-		refreshed:   u.Refreshed,
-		HostUpdates: model.HostUpdates{State: model.UpdatesNone, Reboot: len(u.Reboot) > 0},
+		refreshed: u.Refreshed,
+		HostUpdates: model.HostUpdates{
+			State:        model.UpdatesNone,
+			Reboot:       len(u.Reboot) > 0,
+			Unfinished:   len(u.Broken),
+			Unclassified: u.Unclassified != "",
+		},
 	}
 
 	for _, p := range u.Packages {
-		if p.Held == "" {
-			c.Pending++
-		}
-
-		if p.Held == "" && p.Security {
-			c.Security++
-		}
+		c.count(p)
 	}
 
 	switch {
 	case u.Error != "":
 		c.State = model.UpdatesUnknown
+	case c.Unfinished > 0:
+		c.State = model.UpdatesUnfinished
 	case c.Security > 0:
 		c.State = model.UpdatesSecurity
 	case c.Pending > 0:
 		c.State = model.UpdatesAny
+	case c.Held > 0:
+		c.State = model.UpdatesHeld
 	}
 
 	return err
+}
+
+func (c *updateCounts) count(p patch.Update) {
+	if p.Unfinished {
+		c.Unfinished++
+	}
+
+	if p.Security {
+		c.Security++
+	}
+
+	if p.Held != "" {
+		c.Held++
+	} else if p.IsNewer() {
+		c.Pending++
+	}
 }
 
 // CountUpdates returns what a host has last reported about its updates, and whether it has reported.
@@ -170,10 +188,10 @@ func recordMissingUpdates(tx *state.Tx, d *model.DocumentRow) error {
 	rec := model.HistoryRecord{HostID: d.HostID, Kind: model.HistoryMissing, Error: d.Error}
 	if content, ok := state.Content(tx, d.OrgID, d.Latest.Digest); ok {
 		updates, _ := patch.ParseUpdates(content) // it was validated before it was stored
-		rec.Error = cmp.Or(updates.Error, d.Error)
+		rec.Error = cmp.Or(updates.Error, d.Error, updates.Unclassified)
 		for _, p := range updates.Packages {
 			if p.Security {
-				rec.Packages = append(rec.Packages, model.PackageChange{Name: p.Name, Before: p.Installed, After: p.Offered})
+				rec.Packages = append(rec.Packages, model.PackageChange(p.Upgrade()))
 			}
 		}
 	}

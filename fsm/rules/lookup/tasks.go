@@ -58,10 +58,10 @@ func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.T
 	})
 }
 
-// RebootTimeout returns the time within which a machine must be back from the reboot that ends a change, or 0 if there
+// RebootTimeout returns the time within which a machine must be back from the reboot in a change, or 0 if there
 // is none.
 func RebootTimeout(r state.Reader, c *model.Change) time.Duration {
-	const maxTasks = 3 // of a change that patches; larger catalogs need not be read
+	const maxTasks = 4 // of a change that patches; larger catalogs need not be read
 	if len(c.Catalogs) != 1 || c.Catalogs[0].Tasks > maxTasks {
 		return 0
 	}

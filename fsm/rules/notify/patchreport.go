@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -107,7 +108,12 @@ func (p *patchReport) add(rec *model.HistoryRecord, status model.PatchStatus) {
 		row.Package = change.Name
 		row.Before = change.Before
 		row.After = change.After
-		if status == model.PatchInstalled && change.Before == change.After {
+		if change.Successor != "" {
+			row.After = change.Successor + " " + change.After
+		}
+
+		row.Note = strings.Trim(change.Note+"; "+row.Note, "; ")
+		if status == model.PatchInstalled && !change.IsInstalled() {
 			row.Status = model.PatchFailed
 		}
 

@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -18,12 +19,21 @@ type Patching struct {
 	Planned  time.Time     // install the updates that the host had reported at this time
 	Security bool          // install only security updates
 	Restart  bool          // restart stale services afterwards
+	Except   string        // comma-separated patterns of the services not to restart
 	Reboot   *patch.Reboot // nil means no reboot
 }
 
-// Patch queues one change that upgrades a host's packages, and then optionally restarts stale services and reboots.
-// Held packages are skipped. It returns nil if there is nothing to do. It returns a Conflict error if the host has no
-// agent, its updates are unknown, its machine does not allow patching, or a reboot is requested while it is locked.
+// updatesResource is the resource of all tasks that patch, so that a later successful patch resolves a failure.
+const updatesResource = "updates"
+
+// maxOpenUpdates is how many held updates a change names.
+const maxOpenUpdates = 10
+
+// Patch queues one change that upgrades a host's packages, optionally restarts stale services and reboots, and then
+// checks that the host still works. It completes partly installed packages, and names the held ones that it skips.
+//
+// It returns nil if there is nothing to do. It returns a Conflict error if the host has no agent, its updates are
+// unknown, its machine does not allow patching, or a reboot is requested while it is locked.
 func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, error) {
 	if err := checkPatchable(tx, host, opts.Reboot != nil); err != nil {
 		return nil, err
@@ -36,50 +46,119 @@ func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, err
 		return nil, model.Errorf(model.Conflict, "its updates are unknown: %s; correct that, and patch again", updates.Error)
 	}
 
-	var upgrades []patch.Upgrade
-	for _, update := range updates.Packages {
-		if update.Held == "" && (update.Security || !opts.Security) {
-			upgrades = append(upgrades, patch.Upgrade{Name: update.Name, Before: update.Installed, After: update.Offered})
+	if opts.Security && updates.Unclassified != "" {
+		return nil, model.Errorf(model.Conflict,
+			"it cannot tell which of its updates are for security, because %s: install all updates instead",
+			updates.Unclassified)
+	}
+
+	upgrades, held := selectUpdates(updates.Packages, opts.Security)
+	tasks := opts.tasks(upgrades, updates.Restart)
+
+	// A host that an earlier patch has broken has nothing left to install. Skipping it would let the rollout continue,
+	// and break the next host in the same way.
+	isSuspect := len(updates.Broken) > 0 || hasFailedPatch(tx.Untracked(), host.ID)
+	if len(tasks) > 0 || len(held) > 0 || isSuspect {
+		tasks = append(tasks, verifyTask(held))
+	}
+
+	description := "Install updates"
+	if opts.Security {
+		description = "Install security updates"
+	}
+
+	return queuePatchTasks(tx, host, description, tasks)
+}
+
+// selectUpdates returns the upgrades that a patch installs, and the requested updates that it can't install. Partly
+// installed packages are always included, because the package manager would stumble over them anyway.
+func selectUpdates(all []patch.Update, onlySecurity bool) (upgrades []patch.Upgrade, held []patch.Update) {
+	for _, update := range all {
+		isRequested := update.IsNewer() && (update.Security || !onlySecurity)
+		if isRequested && update.Held != "" {
+			held = append(held, update)
+		}
+
+		switch version := update.Installed; {
+		case isRequested && update.Held == "":
+			upgrades = append(upgrades, update.Upgrade())
+		case update.Unfinished:
+			upgrades = append(upgrades, patch.Upgrade{Name: update.Name, Before: version, After: version, Note: patch.Repair})
 		}
 	}
 
-	// All tasks use the same resource name, so that any later successful patch run resolves a failure.
-	const resource = "updates"
-	draft := plan.Draft{Description: "Install updates"}
-	if opts.Security {
-		draft.Description = "Install security updates"
-	}
-
-	add := func(t model.Task) {
-		t.OrderNum = len(draft.Tasks)
-		draft.Tasks = append(draft.Tasks, t)
-	}
-
-	if n := len(upgrades); n == 1 {
-		add(patchTask("Upgrade 1 package", resource, patch.VerbUpgrade, upgrades))
-	} else if n > 1 {
-		add(patchTask(fmt.Sprintf("Upgrade %d packages", n), resource, patch.VerbUpgrade, upgrades))
-	}
-
-	if opts.Restart {
-		add(patchTask("Restart stale services", resource, patch.VerbRestart, struct{}{}))
-	}
-
-	if opts.Reboot != nil {
-		add(rebootTask(resource, *opts.Reboot))
-	}
-
-	return QueueChange(tx, host.ID, draft)
+	return upgrades, held
 }
 
-// Reboot queues a reboot by the agent. It returns a Conflict error if the host has no agent, or its machine is locked
-// or does not allow it.
+// tasks returns the tasks that change the machine. stale has the services that are known to need a restart.
+func (p Patching) tasks(upgrades []patch.Upgrade, stale []string) (tasks []model.Task) {
+	if n := len(upgrades); n == 1 {
+		tasks = append(tasks, patchTask("Upgrade 1 package", updatesResource, patch.VerbUpgrade, upgrades))
+	} else if n > 1 {
+		tasks = append(tasks, patchTask(fmt.Sprintf("Upgrade %d packages", n), updatesResource, patch.VerbUpgrade, upgrades))
+	}
+
+	if p.Restart {
+		args := patch.Restart{Except: p.Except}
+		args.Known = slices.DeleteFunc(slices.Clone(stale), args.Excludes)
+		tasks = append(tasks, patchTask("Restart stale services", updatesResource, patch.VerbRestart, args))
+	}
+
+	if p.Reboot != nil {
+		tasks = append(tasks, rebootTask(updatesResource, *p.Reboot))
+	}
+
+	return tasks
+}
+
+// hasFailedPatch reports whether a patch, or the check after a reboot, has failed on a host and not succeeded since.
+func hasFailedPatch(r state.Reader, hostID string) bool {
+	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	if !ok {
+		return false
+	}
+
+	thing, part := plan.Subject(&model.Task{Collection: patch.Collection, Resource: updatesResource})
+	_, failed := plan.Failures(r, instance)[[2]string{thing, part}]
+	return failed
+}
+
+// verifyTask returns the task that checks the host after a patch or a reboot. It names the held updates, starting with
+// the security updates.
+func verifyTask(held []patch.Update) model.Task {
+	var security, others []string
+	for _, update := range held {
+		if update.Security {
+			security = append(security, fmt.Sprintf("%s (security, %s)", update.Upgrade(), update.Held))
+		} else {
+			others = append(others, fmt.Sprintf("%s (%s)", update.Upgrade(), update.Held))
+		}
+	}
+
+	open := slices.Concat(security, others)
+	if more := len(open) - maxOpenUpdates; more > 0 {
+		open = append(open[:maxOpenUpdates], fmt.Sprintf("%d more", more))
+	}
+
+	return patchTask("Check services", updatesResource, patch.VerbVerify, patch.Verify{Open: open})
+}
+
+func queuePatchTasks(tx *state.Tx, host *model.HostRow, description string, tasks []model.Task) (*model.Change, error) {
+	for i := range tasks {
+		tasks[i].OrderNum = i
+	}
+
+	return QueueChange(tx, host.ID, plan.Draft{Description: description, Tasks: tasks})
+}
+
+// Reboot queues a reboot by the agent, and a check that the host works afterward. It returns a Conflict error if the
+// host has no agent, or its machine is locked or does not allow it.
 func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, error) {
 	if err := checkPatchable(tx, h, true); err != nil {
 		return nil, err
 	}
 
-	return QueueChange(tx, h.ID, plan.Draft{Description: "Reboot", Tasks: []model.Task{rebootTask("boot", r)}})
+	return queuePatchTasks(tx, h, "Reboot", []model.Task{rebootTask("boot", r), verifyTask(nil)})
 }
 
 func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -197,9 +198,8 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 		doc.Diff, doc.Note = o.diff(task)
 	}
 
-	if task.Verb == patch.VerbUpgrade {
-		upgrades, _ := patch.ParseUpgrades(task.Args) // the server encoded them itself
-		doc.Diff = patch.Format(upgrades)
+	if patch.IsVerb(task.Verb) {
+		doc.Diff = patchDetails(task)
 	}
 
 	doc.Drift = o.drift(task)
@@ -208,6 +208,37 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 	}
 
 	return doc
+}
+
+// patchDetails returns the lines that a plan shows below a task that patches. The server encoded the task's arguments
+// itself, so they are valid.
+func patchDetails(task *model.Task) string {
+	var details strings.Builder
+	switch task.Verb {
+	case patch.VerbUpgrade:
+		upgrades, _ := patch.ParseUpgrades(task.Args)
+		return patch.Format(upgrades)
+	case patch.VerbRestart:
+		args, _ := patch.ParseRestart(task.Args)
+		for _, unit := range args.Known {
+			fmt.Fprintln(&details, unit)
+		}
+
+		if task.OrderNum > 0 {
+			fmt.Fprintln(&details, "any service that these updates make stale")
+		}
+
+		if args.Except != "" {
+			fmt.Fprintln(&details, "except", args.Except)
+		}
+	case patch.VerbVerify:
+		args, _ := patch.ParseVerify(task.Args)
+		for _, update := range args.Open {
+			fmt.Fprintln(&details, "not installed:", update)
+		}
+	}
+
+	return details.String()
 }
 
 // hasApplied reports whether a task writes the content that the machine has last applied. The earlier view can differ

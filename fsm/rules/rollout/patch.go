@@ -28,6 +28,7 @@ func patchActions() []Action {
 		ActionDefinition: operate("patch", "Install updates",
 			typed(model.ArgumentBoolean, optional("security", "only security updates")), reboot,
 			typed(model.ArgumentBoolean, optional("restart", "restart the services that run replaced programs or libraries")),
+			optional("except", "comma-separated names or patterns of the services not to restart"),
 			timeout),
 		Routes:  []Route{{Name: "hosts.patch", Body: true}},
 		title:   "Install updates",
@@ -56,11 +57,29 @@ func patchTitle(a *model.HostAction) string {
 	return title + map[string]string{rebootIfNeeded: ", reboot if needed", rebootAlways: ", reboot"}[a.Reboot]
 }
 
-// rebootArguments returns the arguments of an action's reboot, or nil if it has none. It can fail with an Invalid
-// error.
+// checkRestartArguments returns an Invalid error if the services that an action must not restart are invalid, or would
+// have no effect.
+func checkRestartArguments(a *model.HostAction) error {
+	if a.Except != "" && !a.Restart {
+		return model.Errorf(model.Invalid, "except names the services not to restart, so it requires restart")
+	}
+
+	if err := (patch.Restart{Except: a.Except}).Validate(); err != nil {
+		return model.Errorf(model.Invalid, "except: %v", err)
+	}
+
+	return nil
+}
+
+// rebootArguments validates an action that patches or reboots, and returns the arguments of its reboot, or nil if it
+// has none. It can fail with an Invalid error.
 func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	if a.Action != "patch" && a.Action != "reboot" {
 		return nil, nil
+	}
+
+	if err := checkRestartArguments(a); err != nil {
+		return nil, err
 	}
 
 	timeout, err := time.ParseDuration(cmp.Or(a.For, patch.DefaultTimeout.String()))
@@ -90,10 +109,11 @@ func (t *target) patch() error {
 		Planned:  cmp.Or(t.planned, t.tx.Now()),
 		Security: t.Security,
 		Restart:  t.Restart,
+		Except:   t.Except,
 		Reboot:   reboot,
 	})
 	if err == nil && c == nil && !t.singleHost {
-		return needless("it has no such updates, or they are held")
+		return needless("it has no such updates")
 	}
 
 	return t.queued(c, err)
@@ -119,8 +139,8 @@ func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	return first != nil && first.Rollout == row.Rollout && !isUnsent(first) && lookup.RebootTimeout(r, first) > 0
 }
 
-// addPatching adds to a host's document the package upgrades that its changes made and the outcome of its reboot. Both
-// also appear in the host's inventory, so they are not secret.
+// addPatching adds to a host's document the package upgrades that its changes made or skipped, and the outcome of its
+// reboot. They also appear in the host's inventory, so they are not secret.
 func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostRow) {
 	var tasks []model.Task
 	for _, c := range agents.ChangesOf(r, row) {
@@ -128,6 +148,7 @@ func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostR
 	}
 
 	doc.Packages, doc.Reboot = agents.PatchResult(tasks)
+	doc.OpenUpdates = agents.OpenUpdates(tasks)
 }
 
 // mayPatch reports whether a rollout's hosts may have results of patching or rebooting. A request for a single host

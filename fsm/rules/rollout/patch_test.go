@@ -42,7 +42,7 @@ func TestOldIndexMakesUpdatesUnknown(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 1)
 	offer(s, "h00", "2")
-	for _, want := range []string{`{"state":"security","pending":2,"security":1}`, `"state":"unknown"`} {
+	for _, want := range []string{`{"state":"security","pending":2,"security":2,"held":1}`, `"state":"unknown"`} {
 		s.Advance(47 * time.Hour)
 		s.SetOnline("h00", true)
 		s.Must(inventory.MarkOldUpdates(t.Context(), s.DB, s.DB.Local()))
@@ -88,9 +88,57 @@ func TestHostThatIsBackLateDoesNotSucceedUnchecked(t *testing.T) {
 		s.SetOnline("h00", false)
 		s.Advance(16 * time.Minute)
 		s.Do(func(tx *state.Tx) error { return agents.ExpireReboot(tx, order.ID) })
-		s.Reply("h00", order.ID, agents.StepOutcome{OK: true, Changed: true})
+		s.Reply("h00", order.ID, agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, OK: true})
 		if got := s.Viewer().Progress(s.Rollout(id)).Counts; got != want {
 			t.Errorf("with a soak of %q: %+v", soak, got)
 		}
 	}
+}
+
+// reportUpdates stores an "updates" document with some members for the host h00.
+func reportUpdates(s *rulestest.Site, members string) {
+	s.Do(func(tx *state.Tx) error {
+		return inventory.Put(tx, s.HostRow(s.IDs["h00"]), model.DocumentUpdates,
+			fmt.Appendf(nil, `{"refreshed": %q, %s}`, tx.Now().Format(time.RFC3339), members))
+	})
+}
+
+func TestHostWithNothingToInstallIsNotTakenForPatched(t *testing.T) {
+	t.Parallel()
+	const db = `"packages": [{"name": "db", "installed": "1", `
+	for _, c := range []struct {
+		document string
+		state    model.UpdatesState
+		result   string
+	}{
+		{`"packages": []`, model.UpdatesNone, `"state":"skipped"`},
+		{`"broken": ["web.service"]`, model.UpdatesUnfinished, `"state":"succeeded"`},
+		{db + `"offered": "1", "unfinished": true}]`, model.UpdatesUnfinished, `"note":"repair"`},
+		{db + `"offered": "2", "held": "hold"}]`, model.UpdatesHeld, `"state":"skipped"`},
+		{db + `"offered": "2", "held": "kept back", "security": true}]`, model.UpdatesSecurity, "2 (security, kept back)"},
+		{db + `"offered": "1", "successor": "new", "security": true}]`, model.UpdatesSecurity, `"successor":"new"`},
+		{db + `"offered": "2"}], "unclassified": "x"`, model.UpdatesAny, "cannot tell which of its updates"},
+	} {
+		s := rulestest.NewSite(t, 1)
+		reportUpdates(s, c.document)
+		if got, _ := inventory.CountUpdates(s.DB.Local(), s.IDs["h00"]); got.State != c.state {
+			t.Errorf("%s: %+v, want the state %s", c.document, got, c.state)
+		}
+
+		id := s.Act(waves{}, `"action": "patch", "security": true`)
+		s.Settle()
+		s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), c.result)
+	}
+}
+
+func TestHostThatFailedItsCheckIsCheckedAgainByTheNextPatch(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	reportUpdates(s, `"packages": []`)
+	s.Act(waves{}, `"action": "reboot"`)
+	s.Lead()
+	s.Reply("h00", s.Order(s.IDs["h00"], "reboot").ID,
+		agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, Error: "web.service has failed"})
+	s.Expect(s.Act(waves{}, `"action": "patch"`), "succeeded", counts{Succeeded: 1})
+	s.Expect(s.Act(waves{}, `"action": "patch"`), "succeeded", counts{Skipped: 1})
 }

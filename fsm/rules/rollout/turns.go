@@ -365,6 +365,7 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 			Security: op.Security,
 			Reboot:   op.Reboot,
 			Restart:  op.Restart,
+			Except:   op.Except,
 			For:      op.For,
 			Verb:     op.Verb,
 		}

@@ -3,8 +3,11 @@
 package patch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,18 +29,34 @@ type Updates struct {
 	Manager   string    `json:"manager,omitempty"`
 	Refreshed time.Time `json:"refreshed,omitzero"` // when the agent last fetched the whole index
 	Error     string    `json:"error,omitempty"`    // why Packages may be incomplete
-	Packages  []Update  `json:"packages"`           // sorted by name
-	Reboot    []string  `json:"reboot,omitempty"`   // reasons for a reboot
-	Restart   []string  `json:"restart,omitempty"`  // units that run deleted programs or libraries
+	// Unclassified says why the machine cannot tell which of its updates are for security.
+	Unclassified string   `json:"unclassified,omitempty"`
+	Packages     []Update `json:"packages"`          // sorted by name
+	Reboot       []string `json:"reboot,omitempty"`  // reasons for a reboot
+	Restart      []string `json:"restart,omitempty"` // units that run deleted code, and that patching may restart
+	Spared       []string `json:"spared,omitempty"`  // units that run deleted code, but that patching never restarts
+	Broken       []string `json:"broken,omitempty"`  // units that a patch or a reboot has left out of order
 }
 
-// Update is an installed package of which the index has a newer version.
+// Update is an installed package that has a newer version or a successor in the index, or that is only partly
+// installed.
 type Update struct {
 	Name      string `json:"name"`
 	Installed string `json:"installed"`
-	Offered   string `json:"offered"`
+	Offered   string `json:"offered"`             // the same as Installed if the package is only unfinished
+	Successor string `json:"successor,omitempty"` // the package that replaces it, whose version Offered then is
 	Security  bool   `json:"security,omitempty"`
-	Held      string `json:"held,omitempty"` // why patching leaves it alone
+	Held      string `json:"held,omitempty"` // why patching does not install Offered
+	// Unfinished says that the installation of the version Installed has failed or was interrupted.
+	Unfinished bool `json:"unfinished,omitempty"`
+}
+
+// IsNewer reports whether the update offers anything but the installed version.
+func (u Update) IsNewer() bool { return u.Offered != u.Installed || u.Successor != "" }
+
+// Upgrade returns the upgrade that installs the update.
+func (u Update) Upgrade() Upgrade {
+	return Upgrade{Name: u.Name, Before: u.Installed, After: u.Offered, Successor: u.Successor}
 }
 
 // The values of Update.Held.
@@ -45,7 +64,7 @@ const (
 	Hold     = "hold"      // by the package manager's own means
 	Pinned   = "pinned"    // an application specifies its version
 	Phased   = "phased"    // the distribution has not released it to this machine yet
-	KeptBack = "kept back" // it needs a removal, or a change of a held package
+	KeptBack = "kept back" // it needs a removal, or a change of a package that must stay
 )
 
 // MaxText is the maximum length of an error or a reason, in bytes.
@@ -60,7 +79,7 @@ func ParseUpdates(data []byte) (u Updates, err error) {
 	}
 
 	for _, p := range u.Packages {
-		if err := (Upgrade{p.Name, p.Installed, p.Offered}).validate(); err != nil {
+		if err := p.Upgrade().validate(); err != nil {
 			return u, err
 		}
 
@@ -69,7 +88,8 @@ func ParseUpdates(data []byte) (u Updates, err error) {
 		}
 	}
 
-	for _, text := range slices.Concat([]string{u.Manager, u.Error}, u.Reboot, u.Restart) {
+	texts := slices.Concat([]string{u.Manager, u.Error, u.Unclassified}, u.Reboot, u.Restart, u.Spared, u.Broken)
+	for _, text := range texts {
 		if len(text) > MaxText || strings.ContainsFunc(text, unicode.IsControl) {
 			return u, fmt.Errorf("%.40q is too long or has control characters", text)
 		}
@@ -88,13 +108,14 @@ const Collection = "machine"
 // The verbs of these steps.
 const (
 	VerbUpgrade = "patch"         // its arguments are a list of Upgrade
-	VerbRestart = "restart-stale" // it has no arguments
+	VerbRestart = "restart-stale" // its arguments are a Restart
 	VerbReboot  = "reboot"        // its arguments are a Reboot
+	VerbVerify  = "verify"        // its arguments are a Verify
 )
 
-// IsVerb reports whether verb is VerbUpgrade, VerbRestart or VerbReboot.
+// IsVerb reports whether verb is one of these.
 func IsVerb(verb string) bool {
-	return verb == VerbUpgrade || verb == VerbRestart || verb == VerbReboot
+	return slices.Contains([]string{VerbUpgrade, VerbRestart, VerbReboot, VerbVerify}, verb)
 }
 
 // Upgrade takes a package from one version to another.
@@ -102,11 +123,39 @@ type Upgrade struct {
 	Name   string `json:"name"`
 	Before string `json:"before,omitempty"` // "" for a new dependency
 	After  string `json:"after"`
+	// Successor is the package that replaces it. After is then the successor's version.
+	Successor string `json:"successor,omitempty"`
+	Note      string `json:"note,omitempty"` // Repair, Unfinished or ""
+}
+
+// The values of Upgrade.Note.
+const (
+	Repair     = "repair"     // the version stays, and its installation is completed
+	Unfinished = "unfinished" // the package is only partly installed afterward
+)
+
+// IsChange reports whether the upgrade changes the machine.
+func (u Upgrade) IsChange() bool { return u.Before != u.After || u.Successor != "" || u.Note == Repair }
+
+// String returns a line such as "openssl 3.0.14 -> 3.0.15", "old 1.0 -> new 2.0" or "db 2 -> 2 (repair)".
+func (u Upgrade) String() string {
+	line := strings.TrimSpace(u.Name+" "+u.Before) + " -> " + strings.TrimSpace(u.Successor+" "+u.After)
+	if u.Note != "" {
+		line += " (" + u.Note + ")"
+	}
+
+	return line
 }
 
 func (u Upgrade) validate() error {
-	if !pkgname.Valid(u.Name) {
-		return fmt.Errorf("%.80q cannot be the name of a package", u.Name)
+	for _, name := range []string{u.Name, cmp.Or(u.Successor, u.Name)} {
+		if !pkgname.Valid(name) {
+			return fmt.Errorf("%.80q cannot be the name of a package", name)
+		}
+	}
+
+	if !slices.Contains([]string{"", Repair, Unfinished}, u.Note) {
+		return fmt.Errorf("package %s has the unknown note %.40q", u.Name, u.Note)
 	}
 
 	for _, version := range []string{u.Before, u.After} {
@@ -133,24 +182,33 @@ func ParseUpgrades(args []byte) (all []Upgrade, err error) {
 	return all, nil
 }
 
-// Format returns a line for each upgrade: "openssl 3.0.14 -> 3.0.15".
+// Format returns a line for each upgrade.
 func Format(all []Upgrade) string {
 	var b strings.Builder
 	for _, u := range all {
-		fmt.Fprintln(&b, strings.TrimSpace(u.Name+" "+u.Before), "->", u.After)
+		fmt.Fprintln(&b, u)
 	}
 
 	return b.String()
 }
 
+var outputLine = regexp.MustCompile(`^(\S+) (?:(\S+) )?-> (?:(\S+) )??([^\s(]+)(?: \((\w+)\))?$`)
+
 // ParseOutput returns the upgrades in the output of a step. It ignores lines that Format has not written.
 func ParseOutput(text string) (all []Upgrade) {
 	for line := range strings.Lines(text) {
-		left, after, _ := strings.Cut(strings.TrimSpace(line), " -> ")
-		name, before, replaces := strings.Cut(left, " ")
-		if (replaces && (Upgrade{name, before, after}).validate() == nil) ||
-			(!replaces && (Upgrade{name, after, after}).validate() == nil) {
-			all = append(all, Upgrade{name, before, after})
+		m := outputLine.FindStringSubmatch(strings.TrimSpace(line))
+		if m == nil {
+			continue
+		}
+
+		u := Upgrade{Name: m[1], Before: m[2], Successor: m[3], After: m[4], Note: m[5]}
+
+		// A new dependency has no earlier version to validate.
+		complete := u
+		complete.Before = cmp.Or(u.Before, u.After)
+		if complete.validate() == nil {
+			all = append(all, u)
 		}
 	}
 
@@ -188,3 +246,55 @@ func ParseReboot(args []byte) (r Reboot, err error) {
 
 // Timeout returns the time within which the machine must be back.
 func (r Reboot) Timeout() time.Duration { return time.Duration(r.Seconds) * time.Second }
+
+// Restart is the arguments of a step that restarts stale services.
+type Restart struct {
+	// Except has comma-separated patterns of the units that must not be restarted.
+	Except string `json:"except,omitempty"`
+	// Known has the units that were stale at the time of the plan. It is only shown, because the updates add more.
+	Known []string `json:"known,omitempty"`
+}
+
+var unitPatterns = regexp.MustCompile(`^[\w:.@*-]+(,[\w:.@*-]+)*$`)
+
+// Validate returns an error unless Except is empty or a list of patterns.
+func (r Restart) Validate() error {
+	if r.Except != "" && (len(r.Except) > MaxText || !unitPatterns.MatchString(r.Except)) {
+		return fmt.Errorf("%.40q is not a list of services: separate names or patterns with commas, as in mysql,php*",
+			r.Except)
+	}
+
+	return nil
+}
+
+// ParseRestart decodes and validates the arguments of a step that restarts stale services.
+func ParseRestart(args []byte) (r Restart, err error) {
+	if err := jsonv2.Unmarshal(args, &r); err != nil {
+		return r, fmt.Errorf("read the arguments of the restart: %w", err)
+	}
+
+	return r, r.Validate()
+}
+
+// Excludes reports whether Except matches a unit. A pattern may omit ".service".
+func (r Restart) Excludes(unit string) bool {
+	return slices.ContainsFunc(strings.Split(r.Except, ","), func(pattern string) bool {
+		matches, _ := path.Match(strings.TrimSuffix(pattern, ".service")+".service", unit) // Validate checks the syntax
+		return matches
+	})
+}
+
+// Verify is the arguments of the step that ends a patch or a reboot, and checks that the machine still works.
+type Verify struct {
+	// Open describes the requested updates that the patch cannot install. It is only shown.
+	Open []string `json:"open,omitempty"`
+}
+
+// ParseVerify decodes the arguments of a step that verifies.
+func ParseVerify(args []byte) (v Verify, err error) {
+	if err := jsonv2.Unmarshal(args, &v); err != nil {
+		return v, fmt.Errorf("read the arguments of the check: %w", err)
+	}
+
+	return v, nil
+}

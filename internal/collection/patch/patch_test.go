@@ -11,10 +11,12 @@ func FuzzParse(f *testing.F) {
 	f.Add(`[{"name":"--force","before":"1","after":"2"}]`)
 	f.Add(`{"error":"x","packages":[{"name":"a","installed":"1","offered":"2","held":"hold"}],"seconds":900}`)
 	f.Add("a 1 -> 2\nb -> 3\n" + RebootPending + "x -> y\n")
+	f.Add(`[{"name":"a","before":"1","after":"1","successor":"b"},{"name":"c","before":"1","after":"1","note":"repair"}]`)
+	f.Add(`{"except":"a,b*","open":["a"]}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		all, _ := ParseUpgrades([]byte(text))
 		for _, u := range append(ParseOutput(text), all...) {
-			if u.Name[0] == '-' || strings.ContainsAny(u.Name+u.Before+u.After, " \n/=*?$") {
+			if u.Name[0] == '-' || strings.ContainsAny(u.Name+u.Before+u.After+u.Successor, " \n/=*?$") {
 				t.Errorf("accepted %+v", u)
 			}
 		}
@@ -25,6 +27,11 @@ func FuzzParse(f *testing.F) {
 
 		if u, err := ParseUpdates([]byte(text)); err == nil && u.Refreshed.IsZero() && u.Error == "" {
 			t.Error("a document without a refresh counts as current")
+		}
+
+		_, _ = ParseVerify([]byte(text))
+		if r, err := ParseRestart([]byte(text)); err == nil && r.Except == "" && r.Excludes("a.service") {
+			t.Errorf("%+v excludes a service", r)
 		}
 
 		if r, err := ParseReboot([]byte(text)); err == nil && (r.Timeout() < MinTimeout || r.Timeout() > MaxTimeout) {

@@ -41,6 +41,18 @@ const maxLength = 200
 // Valid reports whether some package manager accepts a name.
 func Valid(name string) bool { return len(name) <= maxLength && nameForm.MatchString(name) }
 
+var streamForm = regexp.MustCompile(`^@(\w[\w+.-]*):(\w[\w+.-]*)$`)
+
+// Stream splits a name such as "@nodejs:20", which stands for the stream of a dnf module. ok is false for other names.
+func Stream(name string) (module, stream string, ok bool) {
+	m := streamForm.FindStringSubmatch(name)
+	if m == nil || len(name) > maxLength {
+		return "", "", false
+	}
+
+	return m[1], m[2], true
+}
+
 // CheckVersion returns an error unless some package manager accepts a version.
 func CheckVersion(version string) error {
 	if len(version) > maxLength || !versionForm.MatchString(version) {

@@ -42,6 +42,7 @@ publish() {
 }
 
 by_hand() { apk add "$1"; }
+automatic() { ! grep -qx "$1" /etc/apk/world; }
 upgrade() { apk upgrade; }
 listing() { sed -n 's/^P://p; s/^V:\(.*\)-r0/\1/p' /lib/apk/db/installed | paste -d ' ' - -; }
 add_broken() { echo "$1" >>/etc/apk/repositories; }

@@ -3,6 +3,7 @@
 #   build     builds a package from the current directory and the variables of "package"
 #   publish   signs and indexes $repo
 #   by_hand   installs a package as a person would
+#   automatic succeeds if a package is marked as a mere dependency
 #   upgrade   upgrades the whole machine
 #   listing   prints the installed packages as NAME VERSION
 #   add_broken  adds a repository by hand
@@ -21,8 +22,9 @@ make_keys() {
 }
 
 # package NAME VERSION [needs=NAME] [recommends=NAME] [provides=NAME] [conflicts=NAME] [obsoletes=NAME] [script=COMMAND]
+#   [vendor=NAME]
 package() (
-	name=$1 version=$2 needs='' recommends='' provides='' conflicts='' obsoletes='' script=''
+	name=$1 version=$2 needs='' recommends='' provides='' conflicts='' obsoletes='' script='' vendor=''
 	shift 2
 	# shellcheck disable=SC2163 # the arguments are assignments
 	export name "$@"

@@ -32,6 +32,7 @@ publish() {
 index() { repo-add -q --sign --key right@example.com "$repo"/site.db.tar.gz "$@"; }
 
 by_hand() { pacman --noconfirm -S "$1"; }
+automatic() { pacman -Qdq | grep -qx "$1"; }
 upgrade() { pacman --noconfirm -Su; }
 listing() { pacman -Q 2>/dev/null | sed 's/-1$//'; }
 add_broken() { printf "[broken]\nServer = %s\n" "$1" >>/etc/pacman.conf; }

@@ -13,6 +13,7 @@ build() {
 		field 'Provides: ' "$provides"
 		field 'Conflicts: ' "$conflicts"
 		field 'Obsoletes: ' "$obsoletes"
+		field 'Vendor: ' "$vendor"
 		printf '%s\n' %description %install "cp -r $PWD/etc %{buildroot}" %files "%config(noreplace) /etc/$name.conf"
 		[ -z "$script" ] || printf '%s\n' '%post -p <lua>' "os.execute('$script')"
 	} >spec

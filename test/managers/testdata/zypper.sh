@@ -6,6 +6,7 @@ setup() {
 }
 
 by_hand() { ZYPP_LOCK_TIMEOUT=60 zypper -n install "$1"; }
+automatic() { grep -qx "$1" /var/lib/zypp/AutoInstalled; }
 upgrade() { zypper -n update; }
 add_broken() { zypper -n addrepo "$1" broken; }
 

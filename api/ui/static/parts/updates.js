@@ -6,17 +6,22 @@ import { useData } from "../live.js";
 import { count, number, sentence } from "../text.js";
 import { Status } from "./status.js";
 
-const kindOf = (row) => (row.held ? sentence(row.held.replace("hold", "held")) : row.security ? "Security" : "Other");
+function kindOf(row) {
+  if (row.unfinished) return "Unfinished";
+  if (row.held) return sentence(row.held.replace("hold", "held"));
+  return row.security ? "Security" : "Other";
+}
 
 /** updateColumns are the columns of a pending update, after its name. installed is the field with the installed version. */
 export const updateColumns = (installed) => [
   { title: "Installed", class: "mono muted", value: (row) => row[installed] },
-  { title: "Offered", class: "mono", value: (row) => row.offered },
+  { title: "Offered", class: "mono", value: (row) => (row.successor ? `${row.successor} ${row.offered}` : row.offered) },
   {
     title: "Kind",
     value: kindOf,
     facet: true,
-    cell: (row) => html`<${Status} kind=${row.security ? "drift" : "none"}>${kindOf(row)}${row.held && row.security && ", security"}<//>`,
+    cell: (row) =>
+      html`<${Status} kind=${row.security || row.unfinished ? "drift" : "none"}>${kindOf(row)}${row.held && row.security && ", security"}<//>`,
   },
 ];
 
@@ -24,14 +29,17 @@ export const updateColumns = (installed) => [
 export function UpdateCounts({ org, q = "" }) {
   const facets = useData(fleetPath(org, { q, limit: 1 }), onHosts).data?.facets;
   const lines = [
+    ["updates", "unfinished", "drift", "with an unfinished patch"],
     ["updates", "security", "drift", "with security updates"],
     ["updates", "any", "pending", "with updates"],
+    ["updates", "held", "pending", "with only held updates"],
     ["reboot", "required", "drift", "to reboot"],
     ["updates", "unknown", "offline", "with unknown updates"],
     ["updates", "none", "ok", "up to date"],
   ].flatMap(([key, value, kind, text]) => {
     const countOf = (wanted) => facets?.[key]?.find((item) => item.value === wanted)?.count ?? 0;
-    const hosts = countOf(value) + (value === "any" ? countOf("security") : 0); // as in a selector
+    const alsoMatching = { any: countOf("security") + countOf("unfinished"), security: countOf("unfinished") }; // as in a selector
+    const hosts = countOf(value) + (alsoMatching[value] ?? 0);
     const href = hostsURL(org, `${q && `(${q}) `}${key}:${value}`);
     return hosts ? [html`<a class="status ${kind}" href=${href}><strong>${count(hosts, "host")}</strong> ${text}</a>`] : [];
   });

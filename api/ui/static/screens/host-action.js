@@ -140,15 +140,19 @@ const actions = {
   patch: {
     verb: "Install updates",
     follow: true,
-    text: "Installs the versions of the plan, and removes nothing. Held packages stay as they are.",
+    text: "Installs the versions of the plan, and then checks the services. Held packages stay as they are.",
     fields: ({ values }) => [
       { name: "security", label: "Only security updates", type: "checkbox", optional: true },
       { name: "restart", label: "Restart services that run old code", type: "checkbox", optional: true },
+      ...(values.restart ? [{ name: "except", label: "Except these services", placeholder: "mysql,php*", optional: true }] : []),
       { name: "reboot", label: "Reboot", options: rebootModes, optional: true },
       ...(values.reboot ? [returnField] : []),
     ],
-    body: (values) => ({ ...values, for: values.reboot ? values.for : undefined }),
-    words: ({ for: timeout, ...flags }) => ["patch", { ...flags, "reboot-timeout": flags.reboot && timeout }],
+    body: (values) => ({ ...values, except: values.restart ? values.except : undefined, for: values.reboot ? values.for : undefined }),
+    words: ({ for: timeout, except, ...flags }) => [
+      "patch",
+      { ...flags, except: flags.restart && except, "reboot-timeout": flags.reboot && timeout },
+    ],
   },
   reboot: {
     verb: "Reboot",

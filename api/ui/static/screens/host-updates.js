@@ -32,10 +32,13 @@ export default function HostUpdates({ org, host, doc, summary, act, refusal }) {
     ["Package manager", updates.manager],
     ["Refreshed", updates.refreshed && html`<${Time} value=${updates.refreshed} />`],
     ["Services that run old code", updates.restart?.join(", ")],
+    ["Also stale, but never restarted", updates.spared?.join(", ")],
   ];
   const empty = html`<${EmptyState} title=${unknown ? "No list of updates" : "No pending updates"} />`;
   return html`
     ${source.data && unknown && html`<p class="notice drift">The updates are unknown: ${why}</p>`}
+    ${updates.unclassified && html`<p class="notice drift">The security updates are unknown: ${updates.unclassified}</p>`}
+    ${updates.broken?.length > 0 && html`<p class="notice drift">Broken since a patch or reboot: ${updates.broken.join(", ")}</p>`}
     ${updates.reboot?.length > 0 && html`<p class="notice drift">Needs a reboot: ${updates.reboot.join("; ")}</p>`}
     <div class="row wrap question">
       <div class="grow"><${Facts} items=${facts} /></div>

@@ -25,7 +25,7 @@ let lastVisit;
 function columnsOf(org) {
   const since = (row) => row.since ?? row.lastChange?.time;
   const updates = ({ updates }) =>
-    html`<span class=${updates?.security || updates?.reboot ? "differs" : "muted"}>${updatesText(updates)}</span>`;
+    html`<span class=${updates?.security || updates?.unfinished || updates?.reboot ? "differs" : "muted"}>${updatesText(updates)}</span>`;
   return [
     { title: "Name", class: "host-name truncate", value: (row) => row.name, href: (row) => hostURL(org, row.environment, row.name) },
     { title: "Status", key: "state", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },

@@ -111,19 +111,22 @@ function Progress({ rollout, hosts }) {
 const rebootWords = { done: "rebooted", "not needed": "no reboot needed", pending: "needs a reboot", failed: "the reboot failed" };
 
 /** outcome says what a patch, a reboot and a check did on a host. */
-const outcome = ({ packages, reboot, check }) =>
+const outcome = ({ packages, reboot, check, openUpdates }) =>
   [
     packages?.length > 0 && count(packages.length, "package"),
     rebootWords[reboot],
     check && (check === "soaking" ? check : `check ${check}`),
+    openUpdates && `not installed: ${openUpdates.join(", ")}`,
   ]
     .filter(Boolean)
     .join(", ");
 
+const afterText = ({ successor, after, note }) => [successor, after, note && `(${note})`].filter(Boolean).join(" ");
+
 const packageColumns = [
   { title: "Package", class: "anywhere", value: (row) => row.name },
   { title: "Before", class: "mono muted anywhere", value: (row) => row.before },
-  { title: "After", class: "mono anywhere", value: (row) => row.after },
+  { title: "After", class: "mono anywhere", value: afterText },
 ];
 
 /** HostTable lists the first hosts of a group. With retry, each has a button that calls it. */

@@ -13,6 +13,14 @@ func fullHostName(h model.RolloutHost) string { return h.Environment + "/" + h.H
 
 // hostOutcome says what a rollout has done on a host, or why it hasn't.
 func hostOutcome(h model.RolloutHost) string {
+	if h.State == model.RolloutSucceeded && len(h.OpenUpdates) > 0 {
+		return workOutcome(h) + "; not installed: " + strings.Join(h.OpenUpdates, ", ")
+	}
+
+	return workOutcome(h)
+}
+
+func workOutcome(h model.RolloutHost) string {
 	switch {
 	case h.State == model.RolloutFailed && h.Failure != nil:
 		return h.Failure.Summary + " failed: " + hostError(h)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,11 +21,15 @@ import (
 const patchHelp = `Install operating system updates on hosts with apt, dnf or zypper.
 
 The hosts first refresh their package index, even with --dry-run. The plan then pins each version, so
-the last wave gets the same versions as the first. Nothing is removed or downgraded. Packages that are
-held, phased or pinned by an application are skipped.
+the last wave gets the same versions as the first. Nothing is downgraded, and a package is removed
+only if its successor replaces it. Packages that are held, kept back, phased or pinned by an
+application are skipped, and the result names them. Partly installed packages are completed.
 
-If a host reboots, the next wave waits until it is back. A host is not rebooted if its installation
-failed. To list the versions before and after, run muster rollout hosts -o csv.
+A host fails if a service that ran before doesn't run afterward, and it fails again in each later
+patch until you repair that service. If a host reboots, the next wave waits until it is back. A
+host is not rebooted while a package is partly installed.
+
+To list the versions before and after, run muster rollout hosts -o csv.
 
 To patch on a schedule, such as once a month, see muster workflow create --help.`
 
@@ -50,6 +55,7 @@ func patchCommand() command {
 			f.Bool("security", false, "install only security updates")
 			f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
 			f.Bool("restart", false, "restart the services that still run old versions of updated programs or libraries")
+			f.String("except", "", "with --restart, don't restart these `SERVICES`, such as mysql,php*")
 			rebootTimeoutFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -79,6 +85,7 @@ func readPatchArguments(s *session, a *model.HostAction) {
 		a.Security = s.on("security")
 		a.Reboot = s.text("reboot")
 		a.Restart = s.on("restart")
+		a.Except = s.text("except")
 	}
 }
 
@@ -149,7 +156,8 @@ func (s *session) unrefreshedError(hosts []model.RolloutHost) error {
 // listUpdates prints the pending updates, and names the hosts whose list may be incomplete.
 func listUpdates(s *session, op client.Op) error {
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
-		"OFFERED", "offered", "SECURITY", "security", "HELD", "held")
+		"OFFERED", "offered", "SECURITY", "security", "HELD", "held",
+		"UNFINISHED", "unfinished", "SUCCESSOR", "successor")
 	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
 		return err
 	}
@@ -161,7 +169,7 @@ func listUpdates(s *session, op client.Op) error {
 	}
 
 	if len(names) > 0 {
-		s.note("the updates of these hosts are unknown: %s; to refresh them or see why they are unknown, run "+
+		s.note("the updates or security updates of these hosts are unknown: %s; to refresh them or see why, run "+
 			"muster inventory run updates -l updates:unknown", someHosts(names))
 	}
 
@@ -210,16 +218,16 @@ func (s *session) withPatching(
 }
 
 // packageVersions returns a host's packages before and after patching, as NAME=VERSION separated by spaces, and the
-// number of packages whose version changed.
+// number of packages that were upgraded completely.
 func packageVersions(h *model.RolloutHost) (before, after string, upgraded int) {
 	var oldVersions, newVersions []string
 	for _, p := range h.Packages {
-		newVersions = append(newVersions, p.Name+"="+p.After)
+		newVersions = append(newVersions, cmp.Or(p.Successor, p.Name)+"="+p.After)
 		if p.Before != "" {
 			oldVersions = append(oldVersions, p.Name+"="+p.Before)
 		}
 
-		if p.Before != p.After {
+		if p.IsInstalled() {
 			upgraded++
 		}
 	}

@@ -248,7 +248,7 @@ It is a list of terms, and a host must match all of them:
   address:10.1.0.0/16      an IP address, a pattern or a network
   agent:offline            online, offline or none; agent.version<1.4 compares the version
   drift:site.conf          a resource that has drifted; drift:* matches any drift
-  updates:security         pending updates: security, any, none or unknown
+  updates:security         updates: unfinished, security, any, held, none or unknown
   reboot:required          a pending reboot
   setting.port:8443        the effective value of a setting, unless it is a secret; setting.python<v3.9
                            compares versions

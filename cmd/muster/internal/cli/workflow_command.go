@@ -102,6 +102,7 @@ func workflowFlags(f *pflag.FlagSet) {
 	f.Bool("security", false, "with --patch, install only security updates")
 	f.String("reboot", "never", "with --patch, `WHEN` to reboot: never, if-needed or always")
 	f.Bool("restart", false, "with --patch, restart the services that run replaced programs or libraries")
+	f.String("except", "", "with --restart, don't restart these `SERVICES`, such as mysql,php*")
 	f.String("at", "", "run it once at this `TIME`, such as 'sat 02:00' or 2030-01-31T22:00:00Z")
 
 	f.String("batch", "", "let this many hosts work together, as a `SIZE` such as 5, 10% or all (default 1)")
@@ -167,7 +168,7 @@ func stepsOfFlags(s *session) (steps []any, err error) {
 	case s.on("patch") && isPassed("step"):
 		return nil, usagef("--patch can't be combined with --step: write it as --step 'patch: {reboot: if-needed}'")
 	case s.on("patch"):
-		patch := model.PatchStep{Security: s.on("security"), Restart: s.on("restart")}
+		patch := model.PatchStep{Security: s.on("security"), Restart: s.on("restart"), Except: s.text("except")}
 		if isPassed("reboot") {
 			patch.Reboot = s.text("reboot")
 		}
@@ -175,6 +176,8 @@ func stepsOfFlags(s *session) (steps []any, err error) {
 		return []any{model.WorkflowStep{Patch: &patch}}, nil
 	case isPassed("security") || isPassed("reboot") || isPassed("restart"):
 		return nil, usagef("--security, --reboot and --restart require --patch: to only reboot, pass --step reboot")
+	case isPassed("except"):
+		return nil, usagef("--except requires --patch and --restart")
 	}
 
 	for _, text := range s.list("step") {
