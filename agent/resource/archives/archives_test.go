@@ -4,11 +4,14 @@ import (
 	"archive/tar"
 	"archive/zip"
 	"bytes"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
@@ -152,6 +155,45 @@ func TestBackslashSeparatesOnlyInZipFromWindows(t *testing.T) {
 	write(unix, `v/a\x2db.mount`)
 	d.Apply(want("$D/a"))
 	d.Expect("find opt -type f", `opt/app/a\x2db.mount`)
+}
+
+func TestZipNamesThatAreNotUTF8AreConverted(t *testing.T) {
+	d := start(t)
+	write := func(headers ...zip.FileHeader) {
+		var b bytes.Buffer
+		w := zip.NewWriter(&b)
+		for _, h := range headers {
+			h.NonUTF8 = true
+			_, err := w.CreateHeader(&h)
+			d.Must(err)
+		}
+
+		d.Must(w.Close())
+		d.Must(os.WriteFile(d.Path+"/a", b.Bytes(), 0o644))
+	}
+
+	unicodePath := func(old, name string) []byte {
+		field := []byte{0x75, 0x70, byte(5 + len(name)), 0, 1}
+		return append(binary.LittleEndian.AppendUint32(field, crc32.ChecksumIEEE([]byte(old))), name...)
+	}
+
+	write(zip.FileHeader{Name: "v/x", Extra: unicodePath("v/x", "v/../../x")})
+	d.Refuses(want("$D/a"), "leads out")
+	write(zip.FileHeader{Name: "v/1 caf\x82 \xe1\xfe"}, zip.FileHeader{Name: "v/2 été"},
+		zip.FileHeader{Name: "v/3 \xa4\xa0", Extra: unicodePath("v/3 \xa4\xa0", "v/3 да")},
+		zip.FileHeader{Name: "v/4 renamed", Extra: unicodePath("v/4", "v/4 stale")})
+	d.Apply(want("$D/a"))
+	d.Expect("find opt -type f -printf '%f\\n' | sort", "1 café ß■ 2 été 3 да 4 renamed")
+}
+
+func FuzzZipName(f *testing.F) {
+	f.Add("caf\x82", []byte{0x75, 0x70, 9, 0, 1})
+	f.Fuzz(func(t *testing.T, name string, extra []byte) {
+		got := zipName(&zip.FileHeader{Name: name, Extra: extra})
+		if !utf8.ValidString(got) && !bytes.Contains(extra, []byte(got)) {
+			t.Errorf("%q becomes %q", name, got)
+		}
+	})
 }
 
 func FuzzScan(f *testing.F) {

@@ -64,6 +64,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 	if err != nil {
 		return err
 	}
+
 	defer f.Close()
 
 	if a.File != "" {
@@ -96,6 +97,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		if err != nil {
 			return err
 		}
+
 		defer r.Close()
 		return untar(r)
 	case hasMagic("BZh"):
@@ -185,6 +187,7 @@ func windowsSystems() []uint16 { return []uint16{0, 10, 11, 14} }
 // visitZip converts a zip entry to a tar header and calls visit with it. It turns the backslashes of Windows archives
 // into slashes, and supplies a default mode if the entry has none.
 func visitZip(entry *zip.File, visit visitor) error {
+	entry.Name = zipName(&entry.FileHeader)
 	if slices.Contains(windowsSystems(), entry.CreatorVersion>>8) {
 		entry.Name = strings.ReplaceAll(entry.Name, `\`, "/")
 	}
@@ -193,6 +196,7 @@ func visitZip(entry *zip.File, visit visitor) error {
 	if err != nil {
 		return err
 	}
+
 	defer content.Close()
 
 	var target []byte
@@ -202,7 +206,7 @@ func visitZip(entry *zip.File, visit visitor) error {
 		}
 	}
 
-	h, err := tar.FileInfoHeader(entry.FileInfo(), string(target))
+	h, err := tar.FileInfoHeader(entry.FileInfo(), fromCodePage(string(target)))
 	if err != nil {
 		return err
 	}

@@ -80,7 +80,7 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	case err != nil || relative == "":
 		return err
 	case !isPlainText(relative + "/" + m.Target):
-		return errors.New("its name has control characters, or is not UTF-8")
+		return errors.New("its name has control characters, or is not UTF-8: rename or exclude it")
 	case m.Type == fs.ModeIrregular:
 		return errors.New("it is neither a file, a directory nor a link: exclude it")
 	case m.Type == fs.ModeSymlink && !staysInside(relative, m.Target):

@@ -60,7 +60,8 @@ func iniPart(id string) textfile.Part {
 			}
 
 			if i := slices.IndexFunc(lines, func(line string) bool {
-				return strings.HasPrefix(strings.TrimSpace(line), "[")
+				_, isHeading := cutHeading(line)
+				return isHeading
 			}); i >= 0 {
 				return i, ""
 			}
@@ -79,7 +80,7 @@ func withValue(line, value string) string {
 // separator returns "=" or " = ", whichever the file's first assignment uses.
 func separator(lines []string) string {
 	for _, line := range lines {
-		if key, value := splitKey(line); value != "" {
+		if key, value := splitKey(line); value != "" && !isShellCondition(line) {
 			if strings.Contains(line, key+"=") {
 				break
 			}
@@ -158,9 +159,13 @@ func (k ini) Plan(ctx context.Context, id string, want *collection.INIKey) (reso
 	if other := slices.DeleteFunc(slices.Clone(statements), func(s statement) bool {
 		return !s.mayBe(want.Section, want.Key)
 	}); len(other) > 0 && len(assignments) == 0 {
-		reason := nameLines(part.Path, indexesOf(other)) +
-			" may be this key in another spelling: spell it as the file does, or use lines"
-		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
+		return refuse(nameLines(part.Path, indexesOf(other))+
+			" may be this key in another spelling: spell it as the file does, or use lines", err)
+	}
+
+	if overrides := findOverrides(lines, want, assignments); len(overrides) > 0 {
+		return refuse("a shell may get another value for the key because of "+nameLines(part.Path, overrides)+
+			": make it a plain assignment, or use lines", err)
 	}
 
 	if want.Ensure == resource.Absent {
@@ -199,6 +204,31 @@ func (k ini) Plan(ctx context.Context, id string, want *collection.INIKey) (reso
 		// The assignments that are not in effect stay as they are.
 		return k.editor.Set(ctx, part, rewriteKey(lines, assignments, len(assignments)-len(current), value)...)
 	}, err
+}
+
+// refuse returns the results of Plan for a key that can't be edited safely. err is the error of reading the file.
+func refuse(reason string, err error) (resource.Diff, func() error, error) {
+	return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
+}
+
+// findOverrides returns the indexes of the lines because of which a shell would not get the declared value.
+func findOverrides(lines []string, want *collection.INIKey, assignments []statement) []int {
+	switch {
+	case want.Section != "":
+		return nil
+	case want.Ensure == resource.Absent:
+		// The plain assignments are removed, so only other commands could still set the variable.
+		return slices.DeleteFunc(shellOverrides(lines, want.Key, -1), func(i int) bool {
+			return slices.Contains(indexesOf(assignments), i) || strings.Contains(lines[i], "unset ")
+		})
+	case len(assignments) == 0:
+		return nil // the new assignment goes at the end
+	}
+
+	last := assignments[len(assignments)-1]
+	return slices.DeleteFunc(shellOverrides(lines, want.Key, last.indexes[0]), func(i int) bool {
+		return slices.Contains(last.indexes[1:], i)
+	})
 }
 
 // rewriteKey returns the replacement lines for a key's assignments. The first kept assignments stay as they are, and

@@ -68,6 +68,16 @@ func (s *statement) isOpen() bool {
 	return false
 }
 
+// cutHeading returns the name of the section that a line starts, or false if the line is not a heading.
+func cutHeading(line string) (string, bool) {
+	name, _, closed := strings.Cut(strings.TrimSpace(line), "]")
+	if !closed || !strings.HasPrefix(name, "[") || shellTest.MatchString(line) {
+		return "", false
+	}
+
+	return strings.TrimSpace(name[1:]), true
+}
+
 // scanStatements parses an INI file into its headings and keys, skipping comments and empty lines. A line that
 // continues a value becomes part of that key's statement.
 func scanStatements(lines []string) (all []statement) {
@@ -82,14 +92,14 @@ func scanStatements(lines []string) (all []statement) {
 			continue
 		}
 
-		heading, _, closed := strings.Cut(text, "]")
+		heading, isHeading := cutHeading(text)
 		if last := len(all) - 1; last >= 0 && all[last].continuesWith(lines, i, afterBlank) {
 			all[last].indexes = append(all[last].indexes, i)
 			if len(all[last].value) < maxValue {
 				all[last].value += "\n" + text
 			}
-		} else if closed && strings.HasPrefix(heading, "[") {
-			section = strings.TrimSpace(heading[1:])
+		} else if isHeading {
+			section = heading
 			all = append(all, statement{section: section, indexes: []int{i}})
 		} else if key, value := splitKey(line); key != "" {
 			all = append(all, statement{section: section, key: key, value: value, indexes: []int{i}})

@@ -8,8 +8,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -149,7 +151,8 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 
-	if err := k.Put(ctx, pendingUpdate(id), textfile.Regular("pending\n", 0o600)); err != nil {
+	old, err := k.notePending(ctx, store, id)
+	if err != nil {
 		return err
 	}
 
@@ -163,7 +166,7 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		}
 	}
 
-	if err := k.run(ctx, strings.Fields(store.update)...); err != nil {
+	if err := k.rebuildBundle(ctx, store, id, old); err != nil {
 		return err
 	}
 
@@ -178,6 +181,70 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 
 	// Writing the zero File deletes the note.
 	return k.Put(ctx, pendingUpdate(id), textfile.File{})
+}
+
+// notePending writes the pendingUpdate note, and returns the certificate that is about to be replaced, or "". The note
+// keeps that certificate, so that a later attempt can still verify its removal.
+func (k certificates) notePending(ctx context.Context, store *trustStore, id string) (string, error) {
+	note, noteErr := k.Get(pendingUpdate(id))
+	anchor, anchorErr := k.Get(store.anchor(id))
+	if err := errors.Join(noteErr, anchorErr); err != nil {
+		return "", err
+	}
+
+	old := cmp.Or(firstCertificate(note.Data), firstCertificate(anchor.Data))
+	return old, k.Put(ctx, pendingUpdate(id), textfile.Regular("pending\n"+old, 0o600))
+}
+
+// rebuildBundle runs the distribution's tool, and verifies that it has dropped the certificate old if that was removed.
+// The certificate may stay in a rewritten bundle, because another file can provide it too.
+func (k certificates) rebuildBundle(ctx context.Context, store *trustStore, id, old string) error {
+	before, _ := os.Stat(store.bundle) // nil if there is no bundle yet
+	if err := k.run(ctx, strings.Fields(store.update)...); err != nil {
+		return err
+	}
+
+	after, err := os.Stat(store.bundle)
+	if err != nil || before == nil || !os.SameFile(before, after) || !before.ModTime().Equal(after.ModTime()) {
+		return ignoreMissing(err)
+	}
+
+	// Debian's tool keeps the old bundle if the new one would be empty.
+	if store.name == "debian" && !hasDebianAuthorities(store.anchors) {
+		return k.Put(ctx, textfile.Part{Path: store.bundle}, textfile.Regular("", 0o644))
+	}
+
+	anchor, err := k.Get(store.anchor(id))
+	if err != nil || old == "" || firstCertificate(anchor.Data) == old {
+		return err
+	}
+
+	block, _ := pem.Decode([]byte(old)) // firstCertificate has encoded it
+	if trusted, err := store.trusts(block.Bytes); err != nil || !trusted {
+		return err
+	}
+
+	return fmt.Errorf("%s still has the certificate, because %s did not rewrite it: check that tool",
+		store.bundle, store.update)
+}
+
+// hasDebianAuthorities reports whether update-ca-certificates has any certificate to put in the bundle. local is the
+// directory of the local certificates. If in doubt, it returns true.
+func hasDebianAuthorities(local string) bool {
+	selection, err := os.ReadFile("/etc/ca-certificates.conf")
+	found := err != nil
+	for line := range strings.Lines(string(selection)) {
+		// Comments and deselected certificates, which start with # and !, name no file.
+		info, err := os.Stat("/usr/share/ca-certificates/" + strings.TrimSpace(line))
+		found = found || (err == nil && !info.IsDir())
+	}
+
+	err = filepath.WalkDir(local+"/", func(name string, entry fs.DirEntry, err error) error {
+		found = found || (err == nil && (strings.HasSuffix(name, ".crt") || entry.Type() == fs.ModeSymlink))
+		return err
+	})
+
+	return found || ignoreMissing(err) != nil
 }
 
 func (s *trustStore) lacksLink(id string) (bool, error) {

@@ -20,6 +20,9 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
+// maxLinks is how many symbolic links Linux follows in one path.
+const maxLinks = 40
+
 type mounts struct{ machine }
 
 // mountTriggers returns the mount point as a path to watch. Watching a path also reports when something is mounted
@@ -36,7 +39,7 @@ func (c mountCollection) Record(
 }
 
 func (k mounts) Parts(_ context.Context, id string, _ *collection.Mount) ([]textfile.Part, error) {
-	return []textfile.Part{fstabPart(id)}, nil
+	return []textfile.Part{k.fstabPart(id)}, nil
 }
 
 // Current returns what is mounted as a line of fstab, or "".
@@ -82,7 +85,7 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 
 // verifyReverted returns errNeedsUnmount if an option of the entry that is about to be restored is still in effect.
 func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
-	entries, fileErr := k.Lines(fstabPart(id))
+	entries, fileErr := k.Lines(k.fstabPart(id))
 	now, err := k.Current(ctx, id)
 	if err = cmp.Or(fileErr, err); err != nil {
 		return err
@@ -96,7 +99,7 @@ func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
 }
 
 func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
-	lines, fileErr := k.Lines(fstabPart(id))
+	lines, fileErr := k.Lines(k.fstabPart(id))
 	live, err := mountedAt(id)
 	state := resource.State{"present": live != nil || len(lines) > 0, "mounted": live != nil, "persist": len(lines) > 0}
 	if live != nil {
@@ -114,12 +117,12 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 func (k mounts) Plan(ctx context.Context, id string, want *collection.Mount) (resource.Diff, func() error, error) {
 	want.FSType = cmp.Or(want.FSType, "auto")
 	want.Options = cmp.Or(want.Options, "defaults")
-	lines, fileErr := k.Lines(fstabPart(id))
+	lines, fileErr := k.Lines(k.fstabPart(id))
 	live, err := mountedAt(id)
 	diff := textfile.Presence(want.Ensure, live != nil || len(lines) > 0)
 	if err = cmp.Or(fileErr, err); err != nil || want.Ensure == resource.Absent {
 		// Reverting to the empty state unmounts, and setting no lines deletes the entry in fstab.
-		return diff, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
+		return diff, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, k.fstabPart(id)) }) }, err
 	}
 
 	fstabDiff := compareFstab(want, lines)
@@ -176,7 +179,7 @@ func (k mounts) apply(ctx context.Context, id string, a *collection.Mount, mount
 		return err
 	}
 
-	if err := errors.Join(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx)); err != nil {
+	if err := errors.Join(k.Set(ctx, k.fstabPart(id), entries...), k.reloadSystemd(ctx)); err != nil {
 		return err
 	}
 
@@ -298,7 +301,6 @@ func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func
 // checkPath returns sys.ErrUnsafePath if an unprivileged user could redirect mount(8) by changing the path. It checks
 // the directory that contains name, and the directory of each link on the way to its target.
 func (k mounts) checkPath(name string) error {
-	const maxLinks = 40
 	for range maxLinks {
 		dir, _ := path.Split(strings.TrimRight(name, "/")) // path.Dir would drop a link before ".."
 		if err := k.Machine.CheckProtected(dir); err != nil {

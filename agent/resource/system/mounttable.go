@@ -66,19 +66,68 @@ func fstabLine(a *collection.Mount) string {
 		escapeField(a.Device), escapeField(a.Path), a.FSType, escapeField(a.Options), a.Dump, a.Pass)
 }
 
-func fstabPart(point string) textfile.Part {
+// fstabPart returns the entries for a mount point, including those that name it through symbolic links.
+func (k mounts) fstabPart(point string) textfile.Part {
 	return textfile.Part{
-		Path:   "/etc/fstab",
-		Select: textfile.Where(func(line string) bool { return parseFstabLine(line).Path == point }),
+		Path: "/etc/fstab",
+		Select: func(lines []string) []int {
+			realPath := k.newPathResolver()
+			wanted := realPath(point)
+			return textfile.Where(func(line string) bool { return realPath(parseFstabLine(line).Path) == wanted })(lines)
+		},
 		Place: func(lines []string) (int, string) { // mount -a follows the order of the file
+			realPath := k.newPathResolver()
+			parent := realPath(point) + "/"
 			if i := slices.IndexFunc(lines, func(line string) bool {
-				return strings.HasPrefix(parseFstabLine(line).Path, point+"/")
+				return strings.HasPrefix(realPath(parseFstabLine(line).Path), parent)
 			}); i >= 0 {
 				return i, ""
 			}
 
 			return len(lines), ""
 		},
+	}
+}
+
+// newPathResolver returns a function that follows the links in the path of a mount point, which need not exist. It
+// doesn't touch other mount points, whose servers may be down. It also doesn't follow a link that a user could have
+// created, because the user could then choose which entry of fstab the agent replaces.
+func (k mounts) newPathResolver() func(name string) string {
+	isMounted := map[string]bool{}
+	table, _ := os.ReadFile("/proc/self/mounts") // without it, mount points are examined like other directories
+	for line := range strings.Lines(string(table)) {
+		isMounted[parseFstabLine(line).Path] = true
+	}
+
+	return func(name string) string {
+		if !path.IsAbs(name) {
+			return name
+		}
+
+		resolved := "/"
+		rest := strings.Split(name, "/")
+		for links := 0; len(rest) > 0; {
+			dir := resolved
+			resolved = path.Join(dir, rest[0])
+			rest = rest[1:]
+			if isMounted[resolved] || links == maxLinks {
+				continue
+			}
+
+			target, err := os.Readlink(resolved)
+			if err != nil || k.Machine.CheckProtected(dir) != nil {
+				continue
+			}
+
+			links++
+			rest = append(strings.Split(target, "/"), rest...)
+			resolved = dir
+			if path.IsAbs(target) {
+				resolved = "/"
+			}
+		}
+
+		return resolved
 	}
 }
 

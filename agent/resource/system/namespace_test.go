@@ -19,6 +19,49 @@ func TestEntryWithOctalEscapesIsFound(t *testing.T) {
 	expect(t, `cat /etc/fstab; findmnt -sno TARGET`, entry+"\n/run/R&Dé")
 }
 
+func TestEntryThatNamesTheMountPointThroughALinkIsReplaced(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+
+	sh(t, `mkdir -p /run/srv/data /run/user; ln -s srv/data /run/data; ln -s /run/srv/data /run/user/data; chown -hR 70 /run/user`)
+	h := newHost(t, sys.Options{})
+	for _, paths := range [][2]string{{"/run/data/x", "/run/srv/data/x"}, {"/run/srv/data/y", "/run/data/y"}} {
+		entry := "tmpfs " + paths[0] + " tmpfs defaults 0 0"
+		sh(t, `echo `+entry+` >/etc/fstab`)
+		installed := h.Install(t, "mounts", "x", `{"path":"`+paths[1]+`","device":"tmpfs","fstype":"tmpfs","options":"nodev"}`)
+		expect(t, `findmnt -sno OPTIONS`, "nodev")
+		installed.Release(t)
+		expect(t, `cat /etc/fstab`, entry)
+	}
+
+	// The user decides where this link leads.
+	h.Install(t, "mounts", "x", `{"path":"/run/user/data/y","ensure":"absent"}`)
+	expect(t, `findmnt -sno TARGET`, "/run/srv/data/y")
+}
+
+func TestRemovedAuthorityIsNotTrustedEvenIfItWasTheOnlyOne(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+
+	sh(t, `mount -t tmpfs -o mode=755 none /usr/local/share; mkdir -p /usr/local/share/ca-certificates /etc/ssl/certs
+		touch /etc/ssl/openssl.cnf; echo '!mozilla/unwanted.crt' >/etc/ca-certificates.conf`)
+	const verify = `openssl verify /run/a.crt >/dev/null 2>&1 || echo refused`
+	h := newHost(t, sys.Options{})
+	a := newAuthority(t, "a")
+	installed := h.Install(t, "certificates", "x", a)
+	expect(t, verify, "")
+	installed.Release(t)
+	expect(t, verify+`; cat /etc/ssl/certs/ca-certificates.crt`, "refused")
+
+	h.Install(t, "certificates", "x", a)
+	h.Install(t, "certificates", "y", newAuthority(t, "b"))
+	sh(t, `mount --bind /bin/true /usr/sbin/update-ca-certificates`)
+	h.Refuse(t, "certificates", absent, "still has the certificate")
+	h.Refuse(t, "certificates", absent, "still has the certificate")
+}
+
 func TestProcIsRemountedWhateverItsSourceAndGetsItsOptionsBack(t *testing.T) {
 	if !inNamespace(t) {
 		return
