@@ -327,23 +327,28 @@ func (c *call) choose() *Value {
 	return nil
 }
 
+// refusedBuiltins returns the names of the FreeMarker built-ins that this package does not support, by the reason. A
+// name that ends with * stands for all other built-ins with that prefix.
+func refusedBuiltins() map[string]string {
+	return map[string]string{
+		"it reaches into the engine's own objects": "new api has_api",
+		"there are no XML nodes":                   "parent children root ancestors node_* previous_sibling next_sibling",
+		"there are no output formats":              "esc no_esc markup_string is_markup_output",
+		"Muster does not implement it": "rtf namespace is_transform is_unknown_date_like absolute_template_name " +
+			"with_args* byte short float double date_if_unknown time_if_unknown datetime_if_unknown truncate_m " +
+			"truncate_c_m truncate_w_m sequence iso* cn blank_to_null empty_to_null trim_to_null",
+	}
+}
+
 // refusedBuiltin looks up the FreeMarker built-ins that this package does not support, so that the parser can say why.
 func refusedBuiltin(name string) (builtin, bool) {
-	switch name {
-	case "new", "api", "has_api":
-		return builtin{refused: "it reaches into the engine's own objects"}, true
-	case "parent", "children", "root", "ancestors", "node_name", "node_type",
-		"node_namespace", "previous_sibling", "next_sibling":
-		return builtin{refused: "there are no XML nodes"}, true
-	case "esc", "no_esc", "markup_string", "is_markup_output":
-		return builtin{refused: "there are no output formats"}, true
-	case "rtf", "namespace", "is_transform", "is_unknown_date_like", "absolute_template_name", "with_args",
-		"with_args_last", "byte", "short", "float", "double",
-		"number_to_date", "number_to_time", "date_if_unknown", "time_if_unknown", "datetime_if_unknown",
-		"truncate_m", "truncate_c_m", "truncate_w_m",
-		"sequence", "iso", "iso_ms", "iso_h", "iso_m", "iso_nz", "iso_local", "cn", "blank_to_null", "empty_to_null",
-		"trim_to_null", "has_loop_content", "resolve_uri":
-		return builtin{refused: "it is not built"}, true
+	for reason, names := range refusedBuiltins() {
+		for refused := range strings.FieldsSeq(names) {
+			prefix, isPrefix := strings.CutSuffix(refused, "*")
+			if name == refused || (isPrefix && strings.HasPrefix(name, prefix)) {
+				return builtin{refused: reason}, true
+			}
+		}
 	}
 
 	return builtin{}, false

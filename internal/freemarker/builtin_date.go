@@ -38,7 +38,11 @@ func dateBuiltin(name string) (builtin, bool) {
 
 			return Text(d.iso(name != "iso_utc_nz"))
 		}}, true
-	case "number_to_datetime":
+	case "is_date_only", "is_time", "is_datetime":
+		part := map[string]datePart{"is_date_only": dateOnly, "is_time": timeOnly, "is_datetime": dateTime}[name]
+		return builtin{fn: func(c *call) *Value { return Bool(c.v.kind == kindDate && c.v.extra.(date).part == part) }}, true
+	case "number_to_date", "number_to_time", "number_to_datetime":
+		part := map[string]datePart{"date": dateOnly, "time": timeOnly, "datetime": dateTime}[name[len("number_to_"):]]
 		return builtin{fn: func(c *call) *Value {
 			ms, ok := c.num().int64()
 
@@ -47,7 +51,7 @@ func dateBuiltin(name string) (builtin, bool) {
 				c.fail(BadValue, "the number is too large for a date")
 			}
 
-			return &Value{kind: kindDate, extra: date{time.UnixMilli(ms).UTC(), dateTime}}
+			return &Value{kind: kindDate, extra: date{time.UnixMilli(ms).UTC(), part}}
 		}}, true
 	}
 

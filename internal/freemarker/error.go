@@ -35,7 +35,8 @@ type Error struct {
 	Phase    Phase
 	Kind     Kind
 	Message  string
-	Err      error // the cause, e.g. a context that ended; may be nil
+	Variable string // for Missing, the source of the variable, field or index that has no value; otherwise ""
+	Err      error  // the cause, e.g. a context that ended; may be nil
 }
 
 // Error returns `line N, column N: message`, or only the message if the position is unknown.

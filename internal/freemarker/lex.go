@@ -1,6 +1,7 @@
 package freemarker
 
 import (
+	"slices"
 	"strings"
 )
 
@@ -57,12 +58,27 @@ func directiveKnown(name string) (known, supported bool) {
 		"case", "default", "macro", "nested", "function", "return", "t", "lt", "rt", "nt", "stop", "setting", "escape",
 		"noescape", "attempt", "recover", "compress", "ftl", "flush", "foreach", "noparse", "comment":
 		return true, true
-	case "include", "import", "visit", "recurse", "fallback", "outputformat",
-		"autoesc", "noautoesc", "on", "call", "transform":
-		return true, false
 	}
 
-	return false, false
+	return slices.Contains(refusedDirectives(), name), false
+}
+
+// refusedDirectives returns the directives of FreeMarker that this package does not support.
+func refusedDirectives() []string {
+	return []string{
+		"include", "import", "visit", "recurse", "fallback", "outputformat", "autoesc", "noautoesc", "on", "call",
+		"transform",
+	}
+}
+
+// directiveName returns the usual name of a directive that may be written in camel case.
+func directiveName(written string) string {
+	switch written {
+	case "elseIf", "forEach", "noEscape", "noParse", "outputFormat", "autoEsc", "noAutoEsc":
+		return strings.ToLower(written)
+	}
+
+	return written
 }
 
 // lex splits a template into pieces. It does not fail. Instead, it stops at the first error and stores the error in the
@@ -245,7 +261,7 @@ func (l *lexer) tag(rest string) *piece {
 		return nil
 	}
 
-	p.name = rest[nameStart:nameEnd]
+	p.name = directiveName(rest[nameStart:nameEnd])
 	known, supported := directiveKnown(p.name)
 	switch {
 	case !known:
@@ -272,11 +288,14 @@ func (l *lexer) tag(rest string) *piece {
 // missing, verbatim appends a pieceBad and returns false.
 func (l *lexer) verbatim(open *piece) bool {
 	from := l.pos
-	closing := "</#" + open.name
+
+	// The closing tag must be spelled like the opening one.
+	written := l.text[open.start+len("<#"):][:len(open.name)]
+	closing := "</#" + written
 	for at := from; ; {
 		i := strings.Index(l.text[at:], closing)
 		if i < 0 {
-			l.pieces = append(l.pieces, l.bad(open.start, Syntax, "<#%s> has no </#%s>", open.name, open.name))
+			l.pieces = append(l.pieces, l.bad(open.start, Syntax, "<#%s> has no </#%s>", written, written))
 			return false
 		}
 

@@ -2,6 +2,7 @@ package freemarker
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -313,13 +314,15 @@ func (p *parser) stop(x *piece) node {
 	return n
 }
 
+func supportedSettings() []string {
+	return []string{"number_format", "boolean_format", "locale", "time_zone", "url_escaping_charset"}
+}
+
 func (p *parser) setting(x *piece) node {
 	e := p.exprs(x)
 	at := e.peek().start
-	n := &settingNode{place: place{x.start, x.end}, name: e.name("the name of a setting")}
-	switch n.name {
-	case "number_format", "boolean_format", "locale", "time_zone", "url_escaping_charset":
-	default:
+	n := &settingNode{place: place{x.start, x.end}, name: snakeCase(e.name("the name of a setting"))}
+	if !slices.Contains(supportedSettings(), n.name) {
 		panic(p.src.errorAt(at, ParsePhase, Unsupported, "the setting %s is not supported here", n.name))
 	}
 

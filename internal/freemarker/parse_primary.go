@@ -1,6 +1,9 @@
 package freemarker
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // primary parses an expression without operators: a literal, a variable, a special variable such as .now, or an
 // expression in parentheses.
@@ -52,6 +55,10 @@ func (e *exprParser) primary() expr {
 	return nil
 }
 
+func specialVariables() []string {
+	return []string{"data_model", "globals", "main", "vars", "now", "locale", "error", "namespace", "lang", "locals"}
+}
+
 func (e *exprParser) special() expr {
 	start := e.take().start
 	t := e.peek()
@@ -60,9 +67,11 @@ func (e *exprParser) special() expr {
 	}
 
 	e.take()
-	switch t.text {
-	case "data_model", "globals", "main", "vars", "now", "locale", "error", "namespace", "lang", "locals":
-		return &special{place{start, t.end}, t.text}
+
+	// MayUse and other searches of a template's text rely on these being the only spellings.
+	name := strings.Replace(t.text, "dataModel", "data_model", 1)
+	if slices.Contains(specialVariables(), name) {
+		return &special{place{start, t.end}, name}
 	}
 
 	e.failAt(t.start, "unknown special variable .%s", t.text)

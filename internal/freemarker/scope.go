@@ -192,9 +192,13 @@ func (r *renderer) fail(x expr, kind Kind, format string, args ...any) {
 }
 
 func (r *renderer) failAt(at int, kind Kind, format string, args ...any) {
+	panic(r.errorAt(at, kind, format, args...))
+}
+
+func (r *renderer) errorAt(at int, kind Kind, format string, args ...any) *Error {
 	// Finding the line scans the source, and a template can catch errors in a loop.
 	r.budget.used.Steps += at / sourceBytesPerStep
-	panic(r.t.src.errorAt(at, RenderPhase, kind, format, args...))
+	return r.t.src.errorAt(at, RenderPhase, kind, format, args...)
 }
 
 // code returns the source text of x, for error messages.
@@ -238,9 +242,11 @@ func (r *renderer) failMissing(x expr) {
 		description = m.name + " in " + r.code(m.of)
 	}
 
-	r.failAt(start, Missing, "the variable %s is missing: neither a setting nor a default gives it; "+
-		"add it, or write %s!default, or test it with <#if %s??>",
+	err := r.errorAt(start, Missing, "the variable %s is missing: "+
+		"neither a setting nor a default gives it; add it, or write %s!default, or test it with <#if %s??>",
 		description, source, source)
+	err.Variable = source
+	panic(err)
 }
 
 // step counts one step against Limits.Steps.

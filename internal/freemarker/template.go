@@ -183,7 +183,7 @@ func (p *parser) headerParams(tag *piece) (stripOn bool) {
 	e := p.exprs(tag)
 	for !e.atEnd() {
 		at := e.peek().start
-		name := e.name("strip_whitespace or strip_text")
+		name := snakeCase(e.name("strip_whitespace or strip_text"))
 		if name != "strip_whitespace" && name != "strip_text" && name != "encoding" {
 			panic(p.src.errorAt(at, ParsePhase, Unsupported, "the #ftl parameter %s is not supported here", name))
 		}

@@ -1,6 +1,9 @@
 package freemarker
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Uses describes which variables a template may read from its data.
 type Uses struct {
@@ -18,19 +21,75 @@ func (u Uses) Reads(name string) bool { return u.Any || u.Names[name] }
 // macro or lambda binds are excluded, even though a null loop item would expose the data's variable with the same name.
 // Names set by #assign are included, because they may be read before the assignment runs.
 func (t *Template) Uses() Uses {
-	w := &useWalk{uses: Uses{Names: map[string]bool{}}, bound: map[string]int{}}
-	for _, m := range t.macros {
-		w.bound[m.name]++ // known in the whole file
-	}
-
-	w.nodes(t.body)
+	w := &useWalk{}
+	w.template(t)
 	return w.uses
+}
+
+// Reference is a place where a template names a variable of its data.
+type Reference struct {
+	Name   string
+	Member string // the constant key after the variable, as in a.b and a["b"], or ""
+	Offset int    // of the name in the template's text, in bytes
+	// IsOptional means that the expression tolerates a missing variable, as in a!1 and (a.b)??.
+	IsOptional bool
+}
+
+// References returns the places where the template names variables of its data, in all branches. Unlike Uses, it omits
+// every name that the template assigns anywhere, so a name that it returns can only come from the data.
+func (t *Template) References() []Reference {
+	w := &useWalk{assigned: map[string]bool{}}
+	w.template(t)
+	return slices.DeleteFunc(w.references, func(ref Reference) bool { return w.assigned[ref.Name] })
 }
 
 // useWalk walks a template for the variables that it reads.
 type useWalk struct {
 	uses  Uses
 	bound map[string]int // names that hide variables of the data here, with how often
+
+	assigned   map[string]bool // nil unless references are wanted
+	references []Reference
+	tolerant   int // number of enclosing operators that tolerate a missing variable
+}
+
+func (w *useWalk) template(t *Template) {
+	w.uses.Names = map[string]bool{}
+	w.bound = map[string]int{}
+	for _, m := range t.macros {
+		w.bound[m.name]++ // known in the whole file
+	}
+
+	w.nodes(t.body)
+}
+
+// assign records the names of variables that the template sets.
+func (w *useWalk) assign(names ...string) {
+	for _, name := range names {
+		if w.assigned != nil {
+			w.assigned[name] = true
+		}
+	}
+}
+
+// variable records a variable, and the member that the template takes from it.
+func (w *useWalk) variable(x *nameExpr, member string) {
+	w.name(x.name)
+	if w.assigned != nil && w.bound[x.name] == 0 {
+		w.references = append(w.references, Reference{x.name, member, x.start, w.tolerant > 0})
+	}
+}
+
+// optional is like expr, for the operand of an operator that tolerates a missing value. As in evalOptional, that covers
+// a lone variable, and everything in parentheses.
+func (w *useWalk) optional(x expr) {
+	switch x.(type) {
+	case *nameExpr, *parenExpr:
+		w.tolerant++
+		defer func() { w.tolerant-- }()
+	}
+
+	w.expr(x)
 }
 
 // with calls walk with the given names bound, so that they hide variables of the data.
@@ -94,8 +153,10 @@ func (w *useWalk) node(n node) {
 			w.name(n.name) // an operator such as += reads the old value
 		}
 
+		w.assign(n.name)
 		w.expr(n.value)
 	case *captureNode:
+		w.assign(n.name)
 		w.nodes(n.body)
 	case *switchNode:
 		w.expr(n.of)
@@ -116,7 +177,9 @@ func (w *useWalk) node(n node) {
 	case *settingNode:
 		w.expr(n.value)
 	case *attemptNode:
+		w.tolerant++
 		w.nodes(n.body)
+		w.tolerant--
 		w.nodes(n.recover)
 	case *compressNode:
 		w.nodes(n.body)
@@ -143,6 +206,7 @@ func (w *useWalk) call(n *callNode) {
 		w.expr(a.value)
 	}
 
+	w.assign(n.vars...)
 	w.nodes(n.body) // n.vars are not bound, because they expose outer variables if #nested leaves them unset
 }
 
@@ -167,7 +231,7 @@ func (w *useWalk) expr(x expr) {
 		w.expr(x.from)
 		w.expr(x.to)
 	case *nameExpr:
-		w.name(x.name)
+		w.variable(x, "")
 	case *special:
 		w.uses.Any = w.uses.Any || x.holdsData()
 	case *member:
@@ -187,13 +251,18 @@ func (w *useWalk) expr(x expr) {
 	case *builtinExpr:
 		// These two built-ins run a string as code, which may read any variable.
 		w.uses.Any = w.uses.Any || x.name == "eval" || x.name == "interpret"
-		w.expr(x.of)
+		if x.spec.maybe {
+			w.optional(x.of)
+		} else {
+			w.expr(x.of)
+		}
+
 		w.exprs(x.args)
 	case *defaultExpr:
-		w.expr(x.of)
+		w.optional(x.of)
 		w.expr(x.other)
 	case *existsExpr:
-		w.expr(x.of)
+		w.optional(x.of)
 	case *unaryExpr:
 		w.expr(x.of)
 	case *binaryExpr:
@@ -217,6 +286,11 @@ func (w *useWalk) part(of expr, name string, known bool) {
 		return
 	}
 
+	if variable, ok := of.(*nameExpr); ok {
+		w.variable(variable, name)
+		return
+	}
+
 	w.expr(of)
 }
 
@@ -234,7 +308,7 @@ func (x *special) holdsData() bool {
 // positives, but never false negatives.
 func MayUse(text string, names ...string) bool {
 	// A name may be written with escapes.
-	for _, way := range []string{"eval", "interpret", "data_model", "globals", "vars", `\`} {
+	for _, way := range []string{"eval", "interpret", "data_model", "dataModel", "globals", "vars", `\`} {
 		if strings.Contains(text, way) {
 			return true
 		}
