@@ -153,7 +153,11 @@ func rules() []rule {
 			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{
 			"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library",
+			"cmd/muster/internal/sitecheck",
 		}, "client commands start no server"},
+		{[]string{"cmd/muster/internal/sitecheck"}, nil, []string{
+			"api/archive", "api/client", "api/spec", "fsm", "internal/freemarker", "library",
+		}, "a site is checked without a server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
 			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library",
 		}, "a server needs no client commands"},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -19,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/internal/poll"
@@ -77,7 +79,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 				continue
 			}
 
-			if err := validateDocument(filepath.Join(sites, b.Page), b.Text); err != nil {
+			if err := validateDocument(t.Context(), filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
 
@@ -99,7 +101,7 @@ const serverFile = "/etc/muster/server.yaml"
 
 // validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is
 // an excerpt, which for an application is in format 2. A site has the applications that its page has shown before.
-func validateDocument(dir, text string) error {
+func validateDocument(ctx context.Context, dir, text string) error {
 	if err := os.MkdirAll(filepath.Join(dir, "applications"), 0o700); err != nil {
 		return err
 	}
@@ -113,7 +115,11 @@ func validateDocument(dir, text string) error {
 			return err
 		}
 
-		_, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
+		report, err := sitecheck.Check(ctx, dir)
+		if findings := slices.Concat(report.Mistakes, report.Warnings); len(findings) > 0 {
+			return errors.New(strings.Join(findings, "\n"))
+		}
+
 		return err
 	}
 

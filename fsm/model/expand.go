@@ -30,8 +30,9 @@ type Evaluator func(template string, item json.RawMessage) (json.RawMessage, err
 // ExpansionError says why an application can't be expanded. It doesn't name a host, because hosts with the same values
 // share the error.
 type ExpansionError struct {
-	Part string // such as "file site"; "" for the whole application
-	Err  error
+	Part  string // such as "file site"; "" for the whole application
+	Place string // such as "files[2]", if the part is an item of one of the application's lists
+	Err   error
 }
 
 func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+e.Err.Error(), ": ") }
@@ -46,27 +47,64 @@ func (e *ExpansionError) Unwrap() error { return e.Err }
 // The result depends only on the row and on what evaluate returns. It has been validated, and it shares memory with the
 // row. Errors have the type *ExpansionError.
 func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
-	x := expander{
+	x := a.newExpander(evaluate)
+
+	// The parts are the declared resources, trees and handlers. Handlers come last, so the expanded resources that they
+	// refer to exist by then.
+	for _, p := range a.Document.parts() {
+		if err := x.part(p); err != nil {
+			return nil, &ExpansionError{p.label(), p.place(), err}
+		}
+	}
+
+	if failure := x.finish(); failure != nil {
+		return nil, failure
+	}
+
+	return x.to, nil
+}
+
+// ExpandPartly is like Expand, but skips the parts that fail and returns an error for each of them. It is for finding
+// mistakes. Never send the result to a host, which would remove the missing resources.
+func (a *ApplicationRow) ExpandPartly(evaluate Evaluator) (*ApplicationRow, []*ExpansionError) {
+	x := a.newExpander(evaluate)
+	x.early = &checker{}
+
+	var failures []*ExpansionError
+	for _, p := range a.Document.parts() {
+		if err := x.part(p); err != nil {
+			failures = append(failures, &ExpansionError{p.label(), p.place(), err})
+		}
+	}
+
+	if failures != nil { // handlers may refer to what was skipped
+		x.to.Document.Handlers = nil
+	}
+
+	if failure := x.finish(); failure != nil {
+		failures = append(failures, failure)
+	}
+
+	return x.to, failures
+}
+
+func (a *ApplicationRow) newExpander(evaluate Evaluator) *expander {
+	return &expander{
 		from:      a,
 		to:        a.Unexpanded(),
 		evaluate:  evaluate,
 		instances: map[string][]string{},
 		seen:      map[string]bool{},
 	}
+}
 
-	// The parts are the declared resources, trees and handlers. Handlers come last, so the expanded resources that they
-	// refer to exist by then.
+// finish evaluates the fields that are not in any part, and validates the result.
+func (x *expander) finish() *ExpansionError {
 	doc := &x.to.Document
-	for _, p := range a.Document.parts() {
-		if err := x.part(p); err != nil {
-			return nil, &ExpansionError{p.label(), err}
-		}
-	}
-
-	if len(TemplatesIn(ToJSON(a.Document.Risky))) > 0 {
+	if len(TemplatesIn(ToJSON(x.from.Document.Risky))) > 0 {
 		// The application's own risky field, which asks the agent to undo a change that breaks the machine, is not in any
 		// part. Wrap it in a dummy service to get it as decoded JSON.
-		fields := part{value: &Service{Handling: a.Document.Handling}}.fields()
+		fields := part{value: &Service{Handling: x.from.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
 		doc.Risky = new(Risky)
 		if err == nil {
@@ -74,16 +112,16 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 		}
 
 		if err != nil {
-			return nil, &ExpansionError{"risky", err}
+			return &ExpansionError{Part: "risky", Err: err}
 		}
 	}
 
 	if err := doc.Validate(); err != nil {
-		return nil, &ExpansionError{Err: err}
+		return &ExpansionError{Err: err}
 	}
 
 	x.to.Cost.Size = x.bytes
-	return x.to, nil
+	return nil
 }
 
 // Unexpanded returns a copy of a format 2 application without its resources and handlers. It is the starting point of
@@ -164,6 +202,10 @@ type expander struct {
 	instances    map[string][]string // addresses of the parts so far, by their declared address
 	seen         map[string]bool     // packages, services and accounts so far, as JSON
 	items, bytes int
+
+	// early validates each resource before it is added, so that errors can name their part. If it is nil, only the
+	// finished application is validated.
+	early *checker
 }
 
 // part evaluates the templates of one declared resource, tree or handler (a part) for a host, and adds the results to
@@ -342,6 +384,14 @@ func (x *expander) instance(p part, fields map[string]any, item Item, binding Bi
 
 	if resource, ok := expanded.(declared); ok {
 		resource.declaration().binding = binding
+	}
+
+	if resource, ok := expanded.(Resource); ok && x.early != nil {
+		x.early.messages = nil
+		resource.validate(x.early)
+		if err := x.early.err(); err != nil {
+			return err
+		}
 	}
 
 	return x.add(p, expanded)

@@ -89,12 +89,17 @@ func (r *siteReader) expandApplications(top *yamldoc.Node) {
 		from := r.origins[app]
 		from.hasNoFormat = app.Get("format") == nil
 		r.origins[app] = from
+		if from.isBroken {
+			continue
+		}
 
+		before := r.Count()
 		appyaml.Expand(&r.Mistakes, app, appyaml.Options{
 			Place:      "applications." + name,
 			Extra:      extra,
 			ReadSource: func(source string) (string, []byte, error) { return r.readSource(path.Join(from.sourceDir, source)) },
 		})
+		r.markBroken(app, before)
 	}
 
 	r.tree.ignored = slices.DeleteFunc(r.tree.ignored, func(file string) bool { return r.sources[file] })

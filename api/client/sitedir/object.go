@@ -127,6 +127,7 @@ type Tree struct {
 	Dir          string          // directory of that site
 	Renamed      bool            // Rename replaced the organization's original name
 	Objects      []*Object       // in the order of creation
+	Declarations []Declaration   // of a site, with each owner before its objects
 	ignored      []string        // files in the directory that describe nothing
 	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects

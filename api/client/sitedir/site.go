@@ -1,6 +1,7 @@
 package sitedir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,12 +13,16 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
 // SiteFile is the file that makes a directory a site.
 const SiteFile = "muster.yaml"
+
+// maxMistakes is how many mistakes ReadSite lists.
+const maxMistakes = 500
 
 // SiteOptions are the options of ReadSite.
 type SiteOptions struct {
@@ -38,6 +43,17 @@ func IsSite(dir string) bool {
 // invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files and
 // lines.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
+	tree, err := ReadSitePartly(dir, how)
+	if err != nil {
+		return nil, err
+	}
+
+	return tree, nil
+}
+
+// ReadSitePartly is like ReadSite, but may return a tree together with the mistakes, so that the caller can look for
+// more of them. Such a tree must never be applied, because it may lack objects.
+func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the directory cannot be read: %s", err)
@@ -59,6 +75,7 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	}
 
 	r.CheckTag = r.checkTag
+	r.MaxMessages = maxMistakes
 	top, err := r.assemble()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, model.Errorf(model.Invalid, "%s is not a site, because it has no %s: create one with muster init",
@@ -69,27 +86,70 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 		return nil, err
 	}
 
-	// Each stage relies on the previous one, so stop at the first stage that finds mistakes.
-	if err := r.Err(); err != nil {
-		return nil, err
+	// Each stage relies on the previous one, so stop at the first stage that finds mistakes. Mistakes inside an
+	// application only stop the work on that application.
+	if r.Count() > r.inApplications {
+		return nil, r.Err()
 	}
 
 	r.Check(top, siteShape(), "")
 	r.expandApplications(top)
 	r.reportStrays()
-	if r.Err() != nil {
+	if r.Count() > r.inApplications {
 		return nil, r.Err()
 	}
 
+	// A file may be unreadable only because of an earlier mistake.
 	if err := r.translate(top); err != nil {
-		return nil, err
+		return nil, cmp.Or(r.Err(), err)
 	}
 
-	if err := r.Err(); err != nil {
-		return nil, err
+	return r.tree, r.Err()
+}
+
+// Declaration is an object as a site declares it.
+type Declaration struct {
+	*Object
+	Name  string
+	Owner *Object       // nil for the organization
+	Node  *yamldoc.Node // its YAML; for an application, with the short forms expanded
+	Dir   string        // the directory with its files and trees, or ""
+	Trees map[string]*filetree.Tree
+
+	FromLibrary bool // it is a library application, whose nodes all have the position of its name in the site
+	IsInvalid   bool // ReadSitePartly has found a mistake in it
+	IsBroken    bool // it is an application that could not be translated, so Object has no document
+}
+
+// declare records the declaration of o, which n describes.
+func (r *siteReader) declare(o *Object, n *yamldoc.Node, isInvalid bool) {
+	from := r.origins[n]
+	d := Declaration{
+		Object:      o,
+		Name:        o.name,
+		Owner:       o.owner,
+		Node:        n,
+		Trees:       o.trees,
+		FromLibrary: from.fromLibrary,
+		IsInvalid:   isInvalid,
+		IsBroken:    from.isBroken,
 	}
 
-	return r.tree, nil
+	if from.dir != "" {
+		d.Dir = path.Join(r.dir, from.dir)
+	}
+
+	r.tree.Declarations = append(r.tree.Declarations, d)
+}
+
+// markBroken marks an application as broken if there are more mistakes now than the count before.
+func (r *siteReader) markBroken(app *yamldoc.Node, before int) {
+	if r.Count() > before {
+		from := r.origins[app]
+		from.isBroken = true
+		r.origins[app] = from
+		r.inApplications += r.Count() - before
+	}
 }
 
 // siteReader reads a site.
@@ -101,6 +161,8 @@ type siteReader struct {
 
 	origins map[*yamldoc.Node]origin // by the node that describes an object
 	strays  []stray
+
+	inApplications int // how many of the mistakes have broken an application
 }
 
 // origin says where the description of an object comes from.
@@ -109,6 +171,7 @@ type origin struct {
 	sourceDir   string // the directory of its YAML file; "" for the top of the site
 	fromLibrary bool   // it is a library application that the site only names
 	hasNoFormat bool   // it is an application whose YAML has no "format"
+	isBroken    bool   // it is an application whose YAML has mistakes, so it can't be translated
 }
 
 // stray is an entry of a directory such as applications/ that does not describe an object of that type.
@@ -119,6 +182,10 @@ type stray struct {
 
 // reportStrays reports the stray entries, except for the templates that applications have read.
 func (r *siteReader) reportStrays() {
+	if r.inApplications > 0 { // a broken application may not have read its templates
+		return
+	}
+
 	for _, s := range r.strays {
 		if !r.sources[s.path] {
 			r.Add(&yamldoc.Node{File: path.Join(r.dir, s.path), Line: 1},
@@ -272,12 +339,17 @@ func (r *siteReader) addCollectionDir(top *yamldoc.Node, t model.Type) error {
 			continue
 		}
 
+		before := r.Count()
 		n, err := r.document(file)
 		if err != nil {
 			return err
 		}
 
 		r.origins[n] = origin{dir: dir, sourceDir: path.Dir(file)}
+		if t.Name == "application" {
+			r.markBroken(n, before)
+		}
+
 		r.addObject(top, t.Path, name, n)
 	}
 

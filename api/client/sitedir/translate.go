@@ -83,6 +83,12 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 
 	o := newObject(t, owner, name)
 	o.source = n.At()
+	if r.origins[n].isBroken {
+		r.declare(o, n, true)
+		return nil
+	}
+
+	before := r.Count()
 
 	// A site describes these types completely, so a field that it omits is cleared on the server.
 	o.whole = isWorkflow(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
@@ -108,6 +114,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 	}
 
 	r.validate(top, o, n)
+	r.declare(o, n, r.Count() > before)
 	r.tree.Objects = append(r.tree.Objects, o)
 	for _, childType := range r.layout.Children(t) {
 		// Marking the collection as complete allows pruning what the site no longer lists.

@@ -23,7 +23,7 @@ func Locate(app *yamldoc.Node, message string) *yamldoc.Node {
 	}
 
 	if resource != nil {
-		found = cmp.Or(mentionedField(resource, rest), resource)
+		found = cmp.Or(MentionedField(resource, rest), resource)
 	}
 
 	// An error in a file's template has a line number that counts from the start of the content.
@@ -33,12 +33,8 @@ func Locate(app *yamldoc.Node, message string) *yamldoc.Node {
 		return found
 	}
 
-	at := content.NewObject()
-	if line, err := strconv.Atoi(inner[1]); err == nil && content.Block {
-		at.Line += line
-	}
-
-	return at
+	line, _ := strconv.Atoi(inner[1]) // it has only digits
+	return content.AtLine(line)
 }
 
 // namedResource returns the resource or parameter whose name is the first string that a message quotes, and the rest of
@@ -67,8 +63,8 @@ func namedResource(app *yamldoc.Node, message string) (resource *yamldoc.Node, r
 	return nil, ""
 }
 
-// mentionedField returns the first field or attribute of a resource that a message mentions, or nil.
-func mentionedField(resource *yamldoc.Node, message string) *yamldoc.Node {
+// MentionedField returns the first field or attribute of a resource that a message mentions, or nil.
+func MentionedField(resource *yamldoc.Node, message string) *yamldoc.Node {
 	for _, word := range regexp.MustCompile(`[A-Za-z]+`).FindAllString(message, -1) {
 		field := cmp.Or(resource.Get("attributes").Get(word), resource.Get(word))
 		if field != nil && !slices.Contains([]string{"attributes", "collection"}, word) {

@@ -35,6 +35,10 @@ func typesByKey() map[string]collection.Definition {
 func Shape() *yamldoc.Shape {
 	s := documentShape()
 	s.Synonyms = topLevelSynonyms()
+	s.Hints = map[string]string{
+		"tasks":  "an application lists resources by type, under keys such as packages, files and services",
+		"become": "remove it, because the agent runs as root",
+	}
 	s.Fields["format"].Doc = "Write 1 for an application in ComodIT's format. Otherwise, omit it."
 	s.Set("defaults", &yamldoc.Shape{
 		Kind: "object",
@@ -64,9 +68,11 @@ func Shape() *yamldoc.Shape {
 		s.Set(KeyOf(definition.Name), &yamldoc.Shape{Kind: "array", Item: inlineShape(definition)})
 	}
 
+	hints := resourceHints()
 	for _, field := range s.Fields {
 		if field.Kind == "array" {
 			addSynonyms(field.Item)
+			field.Item.Hints = hints
 		}
 	}
 
@@ -271,11 +277,30 @@ func addSynonyms(s *yamldoc.Shape) {
 		"password_expire_min":             "passwordMinDays",
 		"password_expire_warn":            "passwordWarnDays",
 		"password_expire_account_disable": "passwordInactiveDays",
+		"with_dict":                       "each",
+		"become_user":                     "user",
+		"chdir":                           "directory",
+		"create_home":                     "createHome",
+		"insertafter":                     "after",
+		"option":                          "key",
 	} {
 		for key := range strings.FieldsSeq(candidates) {
 			if s.Fields[key] != nil && s.Synonyms[guess] == "" {
 				s.Synonyms[guess] = key
 			}
 		}
+	}
+}
+
+// resourceHints says what to do about the keywords of Ansible's tasks that have no field.
+func resourceHints() map[string]string {
+	return map[string]string{
+		"become":       "remove it, because the agent runs as root",
+		"tags":         "remove it, or use when with a setting",
+		"register":     "a resource can't use the result of another: put both steps in one command",
+		"creates":      "write a check, such as check: test -e PATH",
+		"changed_when": "write a check, which decides whether the command runs",
+		"update_cache": "remove it, because the agent refreshes the package index when it needs to",
+		"backup":       "remove it, because the agent always keeps the original",
 	}
 }

@@ -42,6 +42,22 @@ func (n *Node) At() string {
 	return n.File + ":" + line
 }
 
+// AtLine returns a node with the position of a line in the string n, counted from 1. If the string's lines differ from
+// the file's lines, it returns the position of n.
+func (n *Node) AtLine(line int) *Node {
+	at := &Node{File: n.File, Line: n.Line}
+	if n.Block {
+		at.Line += line
+	}
+
+	return at
+}
+
+// AtOffset is like AtLine, for a byte offset in the string n.
+func (n *Node) AtOffset(offset int) *Node {
+	return n.AtLine(1 + strings.Count(n.Text()[:min(offset, len(n.Text()))], "\n"))
+}
+
 // Get returns a field, or nil if it is missing or null. n may be nil.
 func (n *Node) Get(key string) *Node {
 	if n == nil || n.Fields[key] == nil || n.Fields[key].Kind == "null" {

@@ -40,6 +40,8 @@ var tagDirective = regexp.MustCompile(`(?:^|[\n\r\x{85}\x{2028}\x{2029}\x{feff}]
 type Mistakes struct {
 	// MaxNodes limits the total size of the parsed files. The default is one million.
 	MaxNodes int
+	// MaxMessages limits the mistakes that Err lists. The default is 20.
+	MaxMessages int
 	// CheckTag checks a value that has a tag such as !env. If it is nil, Check refuses all tags.
 	CheckTag func(n *Node, s *Shape, place string)
 
@@ -52,7 +54,7 @@ type Mistakes struct {
 // Add records a mistake at the position of n.
 func (m *Mistakes) Add(n *Node, format string, args ...any) {
 	m.count++
-	if len(m.messages) == maxMistakes {
+	if m.hasEnough() {
 		return
 	}
 
@@ -60,6 +62,8 @@ func (m *Mistakes) Add(n *Node, format string, args ...any) {
 		m.messages = append(m.messages, text)
 	}
 }
+
+func (m *Mistakes) hasEnough() bool { return len(m.messages) == cmp.Or(m.MaxMessages, maxMistakes) }
 
 // Count returns how many mistakes were added, including the ones that Err omits.
 func (m *Mistakes) Count() int { return m.count }
@@ -239,6 +243,8 @@ func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
 			merged = append(merged, value.Items...)
 		case key.ShortTag() == "!!merge":
 			merged = append(merged, value)
+		case key.Kind == yaml.MappingNode && y.Style&yaml.FlowStyle != 0:
+			m.Add(value, `a key must be a string: quote a value that begins with {, and write "${NAME}" for {{ NAME }}`)
 		case key.Kind != yaml.ScalarNode:
 			m.Add(value, "a key must be a string: quote a value that begins with {")
 		case first != nil:

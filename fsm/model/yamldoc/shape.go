@@ -29,6 +29,7 @@ type Shape struct {
 
 	Advice   string            // what to write instead of a value of the wrong kind
 	Synonyms map[string]string // the right field for keys that people guess
+	Hints    map[string]string // what to do instead, for keys of other tools that have no such field
 }
 
 // Set replaces a field, or adds it at the end.
@@ -100,7 +101,7 @@ func (m *Mistakes) checkParts(n *Node, s *Shape, place string) {
 			m.Check(n.Fields[key], item, inner)
 		case s.Fields[key] != nil:
 			m.Check(n.Fields[key], s.Fields[key], inner)
-		case len(m.messages) == maxMistakes:
+		case m.hasEnough():
 			m.count++ // searching for a similar key is slow, and nobody would see the result
 		default:
 			m.Add(n.Fields[key], "%s: unknown key: %s", inner, s.suggestKey(key))
@@ -112,6 +113,10 @@ func (m *Mistakes) checkParts(n *Node, s *Shape, place string) {
 func (s *Shape) suggestKey(key string) string {
 	if meant := s.Synonyms[key]; meant != "" {
 		return `did you mean "` + meant + `"?`
+	}
+
+	if hint := s.Hints[key]; hint != "" {
+		return hint
 	}
 
 	choice := Choose(key, s.Keys)
@@ -147,6 +152,8 @@ func proposal(s *Shape, n *Node) string {
 	switch {
 	case s.Advice != "":
 		return s.Advice
+	case s.Kind == "boolean" && slices.Contains([]string{"yes", "no", "on", "off"}, strings.ToLower(n.Text())):
+		return "write true or false, because " + n.Text() + " is a string"
 	case s.Kind == "array":
 		return `write [a, b], or begin each item with "- "`
 	case s.Kind == "object" && s.Fields != nil:

@@ -244,7 +244,7 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 		return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 	}
 
-	if err := checkParameter(object, &doc, &jsonschema.Checker{}); err != nil {
+	if err := CheckParameter(object, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 
@@ -298,7 +298,7 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 		object.State().Parameters[doc.Name] = object.State().Parameters[name]
 	}
 
-	if err := checkParameter(object, &doc, &jsonschema.Checker{}); err != nil {
+	if err := CheckParameter(object, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 

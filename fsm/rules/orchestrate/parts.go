@@ -117,7 +117,7 @@ func prepareParameters(tx *state.Tx, a *model.ApplicationRow, doc *model.Applica
 			}
 		}
 
-		if err := checkParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
+		if err := CheckParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
 			return err
 		}
 	}

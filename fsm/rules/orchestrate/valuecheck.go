@@ -11,6 +11,12 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
+// CheckSettingValue validates a setting's value as storing it at an owner would. It can fail with an Invalid error.
+func CheckSettingValue(r state.Reader, owner model.Owner, doc *model.Setting) error {
+	writer := newSettingWriter(r, owner)
+	return writer.checkValue(r, doc, false)
+}
+
 // checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
 // skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. It can fail
 // with an Invalid error.
@@ -83,10 +89,10 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 		func(c *model.ContextRow) bool { return c.AppID == id })
 }
 
-// checkParameter checks that a parameter's schema is valid, and that it accepts the default and any secret that would
+// CheckParameter checks that a parameter's schema is valid, and that it accepts the default and any secret that would
 // be generated. It also requires a default for one of the drivers' secret keys to be marked as secret. of is the object
 // that the parameter belongs to. It can fail with an Invalid error.
-func checkParameter(of model.TemplatedRow, param *model.Parameter, checker *jsonschema.Checker) error {
+func CheckParameter(of model.TemplatedRow, param *model.Parameter, checker *jsonschema.Checker) error {
 	schema, err := jsonschema.Compile(param.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", param.Name, schemaError(err))
@@ -127,7 +133,7 @@ func checkParameters(k model.TemplatedRow) error {
 	var c jsonschema.Checker
 	list := *k.ParameterList()
 	for i := range list {
-		if err := checkParameter(k, &list[i], &c); err != nil {
+		if err := CheckParameter(k, &list[i], &c); err != nil {
 			return err
 		}
 	}

@@ -449,23 +449,31 @@ func (c *compiled) expand(
 		return nil, renderer.err
 	}
 
-	if err := c.checkValues(app.Document.Parameters, vars); err != nil {
-		return nil, err
+	var checker jsonschema.Checker
+	for _, p := range app.Document.Parameters {
+		if err := c.checkValue(&checker, p.Key, vars); err != nil {
+			return nil, err
+		}
 	}
 
+	return app.Expand(renderer.fieldEvaluator())
+}
+
+// fieldEvaluator returns the function that evaluates the templates in an application's fields.
+func (re *Renderer) fieldEvaluator() model.Evaluator {
 	// The fields of an instance are evaluated one after another, so each item is decoded only once.
 	var lastItem json.RawMessage
 	var itemData *freemarker.Value
-	return app.Expand(func(text string, item json.RawMessage) (json.RawMessage, error) {
-		template, err := renderer.field(text)
+	return func(text string, item json.RawMessage) (json.RawMessage, error) {
+		template, err := re.field(text)
 		if err != nil {
 			return nil, err
 		}
 
-		data := renderer.data
+		data := re.data
 		if item != nil { // the resource is repeated for each item of a list
 			if !bytes.Equal(item, lastItem) {
-				if itemData, err = renderer.withItem(item); err != nil {
+				if itemData, err = re.withItem(item); err != nil {
 					return nil, err
 				}
 
@@ -475,25 +483,22 @@ func (c *compiled) expand(
 			data = itemData
 		}
 
-		value, _, err := template.Evaluate(renderer.budget, data)
+		value, _, err := template.Evaluate(re.budget, data)
 		return value, err
-	})
+	}
 }
 
-// checkValues returns an error for the first parameter whose value does not match its schema.
-func (c *compiled) checkValues(parameters []model.Parameter, vars variables) error {
-	var checker jsonschema.Checker
-	for _, p := range parameters {
-		schema := c.schemas[p.Key]
-		if schema == nil {
-			continue
-		}
+// checkValue returns an error if the value of a parameter does not match its schema.
+func (c *compiled) checkValue(checker *jsonschema.Checker, key string, vars variables) error {
+	schema := c.schemas[key]
+	if schema == nil {
+		return nil
+	}
 
-		if err := checker.CheckMasked(schema, vars[p.Key], c.maskOf(p.Key, vars)); err != nil {
-			return &model.ExpansionError{
-				Part: "parameter " + p.Key,
-				Err:  fmt.Errorf("the value does not match the schema: %w", err),
-			}
+	if err := checker.CheckMasked(schema, vars[key], c.maskOf(key, vars)); err != nil {
+		return &model.ExpansionError{
+			Part: "parameter " + key,
+			Err:  fmt.Errorf("the value does not match the schema: %w", err),
 		}
 	}
 

@@ -20,6 +20,7 @@ func (s *session) decodeApplication(file string, text []byte) (*ordered.Object, 
 	}
 
 	s.application = app
+	s.noteWarnings(app.Warnings())
 	return app.Document, nil
 }
 

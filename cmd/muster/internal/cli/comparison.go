@@ -53,7 +53,7 @@ func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 	var tree *sitedir.Tree
 	var err error
 	if sitedir.IsSite(dir) {
-		tree, err = s.readSite(dir, s.env)
+		tree, err = s.readSite(dir)
 	} else if tree, err = sitedir.Read(dir); err != nil {
 		err = usageError(err)
 	}

@@ -213,6 +213,23 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		`enviroments.yaml:1: a site has no such file or directory: did you mean "environments.yaml"?`)
 }
 
+func TestValidateRendersASiteAndApplyRepeatsItsWarnings(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1)
+	e.edit("muster.yaml", "port: 80", "prot: 80")
+	e.edit("applications/web.yaml", "v1", "{{ port }}")
+	const unknown, jinja = `reads the setting "prot": did you mean "port"?`, "web.yaml:10: application web: {{ port }}"
+	for _, warning := range []string{unknown, jinja} {
+		e.expect("validate "+e.folder, exitDone, warning)
+		e.expect("validate --strict "+e.folder, exitUsage, warning)
+		e.expect("apply --detach "+e.folder, exitDone, warning)
+	}
+
+	e.expect("app create other -f "+e.folder+"/applications/web.yaml", exitDone, "web.yaml:10: {{ port }} is Jinja")
+	e.edit("applications/web.yaml", "{{ port }}", "${port.number}")
+	e.expect("validate "+e.folder, exitUsage, "web.yaml:10: application web: ")
+}
+
 func TestSiteThatTheServerRefusesChangesNothing(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)

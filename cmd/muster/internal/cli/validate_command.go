@@ -7,9 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
 func validateCommand() command {
@@ -18,15 +17,22 @@ func validateCommand() command {
 		short:  "Check a site for mistakes, without a server",
 		run:    validateSite,
 		access: offline,
-		long: `Check a site's YAML, keys, types, selectors, applications and templates. This needs neither a server
-nor the site's secrets, so it is suitable for CI. DIR defaults to the current directory.
+		long: `Check a site's YAML, selectors, settings and applications. This needs neither a server nor the site's
+secrets, so it is suitable for CI. DIR defaults to the current directory.
 
-The command prints each mistake with its file and line, and exits with status 64 if it finds any. To
-also check what depends on your hosts, run muster plan.`,
+The command renders the applications of each role as the server would, in each environment, and with
+sample facts for each supported operating system. Applications without a role are rendered with their
+defaults. To limit the systems, list an application's compatibility. If a template reads a setting that
+is stored outside the site, declare its key under the application's parameters.
+
+The command prints each mistake with its file and line, and exits with status 64 if it finds any. It
+also warns about likely mistakes, such as Jinja syntax or a setting that nothing reads. To check what
+depends on your real hosts, run muster plan.`,
 		example: `  muster validate
-  muster validate ./site
+  muster validate ./site --strict
   muster validate --schema site > .schema/site.json`,
 		flags: func(f *pflag.FlagSet) {
+			f.Bool("strict", false, "treat warnings as mistakes")
 			f.String("schema", "",
 				"print the JSON Schema with this `NAME` instead: site (for muster.yaml), application, or a key such as roles")
 		},
@@ -53,48 +59,56 @@ func validateSite(s *session) error {
 		return err
 	}
 
-	tree, err := s.readSite(dir, nil)
+	isStrict := s.text("strict") == "true"
+	report, err := sitecheck.Check(s.ctx, dir)
 	if err != nil {
-		return err
+		return usageError(err)
 	}
 
-	s.noteWarnings(tree.UnusedParts())
-	s.note("%s", oneLine(fmt.Sprintf("site %s is valid: %d objects", tree.Site, len(tree.Objects))))
+	if isStrict {
+		report.Mistakes = append(report.Mistakes, report.Warnings...)
+		report.Warnings = nil
+	}
+
+	s.noteWarnings(report.Warnings)
+	if len(report.Mistakes) > 0 {
+		return s.listMistakes(report.Mistakes)
+	}
+
+	summary := fmt.Sprintf("site %s is valid: %d objects", report.Tree.Site, len(report.Tree.Objects))
+	if len(report.Warnings) > 0 {
+		summary += ", but see the warnings above"
+	}
+
+	s.note("%s", oneLine(summary))
 	return nil
 }
 
-// readSite reads a site, and prints each mistake on a line of its own. Without getenv it reads no secrets.
-func (s *session) readSite(dir string, getenv func(string) string) (*sitedir.Tree, error) {
-	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
+// readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
+// that for the real hosts.
+func (s *session) readSite(dir string) (*sitedir.Tree, error) {
+	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: s.env, CheckTemplates: sitecheck.CheckTemplates})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
-		for _, text := range all.Messages {
-			_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), oneLine(text)) // also with --quiet
-		}
-
-		return nil, usagef("the site has %d mistakes, which are listed above; nothing was done", len(all.Messages))
+		return nil, s.listMistakes(all.Messages)
 	}
 
 	if err != nil {
 		return nil, usageError(err)
 	}
 
+	s.noteWarnings(sitecheck.Warnings(s.ctx, tree))
 	return tree, nil
 }
 
-// checkTemplates parses the templates of an application.
-func checkTemplates(app *model.Application, contents map[string][]byte) error {
-	rows := state.NewStatic()
-	if err := plan.CheckApplication(rows, &model.ApplicationRow{Document: *app}); err != nil {
-		return err
+// listMistakes returns the usage error for the mistakes in a site. If there are several, it prints one on each line.
+func (s *session) listMistakes(mistakes []string) error {
+	if len(mistakes) == 1 {
+		return usagef("%s", mistakes[0])
 	}
 
-	for i := range app.Files {
-		if f := &app.Files[i]; f.Content == nil {
-			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
-				return model.Errorf(model.Invalid, "files[%d]: %v", i, err)
-			}
-		}
+	for _, text := range mistakes {
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), oneLine(text)) // also with --quiet
 	}
 
-	return nil
+	return usagef("the site has %d mistakes, which are listed above; nothing was done", len(mistakes))
 }
