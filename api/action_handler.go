@@ -78,6 +78,10 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
 	}
 
+	if action.Name == "destroy" {
+		e.after = awaitDestruction
+	}
+
 	return e
 }
 
@@ -134,6 +138,10 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 		return doc, nil
 	case "provision":
 		return instanceResponse(tx, at, nil)
+	case "destroy":
+		if _, remains := state.Get[model.InstanceRow](tx, at.host.ID); remains {
+			c.summary = "Ask the platform to destroy the machine"
+		}
 	case "pause":
 		// at.host was read before the action paused it, so read the host again.
 		host, _ := state.Get[model.HostRow](tx, at.host.ID)

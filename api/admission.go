@@ -154,6 +154,11 @@ func (a admittedPlatforms) Check(ctx context.Context, tx *state.Tx, hostID strin
 	return onPlatform(ctx, func() error { return a.platforms.Check(ctx, tx, hostID, rendered) })
 }
 
+// IsOn implements Platforms.
+func (a admittedPlatforms) IsOn(ctx context.Context, r state.Reader, orgID, hostID string) (bool, error) {
+	return fromPlatform(ctx, func() (bool, error) { return a.platforms.IsOn(ctx, r, orgID, hostID) })
+}
+
 // Objects implements Platforms.
 func (a admittedPlatforms) Objects(
 	ctx context.Context, r state.Reader, p *model.PlatformRow,

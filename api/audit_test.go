@@ -158,7 +158,7 @@ func (a *auditWatch) check(
 		// These record the request before they do it, so a record may
 		// belong to a request that failed.
 		if before := []string{
-			"account.register", "cluster.join", "links.show", "webhooks.run",
+			"account.register", "cluster.join", "host.instance.delete", "links.show", "webhooks.run",
 		}; len(recs) > 0 && !slices.Contains(before, route.Name) {
 			t.Errorf("audit: %s %s was answered %d, and is recorded: %+v", r.Method, r.URL.Path, w.status, recs)
 		}

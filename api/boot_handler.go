@@ -108,6 +108,12 @@ func recordDownload(c *call, what string, failure error) error {
 	e.Text = model.PlainText(e.Text)
 	return asInstaller(c, e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
 		e.Instance = i.ID
+		if failure == nil {
+			if err := machines.RecordInstallerDownload(tx, i.ID); err != nil {
+				return err
+			}
+		}
+
 		return notify.MachineEntry(tx, i.HostID, e)
 	})
 }

@@ -96,6 +96,11 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 			return err
 		}
 
+		machines, err := planMachines(c, tx, at)
+		if err != nil {
+			return err
+		}
+
 		// A request outside of an organization shows no hosts.
 		mayRead := func(*model.HostRow) bool { return false }
 		if at.org != nil {
@@ -104,6 +109,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 
 		plan, err = orchestrate.DryRun(c.req.Context(), tx, mayRead, c.sees(tx, at))
 		plan.ID = id
+		plan.Machines = machines
 		plan.SiteWarnings = c.siteWarnings
 		plan.Offboarding = c.selection.Offboarding
 		return err

@@ -367,14 +367,18 @@ func belongsToEnvironments(c *call, tx *state.Tx, gated []string) bool {
 	})
 }
 
+// acceptsAsync reports whether the client knows that a request may take effect after its response.
+func acceptsAsync(c *call) bool {
+	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
+		return strings.Contains(v, spec.PreferAsync)
+	})
+}
+
 // storeHeldWrite stores a change that must wait, and responds with status 202 and the stored request. It does so only
 // if the client sent "Prefer: respond-async". Other clients would mistake 202 for success, so they receive the Conflict
 // in held. A stored request that is held again is not stored a second time.
 func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response reply, err error) {
-	acceptsAsync := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
-		return strings.Contains(v, spec.PreferAsync)
-	})
-	if !acceptsAsync || c.gates.stored != nil {
+	if !acceptsAsync(c) || c.gates.stored != nil {
 		return reply{}, held
 	}
 

@@ -158,6 +158,49 @@ func instanceEndpoints() map[string]endpoint {
 	}
 }
 
+// awaitDestruction waits until the platform has destroyed the machine of the host in the path, and returns a Conflict
+// error if that fails. ComodIT's client expects the host to be free when the request returns. Other clients follow the
+// work themselves.
+func awaitDestruction(c *call) (any, error) {
+	if acceptsAsync(c) || c.gates.stored != nil {
+		return nil, nil
+	}
+
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	at, err := c.scope(view)
+	if err != nil {
+		return nil, err
+	}
+
+	instance, ok := state.Get[model.InstanceRow](view, at.host.ID)
+	if !ok {
+		return nil, nil
+	}
+
+	ctx, cancel := c.waitContext(view, c.srv.cfg.Timeout/2)
+	defer cancel()
+	for {
+		ws := state.NewWatchSet()
+		work, ok := state.Get[model.MachineWork](c.srv.cfg.Store.Local().Watched(ws), instance.ID)
+		switch {
+		case !ok || work.Do != model.ActionDestroy:
+			return nil, nil
+		case work.Failed:
+			return nil, model.Errorf(model.Conflict, "the machine was not destroyed: %s", work.Error)
+		case ws.Wait(ctx) == nil:
+		case work.Error != "":
+			return nil, model.Errorf(model.Conflict, "the machine is not destroyed yet, and Muster keeps trying: %s", work.Error)
+		default:
+			c.header.Set(spec.HeaderDeleting, "under way")
+			return nil, nil
+		}
+	}
+}
+
 // machinePermissions returns the caller's role for the pending work with an id: the role at its host, or if the host
 // was deleted, at its environment.
 func (at scope) machinePermissions(r state.Reader, id string) model.Permissions {
@@ -180,10 +223,16 @@ func (at scope) machinePermissions(r state.Reader, id string) model.Permissions 
 
 // checkMayChangeWork refuses callers who may not change the machine's host, with a NotFound or Forbidden error.
 func checkMayChangeWork(c *call, r state.Reader, at scope) error {
+	// A machine that a platform has refused to destroy is still in service.
+	need := model.PermOperate
+	if work, ok := state.Get[model.MachineWork](r, c.params["id"]); ok && work.Do == model.ActionDestroy {
+		need = model.PermDeploy
+	}
+
 	switch permissions := at.machinePermissions(r, c.params["id"]); {
 	case !permissions.Has(model.PermView):
 		return model.Errorf(model.NotFound, "there is no work on a machine %q", c.params["id"])
-	case !permissions.Has(model.PermOperate):
+	case !permissions.Has(need):
 		return errForbidden()
 	}
 

@@ -22,6 +22,8 @@ func (fakeMachines) Driver(class string) (machines.DriverInfo, bool) {
 	switch class {
 	case "sim":
 		return machines.DriverInfo{Name: "Sim", Text: "for tests", Power: true, Images: true}, true
+	case "metal":
+		return machines.DriverInfo{Name: "Metal", Power: true, Physical: true}, true
 	case model.FreeDriver:
 		return machines.DriverInfo{Name: "FreeDriver", Text: "by hand"}, true
 	}
@@ -87,6 +89,10 @@ func (fakeMachines) Test(
 func (fakeMachines) CheckWrite(*state.Tx, bool) ([]string, error) { return nil, nil }
 
 func (fakeMachines) Check(context.Context, *state.Tx, string, func()) error { return nil }
+
+func (fakeMachines) IsOn(context.Context, state.Reader, string, string) (bool, error) {
+	return true, nil
+}
 
 func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
 	all := []model.PlatformObject{{ID: "lost", Kind: "machine", Name: "lost", Status: model.OwnedOrphan}}

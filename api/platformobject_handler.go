@@ -30,6 +30,8 @@ type Platforms interface {
 	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
 	// be created, or the one that it has begun to destroy must stay. It calls rendered before it waits for the platform.
 	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error
+	// IsOn asks the BMC of a host whether its physical machine has power.
+	IsOn(ctx context.Context, r state.Reader, orgID, hostID string) (bool, error)
 	// Objects lists the machines, disks and images of a platform.
 	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
 	// DHCP returns the lines for the DHCP server of a platform whose machines boot from the network. Otherwise it returns

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
@@ -57,8 +58,9 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 		}
 	}
 
+	s.raw("DELETE", at+"new/instance/", "", "Prefer", spec.PreferAsync)
+	s.answerDriver(machines.DriverResult{})
 	s.play([]exchange{
-		{"DELETE", at + "new/instance/", "", 204, ""},
 		{"DELETE", at + "new", "", 204, ""},
 		{"GET", at + "new/machine/timeline", "", 200, `"step":"destroy"`},
 		{"GET", at + "never/machine/timeline", "", 404, "no host"},

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/access"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/sites"
@@ -28,9 +29,11 @@ const maxSiteWrites = 1000
 type siteUse int
 
 const (
-	notInSite     siteUse = iota
-	editsInSite           // the settings in its body belong to the owner in the path
-	createsInSite         // the response is the new object
+	notInSite        siteUse = iota
+	editsInSite              // the settings in its body belong to the owner in the path
+	createsInSite            // the response is the new object
+	provisionsInSite         // it runs after the site's rollout has begun, and the response is the new machine
+	destroysInSite           // the site must own the machine
 )
 
 func siteEndpoints() map[string]endpoint {
@@ -62,6 +65,8 @@ func allowInSites(all map[string]endpoint) {
 	mark(editsInSite, "settings.bulk", "settings.delete", "files.create",
 		"files.update", "files.delete", "files.content.set",
 		"parameters.create", "parameters.update", "parameters.delete", "thumb.set", "trees.content.set")
+	mark(provisionsInSite, "host.instance.set")
+	mark(destroysInSite, "host.instance.delete")
 	for _, t := range model.SiteTypes() {
 		if t.Local {
 			continue
@@ -118,11 +123,52 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		return nil, err
 	}
 
+	if err := sites.CheckDestructions(tx, at.org.ID, doc.Site, claimed); err != nil {
+		return nil, err
+	}
+
 	describeApply(c, tx, doc)
 	c.rolloutTitle = "Apply site " + doc.Site
 	c.summary = "applied site " + doc.Site + describeCommit(doc)
 
-	return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created))
+	// Provisioning delivers all earlier writes of its transaction without waves, so it must follow the site's delivery.
+	// Quotas and gates are checked later still.
+	return afterDelivery(func() (any, error) {
+		provisioned, err := provisionSite(c, tx, calls, doc.Writes)
+		if err != nil {
+			return nil, err
+		}
+
+		return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created, provisioned))
+	}), nil
+}
+
+// provisionSite runs the calls of a site that provision hosts, and returns the IDs of their machines.
+func provisionSite(c *call, tx *state.Tx, calls []*call, writes []model.SiteWrite) (ids []string, err error) {
+	for i, sub := range calls {
+		if sub.endpoint.inSite != provisionsInSite {
+			continue
+		}
+
+		if err := c.req.Context().Err(); err != nil {
+			return nil, err
+		}
+
+		at, _, err := checkedWrite(sub, tx, sub.endpoint.write)
+		if err == nil && c.rollout != nil && c.rollout.Unreleased {
+			err = machines.AwaitRelease(tx, at.host.ID, c.rollout)
+		}
+
+		if err != nil {
+			return nil, withWriteTitle(i, writes[i], err)
+		}
+
+		instance, _ := state.Get[model.InstanceRow](tx, at.host.ID)
+		ids = append(ids, instance.ID)
+		c.machineWarnings = model.Union(c.machineWarnings, sub.machineWarnings)
+	}
+
+	return ids, nil
 }
 
 // applyHotfix applies the requests of a site to one environment's version of the desired state. The site's record stays
@@ -141,6 +187,12 @@ func applyHotfix(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, er
 		calls, err := siteCalls(c, tx, doc.Writes)
 		if err != nil {
 			return err
+		}
+
+		for _, sub := range calls {
+			if use := sub.endpoint.inSite; use == provisionsInSite || use == destroysInSite {
+				return model.Errorf(model.Invalid, "a hotfix cannot create or destroy machines: apply the site normally")
+			}
 		}
 
 		_, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
@@ -248,7 +300,8 @@ func deployableClaims(c *call, tx *state.Tx, at scope, doc model.SiteWrites) []m
 // permittedClaims returns the claims on the types of objects that the caller may change, and warns about the others. A
 // site prunes what it owns, so a caller could otherwise have an administrator's next apply delete any object.
 func permittedClaims(c *call, at scope, claims []model.SiteClaim) (permitted []model.SiteClaim) {
-	mayClaim := map[string]bool{}
+	// deployableClaims requires the permission that destroying a machine needs.
+	mayClaim := map[string]bool{model.MachineClaim: true}
 	for _, t := range model.SiteTypes() {
 		update := c.srv.endpoints[t.Route+".update"]
 		mayClaim[t.Name] = !t.Local && !t.Embedded && at.permissions.Has(update.need)
@@ -329,7 +382,8 @@ func warnOfOwnedEdits(c *call, tx *state.Tx, at scope, isTarget func(model.Owner
 	c.addWarnings(c.siteWarnings)
 }
 
-// runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created.
+// runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created. It
+// leaves the calls that provision hosts to provisionSite.
 //
 // A site is a directory of configuration files that is applied in one transaction. writes[i] is the request behind
 // calls[i], and provides its title for errors.
@@ -340,6 +394,10 @@ func runSiteCalls(
 	for i, sub := range calls {
 		if err := ctx.Err(); err != nil {
 			return nil, err
+		}
+
+		if sub.endpoint.inSite == provisionsInSite {
+			continue
 		}
 
 		at, result, err := checkedWrite(sub, tx, sub.endpoint.write)
@@ -391,8 +449,8 @@ func siteCall(c *call, tx *state.Tx, write model.SiteWrite) (*call, error) {
 
 	// Other parameters, such as dry_run or the size of waves, only make sense for the site as a whole.
 	for name := range sub.query {
-		if name != "parts" && name != "no_delete" {
-			return nil, model.Errorf(model.Invalid, "the query may have only parts and no_delete, not %.40q", name)
+		if name != "parts" && name != "no_delete" && name != "default" {
+			return nil, model.Errorf(model.Invalid, "the query may have only parts, no_delete and default, not %.40q", name)
 		}
 	}
 

@@ -124,7 +124,7 @@ func rules() []rule {
 			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",
 		}, "permission rules are pure"},
 		{[]string{"api/client"}, nil, []string{
-			"fsm/model", "api/spec", "api/archive", "fsm/model/ordered", "library",
+			"fsm/model", "api/spec", "api/archive", "api/answerfiles", "fsm/model/ordered", "library",
 		}, "the client carries no server code"},
 		{[]string{"cluster"}, nil, []string{"fsm"}, apart},
 		{[]string{"cluster/storage"}, nil, nil, "what raft stores has no meaning to its storage"},
@@ -154,9 +154,10 @@ func rules() []rule {
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{
 			"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library",
 			"cmd/muster/internal/sitecheck",
+			"api/answerfiles",
 		}, "client commands start no server"},
 		{[]string{"cmd/muster/internal/sitecheck"}, nil, []string{
-			"api/archive", "api/client", "api/spec", "fsm", "internal/freemarker", "library",
+			"api/answerfiles", "api/archive", "api/client", "api/spec", "fsm", "internal/freemarker", "library",
 		}, "a site is checked without a server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
 			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library",

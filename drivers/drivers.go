@@ -89,6 +89,9 @@ type Call struct {
 	// Memory limits the memory that all calls on this node use for the responses of platforms. A driver charges the bytes
 	// it holds to Owner.Organization. If Memory is nil, there is no limit.
 	Memory *limits.Shares
+	// ClaimController reserves a physical machine's BMC, which ids identify. A driver calls it before each change that it
+	// makes through a BMC, and makes no change if it fails. It is nil in calls that need no reservation.
+	ClaimController func(ctx context.Context, ids []string) error
 	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
 }

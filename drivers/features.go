@@ -120,6 +120,8 @@ type Booter interface {
 	// Boot returns the iPXE script that starts the installer, which is secret. It changes nothing. The caller decides
 	// whether the machine gets the script.
 	Boot(ctx context.Context, c Call, s Spec, r BootRequest) ([]byte, error)
+	// IsOn asks the BMC in the call's settings whether its machine has power. The call needs no key or handle.
+	IsOn(ctx context.Context, c Call) (bool, error)
 	// DHCP returns the lines with which DHCP servers send machines to the boot service at an address.
 	DHCP(service netip.AddrPort) model.DHCPConfig
 }

@@ -17,6 +17,8 @@ var templates embed.FS
 // refers to. Both results are nil for an unknown flavor.
 func ForFlavor(flavor string) (content []byte, used []model.Parameter) {
 	name := map[string]string{
+		"almalinux":  "kickstart",
+		"rocky":      "kickstart",
 		"centos":     "kickstart",
 		"fedora":     "kickstart",
 		"debian":     "preseed.cfg",
@@ -63,8 +65,13 @@ func parameters() []model.Parameter {
 		return p
 	}
 
+	// The empty default tells the driver for physical servers that nobody has chosen a disk.
+	disk := parameter(model.InstallDisk, "Disk", "", strings.Replace(word, "]+$", "]*$", 1),
+		"The disk that the installer erases; required for physical servers, and otherwise /dev/vda")
+	disk.Value = model.ToJSON("")
+
 	return []model.Parameter{
-		parameter("install_disk", "Disk", "/dev/vda", word, "The disk that the installer erases and uses"),
+		disk,
 		parameter("install_locale", "Locale", "en_US.UTF-8", word, "Language and encoding of the system"),
 		parameter("install_keyboard", "Keyboard", "us", word, "Layout of the keyboard"),
 		parameter("install_timezone", "Time zone", "UTC", word, "Such as Europe/Brussels"),

@@ -107,11 +107,11 @@ func TestDevSimulates(t *testing.T) {
 	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
 	m.commands(info)
 	m.must("host.instance.delete", nil, nil)
-	var h model.Host
-	m.must("hosts.show", nil, &h)
-	if h.State != model.HostDefined {
-		t.Errorf("right after the deletion: %s", h.State)
-	}
+	poll.Until(t, "the host to lose its machine", func() bool {
+		var h model.Host
+		m.must("hosts.show", nil, &h)
+		return h.State == model.HostDefined
+	})
 
 	if err := m.call("host.instance.show", nil, nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the instance after its deletion: %v", err)

@@ -49,6 +49,12 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 		}
 	}
 
+	for _, change := range state.Changed[model.MachineWork](tx) {
+		if change.Old != nil && change.New != nil && change.New.DeletesHost && change.Old.Mark == change.New.Mark {
+			warnings = append(warnings, "host "+change.New.Name+" stays until its platform has destroyed its machine")
+		}
+	}
+
 	if d.lacksAgentPackages(tx) {
 		warnings = append(warnings,
 			"the installation of the agent will fail, unless an image has it already, since the node has no agent packages: "+

@@ -22,6 +22,9 @@ import (
 // silenceLimit is how long a running machine may show no sign of life before the driver's guess at the cause is shown.
 const silenceLimit = 2 * time.Minute
 
+// answersLimit is how long an installer may take to download its answer file before users get a hint.
+const answersLimit = 5 * time.Minute
+
 // maxError is how many bytes of an error are masked and logged. The platform chooses its length.
 const maxError = 16 << 10
 
@@ -61,6 +64,7 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	// Epoch and term identify this leadership, so that a driver can reject a delayed call from an earlier leader.
 	a.call.Epoch = j.cfg.Epoch
 	a.call.Term = j.cfg.Term
+	a.call.ClaimController = a.claimController
 	a.call.OnProgress = func(step drivers.Step, text string) {
 		idleTimer.Reset(j.cfg.CallTimeout)
 		j.progress.report(string(step), text)
@@ -111,11 +115,7 @@ func (a *attempt) do(ctx context.Context) (result, error) {
 	case model.ActionCreate, model.ActionAttach:
 		return a.provision(ctx)
 	case model.ActionDestroy:
-		if _, checks := a.driver.(drivers.Checker); checks && a.call.Handle == "" {
-			return result{}, nil // nothing is created before the handle is committed
-		}
-
-		return result{}, a.driver.Destroy(ctx, a.call)
+		return result{}, a.destroy(ctx)
 	case model.ActionCleanUp:
 		return a.cleanUp(ctx)
 	case model.ActionImage:
@@ -123,6 +123,21 @@ func (a *attempt) do(ctx context.Context) (result, error) {
 	}
 
 	return a.power(ctx)
+}
+
+func (a *attempt) destroy(ctx context.Context) error {
+	if _, checks := a.driver.(drivers.Checker); checks && a.call.Handle == "" {
+		return nil // nothing is created before the handle is committed
+	}
+
+	// The machine may have been locked since the first attempt.
+	if instance, ok := state.Get[model.InstanceRow](a.view, a.w.HostID); ok && instance.ID == a.id {
+		if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
+			return drivers.Final(err)
+		}
+	}
+
+	return a.driver.Destroy(ctx, a.call)
 }
 
 // provision advances a new machine by one step. The steps are: check the settings, create or attach the machine, wait
@@ -267,7 +282,7 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 		res.Next = model.StepCall
 
 		// If the installer is waiting at a question, show that instead of the driver's progress.
-		a.progress.report(string(machine.Step), cmp.Or(a.question, machine.Progress))
+		a.progress.report(string(machine.Step), cmp.Or(a.question, a.missingAnswersHint(machine), machine.Progress))
 	case drivers.Starting:
 		res.Next = model.StepBoot
 	default:
@@ -275,6 +290,33 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	}
 
 	return res, nil
+}
+
+// missingAnswersHint returns a hint if an installer has been running for answersLimit without downloading the answer
+// file that its kernel parameters name, and otherwise "". Without that file, an installer can't report anything.
+func (a *attempt) missingAnswersHint(machine drivers.Machine) string {
+	_, physical := a.driver.(drivers.Booter)
+	isRunning := machine.Step == drivers.StepInstall && (!physical || len(a.w.Boots) > 0)
+	isSilent := !a.w.Fetched && a.w.Installer == "" && a.hasWaited(answersLimit)
+	if !isRunning || !isSilent || a.spec.Distribution == nil {
+		return ""
+	}
+
+	if !strings.Contains(drivers.Text(a.spec.Distribution.Settings, model.FlavorArgs), "/api/boot/") {
+		return ""
+	}
+
+	return fmt.Sprintf("the installer has not downloaded its answer file after %.0f minutes: it may be waiting at a "+
+		"question, or unable to reach the node. See %s", answersLimit.Minutes(), a.screen())
+}
+
+// screen says where a user can see what the machine is doing.
+func (a *attempt) screen() string {
+	if _, physical := a.driver.(drivers.Booter); physical {
+		return "the server's screen"
+	}
+
+	return "muster machine console"
 }
 
 // awaitAgent polls the status of a machine that is booting or whose agent has not enrolled yet. The enrollment itself
@@ -334,7 +376,7 @@ func (a *attempt) timedOut(limit time.Duration) result {
 		return a.firstBootTimedOut(limit)
 	}
 
-	text := fmt.Sprintf("the machine's agent has not enrolled within %s (setting %s)", limit, timeoutSetting)
+	text := fmt.Sprintf("the machine's agent has not enrolled within %s (setting %s)", limit, model.ProvisionTimeout)
 	if a.w.Progress != "" {
 		text += ": " + a.w.Progress
 	}
@@ -348,13 +390,13 @@ func (a *attempt) timedOut(limit time.Duration) result {
 
 	return result{
 		Final: true,
-		Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrolls",
+		Error: text + ".\nSee " + a.screen() + "; the host becomes ready once the agent enrolls",
 	}
 }
 
 // firstBootTimedOut returns the failure of an agentless machine whose report is overdue.
 func (a *attempt) firstBootTimedOut(limit time.Duration) result {
-	text := fmt.Sprintf("the machine has not reported done within %s (setting %s)", limit, timeoutSetting)
+	text := fmt.Sprintf("the machine has not reported done within %s (setting %s)", limit, model.ProvisionTimeout)
 	if a.w.Progress != "" {
 		text += ": " + a.w.Progress
 	}
@@ -366,7 +408,7 @@ func (a *attempt) firstBootTimedOut(limit time.Duration) result {
 
 	return result{
 		Final: true,
-		Error: text + ".\nSee muster machine console; the host becomes ready once the report arrives",
+		Error: text + ".\nSee " + a.screen() + "; the host becomes ready once the report arrives",
 	}
 }
 
@@ -447,8 +489,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 		// A rebooting machine may look running throughout, so wait until its agent has restarted.
 		res.Next = model.StepBoot
 		if a.hasWaited(patch.DefaultTimeout) {
-			res.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console",
-				patch.DefaultTimeout)
+			res.Error = fmt.Sprintf("reboot: the agent is not back after %s: see %s", patch.DefaultTimeout, a.screen())
 			res.Final = true
 		}
 	case res.State == wanted:

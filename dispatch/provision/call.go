@@ -19,9 +19,6 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// timeoutSetting is the setting for how many minutes a machine may take from its start until its agent enrolls.
-const timeoutSetting = "provision.timeout"
-
 // CallFor returns the driver of a machine, and the drivers.Call that identifies the machine to it. It returns a
 // Conflict error if the machine has no driver.
 func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
@@ -50,10 +47,9 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
 
-	// The handle identifies the machine at its provider, and the machine's instance row has the latest one. The work keeps
-	// a copy for destroying the machine after the instance is gone.
+	// The handle identifies the machine at its provider, and the machine's instance row has the latest one. Only a
+	// machine without a handle is destroyed after its instance is gone.
 	call.Key = w.InstanceID
-	call.Handle = w.Handle
 	call.Properties = propertyMap(w.Properties)
 	call.Begun = w.Begun
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
@@ -263,10 +259,10 @@ func enrollLimit(
 	r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call,
 ) (time.Duration, error) {
 	_, dist := distributionOf(r, w)
-	if text := cmp.Or(textOf(dist[timeoutSetting]), textOf(c.Settings[timeoutSetting])); text != "" {
+	if text := cmp.Or(textOf(dist[model.ProvisionTimeout]), textOf(c.Settings[model.ProvisionTimeout])); text != "" {
 		limit, err := time.ParseDuration(text + "m")
 		if err != nil || limit <= 0 {
-			return 0, drivers.Final(errors.New(timeoutSetting + ": specify a number of minutes above 0"))
+			return 0, drivers.Final(errors.New(model.ProvisionTimeout + ": specify a number of minutes above 0"))
 		}
 
 		return limit, nil

@@ -39,8 +39,8 @@ type job struct {
 }
 
 // run takes one step after another until the work is finished or replaced, or ctx ends. It waits while the organization
-// is suspended, while a retry delay runs, and while the host's previous machine is being destroyed. Failed work also
-// waits, and is resumed when its settings or templates change.
+// is suspended, while a retry delay runs, while the host's previous machine is being destroyed, and while the settings
+// for a new machine are unreleased. Failed work also waits, and is resumed when its settings or templates change.
 func (j *job) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -57,7 +57,7 @@ func (j *job) run(ctx context.Context) {
 			wait(ctx, ws, nil, time.Time{})
 		case j.hasNewInputs(view, w):
 			j.commit(ctx, func(tx *state.Tx) error { return machines.ResumeMachine(tx, j.id, j.mark) })
-		case w.Failed, awaitsPredecessor(view, w):
+		case w.Failed, awaitsPredecessor(view, w), machines.AwaitsRelease(view, w):
 			wait(ctx, ws, nil, time.Time{})
 		case w.Next.After(time.Now()):
 			wait(ctx, ws, nil, w.Next)
@@ -80,8 +80,10 @@ func (j *job) hasNewInputs(r state.Reader, w *model.MachineWork) bool {
 		return false
 	}
 
-	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && i.Gone {
-		return false // a person decides whether a deleted machine comes back
+	// A person decides whether a deleted machine comes back, and whether to destroy a machine that has stayed in service.
+	isRefusedDestruction := w.Failed && w.Do == model.ActionDestroy
+	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && (i.Gone || isRefusedDestruction) {
+		return false
 	}
 
 	return j.cfg.inputs(r, w) != w.Inputs

@@ -13,9 +13,11 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -509,5 +511,43 @@ func TestMachinePausedBeforeItsEnrollmentIsResumed(t *testing.T) {
 		w.finish()
 		pass(time.Second)
 		w.want(model.HostReady, model.InstanceRunning, "")
+	})
+}
+
+func TestHostKeepsItsMachineAndAgentUntilThePlatformDestroysIt(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		id := w.ready()
+		destroy := func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) }
+		h.set(func() { h.err = drivers.Final(errors.New("it is protected")) })
+		w.do(func(tx *state.Tx) error { return errors.Join(destroy(tx), orchestrate.DeleteHost(tx, w.org, w.host)) })
+		pass(time.Minute)
+		w.want(model.HostReady, model.InstanceRunning, "it is protected")
+		if !state.Any[model.Agent](w.db.Local(), model.AgentOfHost(w.host)) {
+			w.t.Error("the agent was revoked")
+		}
+
+		err := machines.Provision(state.DryRun(w.db.Local(), ""), w.org, w.host, w.driver)
+		if model.CodeOf(err) != model.Conflict {
+			w.t.Errorf("a second machine: %v", err)
+		}
+
+		// Neither a new setting nor a retry destroys the machine once someone has locked it.
+		h.set(func() { h.err = nil })
+		w.addSetting("any", `"value"`)
+		pass(time.Minute)
+		w.do(func(tx *state.Tx) error {
+			return errors.Join(instances.LockInstance(tx, w.org, w.host, true), rulestest.Err(machines.RetryMachine(tx, w.org, id)))
+		})
+		pass(time.Minute)
+		w.want(model.HostReady, model.InstanceRunning, "locked")
+
+		w.do(func(tx *state.Tx) error {
+			return errors.Join(instances.LockInstance(tx, w.org, w.host, false), destroy(tx))
+		})
+		pass(time.Minute)
+		if len(h.machines) > 0 || w.state() != model.HostDefined {
+			w.t.Errorf("the machines are %v, and the host is %s", h.machines, w.state())
+		}
 	})
 }

@@ -3,6 +3,7 @@ package provision
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"strings"
 	"time"
@@ -115,21 +116,17 @@ func claimAddresses(r state.Reader, driver drivers.Driver, orgID, instanceID, ha
 		err = machines.CheckReportedAddresses(r, orgID, instanceID, addresses)
 	}
 
-	if err != nil && model.CodeOf(err) == model.Conflict {
-		err = drivers.Final(err)
-	}
-
-	return addresses, err
+	return addresses, finalIfConflict(err)
 }
 
-// setPowerSettings replaces the power control settings in settings with the ones for w's machine. For a destroy, it
-// uses the copy that was saved when the work started, unless the host still has the same power address. By now the host
-// may have been deleted, or may stand for other hardware.
+// setPowerSettings replaces the power control settings in settings with the ones for w's machine.
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
 	power, err := machines.PowerSettings(r, w.OrgID, w.HostID)
-	if w.Do == model.ActionDestroy &&
-		(err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
-		power = w.Power
+
+	// A destruction that has outlived its instance uses no BMC, and its host may be gone.
+	if instance, ok := state.Get[model.InstanceRow](r, w.HostID); w.Do == model.ActionDestroy &&
+		(!ok || instance.ID != w.InstanceID) {
+		power = nil
 		err = nil
 	}
 
@@ -138,4 +135,67 @@ func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]
 	})
 	maps.Copy(settings, power)
 	return err
+}
+
+// claimController implements drivers.Call.ClaimController for a job.
+func (a *attempt) claimController(ctx context.Context, ids []string) error {
+	isClaimed, err := machines.CheckController(a.view, a.w.OrgID, a.w.HostID, ids)
+	if err == nil && !isClaimed {
+		err = a.update(ctx, func(tx *state.Tx) error {
+			if _, isCurrent := a.work(tx); !isCurrent {
+				return errors.New("the work on the machine was replaced")
+			}
+
+			return machines.ClaimController(tx, a.w.OrgID, a.w.HostID, ids)
+		})
+	}
+
+	return finalIfConflict(err)
+}
+
+func finalIfConflict(err error) error {
+	if err != nil && model.CodeOf(err) == model.Conflict {
+		return drivers.Final(err)
+	}
+
+	return err
+}
+
+// IsOn asks the BMC of a host whether its machine has power. It returns an error if the host has no BMC.
+func (d DriverQueries) IsOn(ctx context.Context, r state.Reader, orgID, hostID string) (bool, error) {
+	_, platform, err := lookup.PlatformOf(r, orgID, hostID)
+	if err != nil {
+		return false, err
+	}
+
+	driver, call, err := d.platformCall(r, platform, hostID)
+	if err != nil {
+		return false, err
+	}
+
+	booter, ok := driver.(drivers.Booter)
+	if !ok {
+		return false, errors.New("the machine has no BMC")
+	}
+
+	return booter.IsOn(ctx, call)
+}
+
+// RecordUnsupportedFirmware warns in the timeline of the machine with a MAC address that Muster cannot boot its
+// firmware. It commits nothing unless the organization with the given name is waiting to install that machine.
+func RecordUnsupportedFirmware(ctx context.Context, store Store, organization, mac, firmware string) error {
+	view := store.Local()
+	org, err := lookup.OrganizationByName(view, organization)
+	if err != nil {
+		return nil //nolint:nilerr // the organization may not have been created yet
+	}
+
+	if _, isAwaited := machines.AwaitsFirmware(view, org.ID, mac); !isAwaited {
+		return nil
+	}
+
+	return store.Update(ctx, func(tx *state.Tx) error {
+		tx.SetActor("installer")
+		return machines.RecordUnsupportedFirmware(tx, org.ID, mac, firmware)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/api/answerfiles"
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/pxe"
@@ -163,10 +164,10 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 	onRack(t, func(r *rack, id string) {
 		token, _, _ := instances.MachineToken(r.db.Local(), r.org, id)
 		script := r.wantInstaller("first")
-		const images = "http://deb.debian.org/debian/dists/stable/main/installer-amd64/current/images/netboot/debian-installer/amd64/"
+		const images = "http://deb.debian.org/debian/dists/trixie/main/installer-amd64/current/images/netboot/debian-installer/amd64/"
 		for _, part := range []string{
 			"kernel " + images + "linux ", images + "initrd.gz", "BOOTIF=01-52-54-00-00-00-0a",
-			"/files/preseed.cfg", "chain http://node/failure",
+			" interface=auto ", "/files/preseed.cfg", "chain http://node/failure",
 		} {
 			if !strings.HasPrefix(script, "#!ipxe\n") || !strings.Contains(script, part) || strings.Contains(script, token) {
 				r.t.Fatalf("want %q and no token in:\n%s", part, script)
@@ -208,6 +209,7 @@ func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
 				put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
 		})
 
+		pass(time.Minute)
 		id := r.provision()
 		pass(time.Minute)
 		r.wantInstaller("first")
@@ -252,6 +254,7 @@ func TestInstallerIsNotServedAfterTheTimeLimitWhichBeginsAgainWithTheBoot(t *tes
 	onRack(t, func(r *rack, _ string) {
 		pass(2 * time.Hour)
 		r.want(model.HostError, model.InstanceError, "--pxe-listen")
+		r.want(model.HostError, model.InstanceError, "See the server's screen")
 		r.wantDisk("after the time limit")
 		r.provision()
 		pass(80 * time.Minute)
@@ -343,7 +346,8 @@ func TestSecondHostCannotTakeTheAddressOfAMachine(t *testing.T) {
 		r.want(model.HostError, model.InstanceError, addressTaken)
 
 		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, first) })
-		r.wantDisk("after its destruction")
+		r.wantDisk("during its destruction")
+		pass(time.Minute)
 		r.provision()
 		pass(time.Minute)
 		if script := r.wantInstaller("second"); !strings.Contains(script, r.host) {
@@ -402,38 +406,111 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 	}
 }
 
-func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
+func TestCloneCannotControlTheFakeBMCOfItsOriginal(t *testing.T) {
 	t.Parallel()
 	r := newRack(t)
-	first := bmctest.NewFakeRedfish(t)
-	second := bmctest.NewFakeRedfish(t)
-	use := func(fake *bmctest.FakeRedfish) {
+	fake := bmctest.NewFakeRedfish(t)
+	useBMC := func(owner model.Owner, address string) {
 		for key, value := range fake.Settings() {
-			r.do(put(r.hostOwner, textSetting(key, value)))
+			r.do(put(owner, textSetting(key, strings.Replace(value, "127.0.0.1", address, 1))))
 		}
 	}
 
-	use(first)
-	stop := r.lead()
-	id := r.provision()
-	poll.Until(t, "the start", func() bool { return first.Machine().On })
-	stop()
-	r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, r.host) })
-	if err := machines.CheckAddresses(r.db.Local(), r.org, "other",
-		[]string{rackMAC}); model.CodeOf(err) != model.Unavailable {
-		t.Errorf("the address of a machine that is yet to be turned off: %v", err)
+	useBMC(r.hostOwner, "127.0.0.1")
+	defer r.lead()()
+	original := r.host
+	r.provision()
+	poll.Until(t, "the start", func() bool { return fake.Machine().On })
+
+	var clone model.Owner
+	r.do(func(tx *state.Tx) error {
+		host, err := orchestrate.CloneHost(tx, r.org, original)
+		clone = lookup.OwnerOf(host)
+		return err
+	})
+	r.host = clone.ID
+	if copied := lookup.OwnSettings(r.db.Local(), clone); len(copied) > 0 {
+		t.Errorf("the clone has the settings %v", copied)
 	}
 
-	use(second)
-	defer r.lead()()
-	poll.Until(t, "the destruction", func() bool {
-		_, busy := state.Get[model.MachineWork](r.db.Local(), id)
-		return !busy
+	const taken = "this BMC belongs to the machine of another host"
+	hasFailed := func() bool { return strings.Contains(r.instance().Error, taken) }
+	destroy := func(hostID string) {
+		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, hostID) })
+	}
+
+	// Another spelling of the address makes no difference, neither to a request nor to a job.
+	r.do(put(clone, textSetting("mac_address", "52:54:00:00:00:0c")))
+	useBMC(clone, "https://localhost")
+	if got := r.refusal(); !strings.Contains(got, taken) {
+		t.Errorf("the request got %q", got)
+	}
+
+	r.provision()
+	poll.Until(t, "the refusal", hasFailed)
+	destroy(clone.ID)
+
+	// Neither does setting the address after the machine's check.
+	r.do(put(clone, textSetting("power.type", "none"), textSetting("power.address", "")))
+	r.provision()
+	poll.Until(t, "the check", func() bool { return strings.Contains(r.instance().Waiting, "turn the machine on") })
+	useBMC(clone, "https://localhost")
+	destroy(clone.ID)
+	poll.Until(t, "the refusal", hasFailed)
+	if resets := fake.Machine().Resets; len(resets) != 1 {
+		t.Errorf("the original's BMC has received %v", resets)
+	}
+
+	destroy(original)
+	poll.Until(t, "the original's destruction", func() bool { return !fake.Machine().On })
+}
+
+func TestInstallerThatNeverAsksForItsAnswersIsNamed(t *testing.T) {
+	onRack(t, func(r *rack, id string) {
+		r.wantInstaller("first")
+		pass(4 * time.Minute)
+		r.want(model.HostProvisioning, model.InstanceStarting, "the installer is running")
+		pass(2 * time.Minute)
+		r.want(model.HostProvisioning, model.InstanceStarting, "has not downloaded its answer file after 5 minutes")
+		r.do(func(tx *state.Tx) error { return machines.RecordInstallerDownload(tx, id) })
+		pass(time.Minute)
+		r.want(model.HostProvisioning, model.InstanceStarting, "the installer is running")
+	})
+}
+
+func TestServerNeedsAnExplicitDisk(t *testing.T) {
+	t.Parallel()
+	r := newRack(t)
+	_, parameters := answerfiles.ForFlavor("debian")
+	r.do(func(tx *state.Tx) error {
+		doc := model.Distribution{Name: "new", Files: []model.File{{Name: "preseed.cfg"}}, Parameters: parameters}
+		_, err := orchestrate.CreateDistribution(tx, r.org, doc, "debian")
+		return errors.Join(err,
+			rulestest.Err(orchestrate.SetDistribution(tx, r.org, r.host, model.DistributionContext{Distribution: "new"})))
 	})
 
-	if first.Machine().On || second.Machine().Requests > 0 {
-		t.Errorf("the machines are %+v and %+v", first.Machine(), second.Machine())
+	if got := r.refusal(); !strings.Contains(got, "install_disk: set it") {
+		t.Errorf("without a disk, the request got %q", got)
 	}
+
+	if got := r.refusal(put(r.hostOwner, textSetting("install_disk", "/dev/sda"))); got != "<nil>" {
+		t.Errorf("with a disk, the request got %q", got)
+	}
+}
+
+func TestUnsupportedFirmwareIsNamedOnceInTheTimeline(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		for _, firmware := range []string{"ARM", "RISC-V"} {
+			if err := provision.RecordUnsupportedFirmware(r.t.Context(), r.db, r.name, rackMAC, firmware); err != nil {
+				r.t.Fatal(err)
+			}
+		}
+
+		timeline, _ := state.Get[model.MachineTimeline](r.db.Local(), r.host)
+		if text := fmt.Sprint(timeline.Entries); !strings.Contains(text, "firmware, ARM") || strings.Contains(text, "RISC-V") {
+			r.t.Errorf("the timeline is %s", text)
+		}
+	})
 }
 
 func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {

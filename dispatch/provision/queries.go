@@ -55,6 +55,7 @@ func (d DriverQueries) Driver(class string) (machines.DriverInfo, bool) {
 		}
 	}
 
+	_, info.Physical = driver.(drivers.Booter)
 	_, info.Images = driver.(drivers.Imager)
 	return info, true
 }
@@ -187,9 +188,8 @@ func (d DriverQueries) Test(
 // It calls rendered whenever it has finished rendering templates and is about to wait for the platform. Temporary
 // problems are left to the leader, which retries them.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
-	// If the host has no machine after the dry run, the request destroys it.
 	instance, ok := state.Get[model.InstanceRow](tx, hostID)
-	if !ok {
+	if !ok || machines.IsBeingDestroyed(tx, instance.ID) {
 		rendered()
 		return d.checkDestruction(ctx, tx, hostID)
 	}
@@ -197,8 +197,8 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	work, ok := state.Get[model.MachineWork](tx, instance.ID)
 
 	// Only new work can be checked. While the host's previous machine is being destroyed, it may still hold the name or
-	// the space, so a check would fail needlessly.
-	if !ok || work.Step != model.StepCheck || awaitsPredecessor(tx, work) {
+	// the space, so a check would fail needlessly. So would a check without the settings that the work waits for.
+	if !ok || work.Step != model.StepCheck || awaitsPredecessor(tx, work) || machines.AwaitsRelease(tx, work) {
 		return nil
 	}
 
@@ -240,6 +240,11 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		}
 
 		return text, err
+	}
+
+	call.ClaimController = func(_ context.Context, ids []string) error {
+		_, err := machines.CheckController(tx.Untracked(), instance.OrgID, hostID, ids)
+		return finalIfConflict(err)
 	}
 
 	handle, findings := checker.Check(ctx, call, machineSpec)

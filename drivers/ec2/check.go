@@ -231,7 +231,7 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 	}
 
 	im, imageErr := s.bootImage(ctx, spec, resolved)
-	disks, diskErr := im.diskParameters(resolved.gibibytes)
+	disks, diskErr := im.diskParameters(resolved.options)
 
 	// The tag marks an image that Muster created from a machine. It still has that machine's identity, so it needs the
 	// first-boot script.
@@ -274,16 +274,28 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 		params["InstanceMarketOptions.MarketType"] = "spot"
 	}
 
-	// Later calls find the instance by these tags.
-	instanceTags := s.ownTags(tag{tagInstance, s.Key}, tag{tagName, model.CutText(spec.Host, 200)})
+	if strings.HasPrefix(resolved.profile, "arn:") {
+		params["IamInstanceProfile.Arn"] = resolved.profile
+	} else {
+		params["IamInstanceProfile.Name"] = resolved.profile
+	}
+
+	// Later calls find the instance by Muster's own tags.
+	instanceTags := append(s.ownTags(tag{tagInstance, s.Key}), resolved.tags...)
+	if instanceTags.get(tagName) == "" {
+		instanceTags = append(instanceTags, tag{tagName, model.CutText(spec.Host, 200)})
+	}
+
 	params.tag(1, "instance", instanceTags)
 	params.tag(2, "volume", instanceTags)
 	return params, nil
 }
 
 // diskParameters returns the RunInstances parameters that make EC2 delete all of the image's EBS volumes with the
-// instance. If gibibytes is not 0, it also resizes the root volume, which must be an EBS volume and cannot shrink.
-func (im image) diskParameters(gibibytes int) (form, error) {
+// instance, and that set their type and encryption. If the options have a size, it also resizes the root volume, which
+// must be an EBS volume and cannot shrink.
+func (im image) diskParameters(o options) (form, error) {
+	gibibytes := o.gibibytes
 	params := form{}
 	n := 0
 	resized := false
@@ -298,6 +310,11 @@ func (im image) diskParameters(gibibytes int) (form, error) {
 		params[prefix+"Ebs.DeleteOnTermination"] = "true"
 		params[prefix+"Ebs.SnapshotId"] = d.Snapshot
 		params[prefix+"Ebs.VolumeSize"] = strconv.Itoa(d.GiB)
+		params[prefix+"Ebs.VolumeType"] = o.volumeType
+		if o.encrypted { // EC2 refuses false for a snapshot that is encrypted
+			params[prefix+"Ebs.Encrypted"] = "true"
+		}
+
 		if d.Device != im.RootDevice || gibibytes == 0 {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,18 +23,22 @@ const Class = drivers.ClassPrefix + "AmazonEc2Driver"
 
 // Keys of settings.
 const (
-	keyAccess   = "ec2.accessKey"
-	keySecret   = "ec2.secretKey"
-	keyRegion   = "ec2.region"
-	keyEndpoint = "ec2.endpoint"
-	keyZone     = "ec2.zone"
-	keyType     = "ec2.instanceType"
-	keyGroups   = "ec2.securityGroups"
-	keyKeyPair  = "ec2.keyPair"
-	keySubnet   = "ec2.subnet"
-	keySpot     = "ec2.spot"
-	keyCapacity = "vm_capacity"
-	keyImage    = model.FlavorImage
+	keyAccess     = "ec2.accessKey"
+	keySecret     = "ec2.secretKey"
+	keyRegion     = "ec2.region"
+	keyEndpoint   = "ec2.endpoint"
+	keyZone       = "ec2.zone"
+	keyType       = "ec2.instanceType"
+	keyGroups     = "ec2.securityGroups"
+	keyKeyPair    = "ec2.keyPair"
+	keySubnet     = "ec2.subnet"
+	keySpot       = "ec2.spot"
+	keyEncrypted  = "ec2.encrypted"
+	keyVolumeType = "ec2.volumeType"
+	keyTags       = "ec2.tags"
+	keyProfile    = "ec2.instanceProfile"
+	keyCapacity   = "vm_capacity"
+	keyImage      = model.FlavorImage
 )
 
 const (
@@ -61,8 +66,12 @@ func (*Driver) Describe() drivers.Description {
 		EnrollWithin: 15 * time.Minute,
 		StopWithin:   15 * time.Minute,
 		ListEvery:    5 * time.Minute,
-		AtCreate:     []string{keyRegion, keyZone, keyType, keyGroups, keyKeyPair, keySubnet, keySpot, keyCapacity},
-		PlatformOnly: []string{keyEndpoint},
+		AtCreate: []string{
+			keyRegion, keyZone, keyType, keyGroups, keyKeyPair, keySubnet, keySpot, keyCapacity,
+			keyEncrypted, keyVolumeType, keyTags, keyProfile,
+		},
+		// A user who could choose an instance profile for one host would gain the profile's permissions.
+		PlatformOnly: []string{keyEndpoint, keyProfile},
 		Lacks:        []drivers.Action{drivers.Pause, drivers.Resume},
 	}
 }
@@ -88,6 +97,11 @@ func (*Driver) Defaults() drivers.Defaults {
 			"cheaper, but it cannot be stopped, and EC2 may terminate it"},
 		{keyCapacity, "Disk size", `null`, `{"type":"integer","minimum":1}`,
 			"in MiB, rounded up to GiB; default: the size of the image"},
+		{keyEncrypted, "Encrypt volumes", `false`, `{"type":"boolean"}`,
+			"with the account's default key; if false, the image and the account decide"},
+		{keyVolumeType, "Volume type", `""`, text, "like gp3; default: the type in the image"},
+		{keyTags, "Tags", `""`, text, "for instances and volumes, as KEY=VALUE, separated by commas"},
+		{keyProfile, "Instance profile", `""`, text, "name or ARN; only the platform or its organization may set it"},
 		{keyEndpoint, "Endpoint", `""`, text, "URL of the API; default: the region's endpoint"},
 	} {
 		d.Parameters = append(d.Parameters, model.Parameter{
@@ -155,8 +169,10 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 // options holds the settings for a new instance.
 type options struct {
 	instanceType, zone, subnet, keyPair string
+	volumeType, profile                 string
 	groups                              []string
-	spot                                bool
+	tags                                tags
+	spot, encrypted                     bool
 	gibibytes                           int // 0: the size of the image
 }
 
@@ -170,6 +186,8 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 		zone:         text(keyZone),
 		subnet:       text(keySubnet),
 		keyPair:      text(keyKeyPair),
+		volumeType:   text(keyVolumeType),
+		profile:      text(keyProfile),
 	}
 
 	var errs []error
@@ -182,12 +200,25 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 		errs = append(errs, drivers.Invalid(keyGroups, "specify at most 16 groups"))
 	}
 
-	o.spot = text(keySpot) == "true"
+	isTrue := func(key string) bool {
+		if !slices.Contains([]string{"true", "false", ""}, text(key)) {
+			errs = append(errs, drivers.Invalid(key, "specify true or false"))
+		}
 
-	// Anything but true, false or no value is a mistake.
-	if !o.spot && cmp.Or(text(keySpot), "false") != "false" {
-		errs = append(errs, drivers.Invalid(keySpot, "specify true or false"))
+		return text(key) == "true"
 	}
+
+	o.spot = isTrue(keySpot)
+	o.encrypted = isTrue(keyEncrypted)
+
+	// The other types need a number of IOPS, or can't be a root volume.
+	if !slices.Contains([]string{"", "gp2", "gp3", "standard"}, o.volumeType) {
+		errs = append(errs, drivers.Invalid(keyVolumeType, "specify gp3, gp2 or standard"))
+	}
+
+	var err error
+	o.tags, err = parseTags(text(keyTags))
+	errs = append(errs, err)
 
 	if size, err := strconv.ParseInt(text(keyCapacity), 10, 32); err == nil && size > 0 {
 		o.gibibytes = int((size + 1023) / 1024)
@@ -196,6 +227,32 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 	}
 
 	return o, errors.Join(errs...)
+}
+
+// parseTags parses the setting ec2.tags.
+func parseTags(text string) (parsed tags, err error) {
+	const maxTags = 40 // EC2 allows 50, including Muster's own
+	if text == "" {
+		return nil, nil
+	}
+
+	for pair := range strings.SplitSeq(text, ",") {
+		key, value, _ := strings.Cut(pair, "=")
+		key = strings.TrimSpace(key)
+		value = strings.TrimSpace(value)
+		prefix, _, hasPrefix := strings.Cut(strings.ToLower(key), ":")
+		switch {
+		case key == "" || value == "" || parsed.get(key) != "" || len(parsed) == maxTags:
+			return nil, drivers.Invalid(keyTags, "specify up to %d different tags like team=shop,stage=prod", maxTags)
+		// Muster decides by its own tags which organization an instance belongs to.
+		case hasPrefix && (prefix == "muster" || prefix == "aws"):
+			return nil, drivers.Invalid(keyTags, "the prefix %s: is reserved: rename the tag %.40q", prefix, key)
+		}
+
+		parsed = append(parsed, tag{key, value})
+	}
+
+	return parsed, nil
 }
 
 // isEndpointURL reports whether u is an HTTP or HTTPS URL with a host, and without credentials or a query.

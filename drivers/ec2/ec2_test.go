@@ -139,7 +139,7 @@ func FuzzResponse(f *testing.F) {
 		}
 
 		for _, im := range r.Images {
-			_, _ = im.diskParameters(8) // it must not panic
+			_, _ = im.diskParameters(options{gibibytes: 8}) // it must not panic
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package pxe
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -16,6 +17,8 @@ const (
 	// bootServerPort is where firmware asks a proxy for its file once it has an address.
 	bootServerPort = 4011
 	vendorClass    = "PXEClient"
+	// httpVendorClass identifies UEFI firmware that boots by HTTP. It ignores offers that don't repeat this class.
+	httpVendorClass = "HTTPClient"
 	// featureHTTP is the part of option 175 with which iPXE says that it speaks HTTP.
 	featureHTTP = 19
 )
@@ -63,7 +66,7 @@ func interfaceOf(address netip.Addr) (string, error) {
 // serveDHCP answers proxy DHCP requests on conn until reading fails. A request to bootServerPort is answered directly.
 // On the DHCP port the client has no address yet, so the reply is broadcast, or sent to the relay that forwarded the
 // request.
-func (s *Service) serveDHCP(conn net.PacketConn) error {
+func (s *Service) serveDHCP(ctx context.Context, conn net.PacketConn) error {
 	direct := conn.LocalAddr().(*net.UDPAddr).Port != dhcpv4.ServerPort
 	for packet := make([]byte, 4096); ; {
 		n, to, err := conn.ReadFrom(packet)
@@ -78,6 +81,7 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 		reply := proxyReply(packet[:n], s.cfg.Address, direct)
 		switch {
 		case reply == nil:
+			s.reportUnsupported(ctx, packet[:n])
 			continue
 		case direct:
 		case reply.GatewayIPAddr.IsUnspecified():
@@ -92,15 +96,59 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 	}
 }
 
+// reportUnsupported passes a request on to ServiceConfig.Unsupported if it is from firmware that has no boot file. It
+// doesn't wait for that, and drops the request while an earlier one is being reported. Firmware repeats its requests.
+func (s *Service) reportUnsupported(ctx context.Context, packet []byte) {
+	req, ok := parseBootRequest(packet)
+	if !ok || s.cfg.Unsupported == nil || bootFile(req, s.cfg.Address) != "" {
+		return
+	}
+
+	mac, isEthernet := parseMAC(req.ClientHWAddr.String())
+	if !isEthernet || !s.reporting.TryLock() {
+		return
+	}
+
+	arch := req.ClientArch()[0] // a client without one gets the file for BIOS
+	go func() {
+		defer s.reporting.Unlock()
+
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+
+		firmware := fmt.Sprintf("%s (DHCP architecture %d)", arch, uint16(arch))
+		s.cfg.Log.Debug("a machine boots with unsupported firmware", "mac", mac, "firmware", firmware)
+		if err := s.cfg.Unsupported(ctx, mac, firmware); err != nil {
+			s.cfg.Log.Warn("a machine's unsupported firmware was not recorded", "mac", mac, "error", err)
+		}
+	}()
+}
+
+// parseBootRequest decodes a DHCP request, and reports whether it comes from firmware that boots from the network.
+func parseBootRequest(packet []byte) (*dhcpv4.DHCPv4, bool) {
+	req, err := dhcpv4.FromBytes(packet)
+	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest {
+		return nil, false
+	}
+
+	class := req.ClassIdentifier()
+	return req, strings.HasPrefix(class, vendorClass) || strings.HasPrefix(class, httpVendorClass)
+}
+
 // proxyReply returns the proxy DHCP reply to packet, or nil if the packet should be ignored. The reply names a boot
 // file but assigns no address, so it can coexist with the network's DHCP server. direct is true for a request to
 // bootServerPort, which is acknowledged; a broadcast discovery receives an offer.
 //
-// Only PXE clients receive a reply, because Debian's installer would mistake the boot file for its preseed file.
+// Only firmware and iPXE receive a reply, because Debian's installer would mistake the boot file for its preseed file.
 func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCPv4 {
-	req, err := dhcpv4.FromBytes(packet)
-	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
+	req, ok := parseBootRequest(packet)
+	if !ok {
 		return nil
+	}
+
+	class := vendorClass
+	if strings.HasPrefix(req.ClassIdentifier(), httpVendorClass) {
+		class = httpVendorClass
 	}
 
 	replyType := dhcpv4.MessageTypeOffer
@@ -118,7 +166,7 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	serverIP := net.IP(service.Addr().AsSlice())
 	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(replyType),
 		dhcpv4.WithServerIP(serverIP), dhcpv4.WithClientIP(req.ClientIPAddr),
-		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(serverIP)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(vendorClass)),
+		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(serverIP)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(class)),
 		dhcpv4.WithOptionCopied(req, dhcpv4.OptionClientMachineIdentifier), dhcpv4.WithBroadcast(!direct))
 	if err != nil {
 		return nil
@@ -127,7 +175,7 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	reply.BootFileName = file
 
 	// This PXE option means "use this file, and do not look for a boot server". Some UEFI firmware drops offers with it.
-	if file != UEFIFile {
+	if !strings.HasSuffix(file, UEFIFile) {
 		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, []byte{6, 1, 8, 255}))
 	}
 
@@ -146,6 +194,8 @@ func bootFile(req *dhcpv4.DHCPv4, service netip.AddrPort) string {
 		return BIOSFile
 	case arch[0] == iana.EFI_X86_64 || arch[0] == iana.EFI_BC:
 		return UEFIFile
+	case arch[0] == iana.EFI_X86_64_HTTP:
+		return uefiURL(service)
 	}
 
 	return ""

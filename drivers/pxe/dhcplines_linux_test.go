@@ -101,6 +101,7 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 			dhcpv4.WithOption(dhcpv4.OptClassIdentifier(fmt.Sprintf("PXEClient:Arch:%05d:UNDI:002001", arch))))
 	}
 
+	httpFile := "http://" + service.String() + "/" + pxe.UEFIFile
 	ipxe := dhcpv4.WithOption(dhcpv4.OptUserClass("iPXE"))
 	for _, lines := range pxe.New().DHCP(service).Servers {
 		t.Run(lines.Name, func(t *testing.T) {
@@ -125,11 +126,20 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 			}{
 				{pxe.BIOSFile, firmware(0)}, {pxe.UEFIFile, firmware(7)}, {pxe.UEFIFile, firmware(9)},
 				{pxe.ScriptURL(service), firmware(0, ipxe)}, {pxe.ScriptURL(service), firmware(7, ipxe)},
+				{httpFile, []dhcpv4.Modifier{
+					dhcpv4.WithOption(dhcpv4.OptClientArch(iana.EFI_X86_64_HTTP)),
+					dhcpv4.WithOption(dhcpv4.OptClassIdentifier("HTTPClient:Arch:00016:UNDI:003001")),
+					dhcpv4.WithRequestedOptions(dhcpv4.OptionClassIdentifier),
+				}},
 				{"", firmware(iana.EFI_ARM64)}, {"", []dhcpv4.Modifier{dhcpv4.WithOption(dhcpv4.OptClassIdentifier("d-i"))}},
 			} {
 				offer := offerFor(t, conn, n, client.options)
 				if offer.BootFileName != client.want || (client.want != "" && offer.ServerIPAddr.String() != "10.9.0.5") {
 					t.Errorf("client %d gets %q from %s, want %q", n, offer.BootFileName, offer.ServerIPAddr, client.want)
+				}
+
+				if client.want == httpFile && offer.ClassIdentifier() != "HTTPClient" {
+					t.Errorf("the offer for HTTP boot has the class %q", offer.ClassIdentifier())
 				}
 			}
 		})

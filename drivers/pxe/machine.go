@@ -192,6 +192,19 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 	return drivers.Machine{Handle: c.Handle, State: drivers.Stopped}, nil
 }
 
+// IsOn implements drivers.Booter.
+func (*Driver) IsOn(ctx context.Context, c drivers.Call) (bool, error) {
+	control, err := bmc.New(c)
+	switch {
+	case err != nil:
+		return false, err
+	case control == nil:
+		return false, errors.New("the machine has no BMC")
+	}
+
+	return control.IsOn(ctx)
+}
+
 // Power implements drivers.Power.
 func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
 	control, err := bmc.New(c)

@@ -27,7 +27,7 @@ const Class = drivers.ClassPrefix + "PxeDriver"
 
 // Keys of settings, and the name of the template.
 const (
-	keyMAC      = "mac_address"
+	keyMAC      = model.MACAddressKey
 	keyFirmware = "pxe.firmware"
 	scriptFile  = "pxe.ipxe.fmt"
 )
@@ -95,7 +95,7 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 	addresses, err := d.validate(ctx, c, s)
 	control, powerErr := bmc.New(c)
 	if control != nil {
-		_, powerErr = control.IsOn(ctx)
+		powerErr = control.Check(ctx)
 	}
 
 	return handle{Addresses: addresses}.String(), drivers.Findings(err, powerErr)
@@ -115,7 +115,18 @@ func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) (
 		err = checkAnswerFile(ctx, s)
 	}
 
-	return addresses, errors.Join(addressErr, firmwareErr, err)
+	return addresses, errors.Join(addressErr, firmwareErr, err, checkDisk(s.Distribution))
+}
+
+// checkDisk returns an error if the distribution has a parameter for the disk to erase, but no value. The answer files
+// would then use the disk of a virtual machine, and guessing a server's disk could erase the wrong one.
+func checkDisk(d *drivers.Distribution) error {
+	if d == nil || d.Settings[model.InstallDisk] == nil || drivers.Text(d.Settings, model.InstallDisk) != "" {
+		return nil
+	}
+
+	return drivers.Invalid(model.InstallDisk,
+		"set it on the host or its distribution to the disk that the installer erases, like /dev/sda or /dev/nvme0n1")
 }
 
 // checkAnswerFile returns an error if the installer would not get the file that its parameters name.

@@ -212,3 +212,25 @@ func FuzzAddresses(f *testing.F) {
 		}
 	})
 }
+
+func TestFakeBMCWithIndirectResourcesBootsFromTheNetwork(t *testing.T) {
+	t.Parallel()
+	j := newJob(t)
+	j.fake.Update(func(m *bmctest.Machine) {
+		m.Indirect = true
+		m.On = true
+	})
+	j.want("boots from the network", "Pxe")
+}
+
+func TestFakeBMCIsClaimedByItsAddressAndUUID(t *testing.T) {
+	t.Parallel()
+	const uuid = "4c4c4544-0042-3510-8054-b4c04f4b4e32"
+	for reported, want := range map[string][]string{uuid: {uuid}, "03000200-0400-0500-0006-000700080009": nil} {
+		j := newJob(t)
+		j.fake.Update(func(m *bmctest.Machine) { m.UUID = reported })
+		want = append([]string{j.fake.Listener.Addr().String()}, want...)
+		j.call.ClaimController = func(_ context.Context, ids []string) error { return fmt.Errorf("%v is taken", ids) }
+		j.want(fmt.Sprint(want, " is taken"))
+	}
+}

@@ -65,6 +65,9 @@ sanboot --no-describe --drive 0x80 || exit 1
 // ScriptURL returns what iPXE has to load from a service at an address.
 func ScriptURL(address netip.AddrPort) string { return "http://" + address.String() + "/boot.ipxe" }
 
+// uefiURL returns what UEFI firmware that boots by HTTP has to load from a service at an address.
+func uefiURL(address netip.AddrPort) string { return "http://" + address.String() + "/" + UEFIFile }
+
 // ServiceConfig configures a Service.
 type ServiceConfig struct {
 	Address   netip.AddrPort // of HTTP; TFTP and DHCP use their standard ports
@@ -73,7 +76,9 @@ type ServiceConfig struct {
 	Dir       string      // has BIOSFile and UEFIFile
 	// Script returns the script that starts a machine's installer, or nil if the machine is to boot from its disk.
 	Script func(ctx context.Context, r drivers.BootRequest) ([]byte, error)
-	Log    *slog.Logger
+	// Unsupported receives the DHCP requests of firmware for which there is no boot file. It may be nil.
+	Unsupported func(ctx context.Context, mac, firmware string) error
+	Log         *slog.Logger
 }
 
 // Service answers machines that boot from the network. It keeps nothing about them, so any number of nodes may serve
@@ -84,6 +89,7 @@ type Service struct {
 	tftp               net.PacketConn
 	dhcp               []net.PacketConn
 	transfers, scripts chan struct{}
+	reporting          sync.Mutex // held while ServiceConfig.Unsupported runs
 }
 
 func newService(cfg ServiceConfig) *Service {
@@ -138,11 +144,8 @@ func (s *Service) Serve(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /boot.ipxe", s.serveFirstScript)
-	mux.HandleFunc("GET /machine.ipxe", s.serveScript)
 	httpServer := &http.Server{
-		Handler:        mux,
+		Handler:        s.handler(),
 		ReadTimeout:    requestTimeout,
 		WriteTimeout:   2 * requestTimeout,
 		MaxHeaderBytes: 8 << 10,
@@ -155,7 +158,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	wg.Go(func() { stop(httpServer.Serve(s.http)) })
 	wg.Go(func() { stop(tftpServer.Serve(s.tftp)) })
 	for _, conn := range s.dhcp {
-		wg.Go(func() { stop(s.serveDHCP(conn)) })
+		wg.Go(func() { stop(s.serveDHCP(ctx, conn)) })
 	}
 
 	<-ctx.Done()
@@ -168,6 +171,18 @@ func (s *Service) Serve(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+func (s *Service) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /boot.ipxe", s.serveFirstScript)
+	mux.HandleFunc("GET /machine.ipxe", s.serveScript)
+	mux.HandleFunc("GET /"+UEFIFile, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/efi")
+		http.ServeFile(w, r, filepath.Join(s.cfg.Dir, UEFIFile))
+	})
+
+	return mux
 }
 
 // sendFile sends a build of iPXE by TFTP.

@@ -51,6 +51,11 @@ func TestProxyNamesAFileOnlyToFirmware(t *testing.T) {
 			false,
 			"OFFER undionly.kpxe",
 		},
+		"UEFI HTTP boot": {
+			dhcpRequest(discover, "HTTPClient:Arch:00016", iana.EFI_X86_64_HTTP),
+			false,
+			"OFFER http://10.0.0.5:8069/snponly.efi",
+		},
 		"ARM":                    {dhcpRequest(discover, firmware, iana.EFI_ARM64), false, ""},
 		"an installer":           {dhcpRequest(discover, "d-i", iana.INTEL_X86PC), false, ""},
 		"a request for a lease":  {dhcpRequest(request, firmware, iana.INTEL_X86PC), false, ""},
@@ -150,5 +155,38 @@ func TestTFTPSendsOnlyIPXE(t *testing.T) {
 
 	if _, err := Listen(s.cfg); err == nil || !strings.Contains(err.Error(), "--ipxe-dir") {
 		t.Errorf("a service without %s: %v", UEFIFile, err)
+	}
+}
+
+func TestUEFIFirmwareDownloadsIPXEByHTTP(t *testing.T) {
+	t.Parallel()
+	cfg := ServiceConfig{Address: netip.MustParseAddrPort(serviceAddress), Dir: t.TempDir()}
+	if err := os.WriteFile(filepath.Join(cfg.Dir, UEFIFile), []byte("iPXE"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	offer := proxyReply(dhcpRequest(dhcpv4.MessageTypeDiscover, "HTTPClient:Arch:00016", iana.EFI_X86_64_HTTP), cfg.Address, false)
+	w := httptest.NewRecorder()
+	newService(cfg).handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, offer.BootFileName, nil))
+	if offer.ClassIdentifier() != "HTTPClient" || w.Body.String() != "iPXE" {
+		t.Errorf("the offer has the class %q, and its file is %q", offer.ClassIdentifier(), w.Body)
+	}
+}
+
+func TestUnsupportedFirmwareIsReported(t *testing.T) {
+	t.Parallel()
+	reports := make(chan string, 2)
+	s := newService(ServiceConfig{
+		Log: slog.New(slog.DiscardHandler),
+		Unsupported: func(_ context.Context, mac, firmware string) error {
+			reports <- mac + " " + firmware
+			return nil
+		},
+	})
+
+	s.reportUnsupported(t.Context(), dhcpRequest(dhcpv4.MessageTypeRequest, vendorClass, iana.EFI_X86_64))
+	s.reportUnsupported(t.Context(), dhcpRequest(dhcpv4.MessageTypeDiscover, vendorClass, iana.EFI_ARM64))
+	if got := <-reports; got != "02:00:00:00:00:01 EFI ARM64 (DHCP architecture 11)" {
+		t.Errorf("the report is %q", got)
 	}
 }

@@ -245,7 +245,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 }
 
 func TestFlavors(t *testing.T) {
-	if got := model.FlavorNames(); got != "centos, cloud-init, debian, fedora, opensuse, ubuntu, windows" {
+	if got := model.FlavorNames(); got != "almalinux, centos, cloud-init, debian, fedora, opensuse, rocky, ubuntu, windows" {
 		t.Errorf("flavors %s", got)
 	}
 

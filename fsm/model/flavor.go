@@ -35,6 +35,12 @@ const (
 	AgentNone      = "none"
 )
 
+// ProvisionTimeout is the setting for how many minutes a machine may take from its start until its agent enrolls.
+const ProvisionTimeout = "provision.timeout"
+
+// InstallDisk is the parameter of the built-in answer files that names the disk to erase.
+const InstallDisk = "install_disk"
+
 // PathKeys returns the settings of a distribution that may name a file on a platform.
 func PathKeys() []string { return []string{FlavorImage, FlavorKernel, FlavorInitrd} }
 
@@ -71,29 +77,39 @@ func Flavors() []Flavor {
 		console  = " console=tty0 console=ttyS0,115200n8"
 		anaconda = "inst.text inst.repo=${mirror} inst.ks=" + answers + console
 	)
+	kickstart := func(name, system, mirror string) Flavor {
+		return flavor(name, system+", installed by Anaconda with a kickstart file", "kickstart",
+			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", mirror, anaconda)
+	}
+
 	return []Flavor{
-		flavor("centos", "CentOS Stream, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img",
-			"http://mirror.stream.centos.org/9-stream/BaseOS/x86_64/os", anaconda),
+		kickstart("almalinux", "AlmaLinux 10", "http://repo.almalinux.org/almalinux/10/BaseOS/x86_64/os"),
+		kickstart("centos", "CentOS Stream 10", "http://mirror.stream.centos.org/10-stream/BaseOS/x86_64/os"),
 		flavor("cloud-init", "Any cloud image, set up by cloud-init; needs the setting image", "user-data", "", "", "", ""),
-		flavor("debian", "Debian, installed by its installer with a preseed file", "preseed.cfg",
+		flavor("debian", "Debian 13, installed by its installer with a preseed file", "preseed.cfg",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/linux",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz",
-			"http://deb.debian.org/debian/dists/stable",
-			"auto=true priority=critical DEBIAN_FRONTEND=text TERM=dumb DEBCONF_DEBUG=5 url="+answers+" ---"+console),
-		flavor("fedora", "Fedora, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img",
-			"http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", anaconda),
-		flavor("opensuse", "openSUSE, installed by AutoYaST", "autoinst.xml",
-			"/boot/x86_64/loader/linux", "/boot/x86_64/loader/initrd",
-			"http://download.opensuse.org/distribution/leap/15.6/repo/oss",
-			"textmode=1 netsetup=dhcp install=${mirror} autoyast="+answers+console),
-		flavor("ubuntu", "Ubuntu, installed by its server installer with autoinstall", "user-data",
-			"/netboot/amd64/linux", "/netboot/amd64/initrd", "http://releases.ubuntu.com/24.04",
-			"autoinstall ip=dhcp url=${mirror}/ubuntu-24.04.3-live-server-amd64.iso cloud-config-url="+answers+" ---"+console),
+			"http://deb.debian.org/debian/dists/trixie",
+			// The installer needs a network to download its answer file, so the choice of a card can't wait for that file.
+			"auto=true priority=critical interface=auto DEBIAN_FRONTEND=text TERM=dumb DEBCONF_DEBUG=5 url="+answers+
+				" ---"+console),
+		kickstart("fedora", "Fedora 44",
+			"http://download.fedoraproject.org/pub/fedora/linux/releases/44/Server/x86_64/os"),
+		flavor("opensuse", "openSUSE Leap 16.0, installed by Agama with an AutoYaST profile", "autoinst.xml",
+			"/repo/oss/boot/x86_64/loader/linux", "/repo/oss/boot/x86_64/loader/initrd",
+			"http://download.opensuse.org/distribution/leap/16.0",
+			"rd.neednet=1 ip=dhcp root=live:${mirror}/offline/Leap-16.0-online-installer-x86_64.install.iso "+
+				"inst.auto="+answers+console),
+		kickstart("rocky", "Rocky Linux 10", "http://dl.rockylinux.org/pub/rocky/10/BaseOS/x86_64/os"),
+
+		// The kernel on the mirror is from the newest point release, and only starts the ISO file of that release.
+		flavor("ubuntu", "Ubuntu 26.04, installed by its server installer with autoinstall", "user-data",
+			"/netboot/amd64/linux", "/netboot/amd64/initrd", "http://releases.ubuntu.com/resolute",
+			"autoinstall ip=dhcp url=${mirror}/ubuntu-26.04-latest-live-server-amd64.iso cloud-config-url="+answers+
+				" ---"+console),
 		flavor("windows", "An image of Windows with cloudbase-init, which gets no agent; needs the setting image",
 			"user-data", "", "", "", "").
-			with(ProvisionAgent, "Agent", AgentNone).with("provision.timeout", "Minutes for the first boot", "60"),
+			with(ProvisionAgent, "Agent", AgentNone).with(ProvisionTimeout, "Minutes for the first boot", "60"),
 	}
 }
 
@@ -140,7 +156,7 @@ func FlavorNamed(name string) (Flavor, bool) {
 	return Flavor{}, false
 }
 
-// FlavorNames lists the names for messages: "centos, debian, ...".
+// FlavorNames lists the names for messages: "almalinux, centos, ...".
 func FlavorNames() string {
 	var names []string
 	for _, f := range Flavors() {

@@ -49,6 +49,8 @@ type Instance struct {
 	Step    string `json:"step,omitempty"`   // current step of any work on the machine
 	Reason  string `json:"reason,omitempty"` // why the platform has paused or stopped the machine
 	Error   string `json:"error,omitempty"`  // last error of the machine, if any
+	// CanProvision is true if provisioning has failed or the machine is gone, so that the host can be provisioned again.
+	CanProvision bool `json:"canProvision,omitempty"`
 }
 
 // InstanceRow is the row of a host's machine. Its key is the host's id.
@@ -78,7 +80,19 @@ type InstanceRow struct {
 	// Addresses are the MAC addresses with which the machine boots from the network. No other machine of the organization
 	// has one of them.
 	Addresses []string `json:"addresses,omitempty"`
+	// Controller identifies the BMC through which Muster has controlled the machine. No other machine of the
+	// organization may use that BMC.
+	Controller Controller `json:"controller,omitzero"`
 }
+
+// Controller identifies the management controller (BMC) of a physical machine.
+type Controller struct {
+	Address string   `json:"address"` // value of the setting PowerAddress
+	IDs     []string `json:"ids"`     // what was found at that address, regardless of how it is spelled
+}
+
+// WithController returns the range of an organization's instances whose Controller has an ID.
+func WithController(orgID, id string) string { return "bmc/" + orgID + "/" + id }
 
 // Table names the table of instances.
 func (*InstanceRow) Table() string { return "machine" }
@@ -102,10 +116,14 @@ func (i *InstanceRow) Ranges() []string {
 		ranges = append(ranges, WithAddress(i.OrgID, address))
 	}
 
+	for _, id := range i.Controller.IDs {
+		ranges = append(ranges, WithController(i.OrgID, id))
+	}
+
 	return ranges
 }
 
-// WithAddress returns the range of an organization's instance, or destruction, that holds a MAC address in lower case
+// WithAddress returns the range of an organization's instance that holds a MAC address in lower case
 // with colons.
 func WithAddress(orgID, mac string) string { return "mac/" + orgID + "/" + mac }
 

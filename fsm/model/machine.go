@@ -2,7 +2,6 @@ package model
 
 import (
 	"cmp"
-	"encoding/json"
 	"strings"
 	"time"
 )
@@ -36,8 +35,7 @@ const (
 	StepEnroll MachineStep = "enroll" // wait until the machine's agent enrolls
 )
 
-// MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one. The destruction
-// of a machine continues after its host was deleted.
+// MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one.
 type MachineWork struct {
 	InstanceID string        `json:"instanceId"`
 	OrgID      string        `json:"orgId"`
@@ -67,18 +65,26 @@ type MachineWork struct {
 	Console string `json:"console,omitempty"`
 	// Boots lists the IDs of the network boots that were served the installer since a user last requested it.
 	Boots []string `json:"boots,omitempty"`
+	// Firmware describes the firmware with which the machine has tried to boot, if Muster cannot serve it.
+	Firmware string `json:"firmware,omitempty"`
 	InstallerState
 
-	Remains
+	// AwaitsRollout is the ID of a rollout whose revisions must be released before the machine is created.
+	AwaitsRollout string `json:"awaitsRollout,omitempty"`
+	// DeletesHost means that the host is deleted once its machine is destroyed.
+	DeletesHost bool `json:"deletesHost,omitempty"`
+	// Properties are the instance's properties, for a destruction that outlives the instance.
+	Properties []Property `json:"properties,omitempty"`
+
 	Image *Image `json:"image,omitempty"` // the image to create
 }
 
-// Remains holds what is needed to destroy a machine after its instance or host has been deleted.
-type Remains struct {
-	Handle     string                     `json:"handle,omitempty"` // the driver's id of the machine
-	Properties []Property                 `json:"properties,omitempty"`
-	Addresses  []string                   `json:"addresses,omitempty"` // see InstanceRow
-	Power      map[string]json.RawMessage `json:"power,omitempty"`     // the settings that begin with PowerPrefix
+// MACAddressKey is the setting with the addresses by which a machine is recognized when it boots from the network.
+const MACAddressKey = "mac_address"
+
+// IsHardwareKey reports whether a setting identifies one physical machine, and so must not be copied to another host.
+func IsHardwareKey(key string) bool {
+	return key == MACAddressKey || strings.HasPrefix(key, PowerPrefix)
 }
 
 // Settings of the power control of a machine that boots from the network.
@@ -92,6 +98,7 @@ const (
 // InstallerState is what is known of the installer on a machine.
 type InstallerState struct {
 	Installer string    `json:"installer,omitempty"` // last status that it reported: started, done or failed
+	Fetched   bool      `json:"fetched,omitempty"`   // it has downloaded a file of its distribution
 	Question  string    `json:"question,omitempty"`  // question that it is waiting at
 	Asked     time.Time `json:"asked,omitzero"`      // when it reported that
 }
@@ -105,14 +112,9 @@ func (*MachineWork) Table() string { return "machinework" }
 // Key returns the id of the instance.
 func (w *MachineWork) Key() string { return w.InstanceID }
 
-// Ranges returns the work of the organization, of the platform and of the host, that which holds an address, and all
-// open or all failed work.
+// Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work.
 func (w *MachineWork) Ranges() []string {
 	rs := []string{MachineWorkOf(w.OrgID), MachineWorkOfPlatform(w.PlatformID), MachineWorkOfHost(w.HostID)}
-	for _, address := range w.Addresses {
-		rs = append(rs, WithAddress(w.OrgID, address))
-	}
-
 	if w.Failed {
 		return append(rs, FailedMachineWork)
 	}
@@ -144,6 +146,18 @@ func MachineWorkOfPlatform(platformID string) string { return "platform/" + plat
 
 // MachineWorkOfHost returns the range of the work on machines that a host has or had.
 func MachineWorkOfHost(hostID string) string { return "host/" + hostID }
+
+// PlanMachine describes what a request would do to a host's machine on its platform.
+type PlanMachine struct {
+	Host   string        `json:"host"` // ENVIRONMENT/HOST
+	Action MachineAction `json:"action"`
+	Effect string        `json:"effect"` // what would happen, including any power action
+
+	// HostID is the ID of the host.
+	HostID string `json:"-"`
+	// UsesBMC is true if the action resets or turns off a physical server.
+	UsesBMC bool `json:"-"`
+}
 
 // Machine describes a driver's ongoing or failed work on a machine. It is not part of the ComodIT API.
 type Machine struct {

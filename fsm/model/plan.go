@@ -27,6 +27,8 @@ type Plan struct {
 	Waves  Waves       `json:"waves,omitzero"`
 	// ByEnvironment is whether environments that have waves of their own use those instead.
 	ByEnvironment bool `json:"byEnvironment,omitempty"`
+	// Machines lists the machines that would be created, destroyed, started or stopped.
+	Machines []PlanMachine `json:"machines,omitempty"`
 	// Gates says why the write, or its hosts, would have to wait.
 	Gates []string `json:"gates,omitempty"`
 	// NewSecrets lists the secrets that the hosts in Hosts would receive and don't have today, apart from their own.

@@ -1,5 +1,7 @@
 package model
 
+import "strings"
+
 // Driver names the driver of a platform. Any class name is accepted; provisioning fails if the server does not have it.
 type Driver struct {
 	ClassName   string `json:"className"`   // selects the driver
@@ -9,6 +11,27 @@ type Driver struct {
 
 // FreeDriver is the class for existing machines.
 const FreeDriver = "com.guardis.cortex.server.driver.FreeDriver"
+
+// DriverClass returns the class for a driver's short name, such as "ec2". A name with a dot is a class already. It
+// returns an Invalid error for any other name.
+func DriverClass(name string) (string, error) {
+	class, isShort := map[string]string{
+		"libvirt": "LibvirtDriver",
+		"agent":   "SynapseAgentDriver",
+		"ec2":     "AmazonEc2Driver",
+		"pxe":     "PxeDriver",
+		"free":    "FreeDriver",
+	}[strings.TrimSuffix(strings.ToLower(name), "driver")]
+
+	switch {
+	case isShort:
+		return "com.guardis.cortex.server.driver." + class, nil
+	case strings.Contains(name, "."):
+		return name, nil
+	}
+
+	return "", Errorf(Invalid, "specify libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class")
+}
 
 // Platform is a place where machines can be created, such as a hypervisor or EC2 (contract section 3.4).
 type Platform struct {
@@ -51,7 +74,9 @@ func (p *Platform) ClearServerFields() {
 func (p *Platform) Validate() error {
 	var c checker
 	c.check(CheckName("platform", p.Name))
-	switch {
+	switch class, err := DriverClass(p.Driver.ClassName); {
+	case err == nil && class != p.Driver.ClassName:
+		c.fail("driver: className %q is a short name: specify the class %s", p.Driver.ClassName, class)
 	case p.Driver.ClassName == "":
 		c.fail("driver: className is missing: specify the class of the driver, such as %s", FreeDriver)
 	case CheckName("driver class", p.Driver.ClassName) != nil:

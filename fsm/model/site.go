@@ -43,6 +43,10 @@ type SiteSource struct {
 	Message string `json:"message,omitempty"` // reason for the change
 }
 
+// MachineClaim is the SiteClaim.Type for a host's machine. The claim has the ID of the host, and the site then owns the
+// ID of the instance.
+const MachineClaim = "instance"
+
 // SiteClaim names an existing object or setting that a site declares, and therefore owns.
 type SiteClaim struct {
 	Type    string `json:"type"`              // type of the object, such as "role"
@@ -71,11 +75,11 @@ type SiteMarked interface{ SetSite(name string) }
 func (m *SiteMark) SetSite(name string) { m.Site = name }
 
 // SiteWrite is a request that creates, updates or deletes an object of the organization, a setting, a parameter or a
-// file.
+// file. It can also provision a host, or destroy a machine that the site owns.
 type SiteWrite struct {
 	Title  string `json:"title,omitempty"` // begins its errors
 	Method string `json:"method"`          // POST, PUT or DELETE
-	// Path is the percent-encoded path relative to the API root. Its query may contain parts and no_delete.
+	// Path is the percent-encoded path relative to the API root. Its query may contain parts, no_delete and default.
 	Path    string          `json:"path"`
 	IfMatch string          `json:"ifMatch,omitempty"` // ETag that the path must have before the first write
 	Body    json.RawMessage `json:"body,omitempty"`    // the document

@@ -23,7 +23,7 @@ func answerFiles() []answerFile {
 	}
 	return []answerFile{
 		{"debian", "preseed.cfg",
-			`[ -z "$(debconf-set-selections -c /answers 2>&1)" ]; grep -x 'd-i mirror/suite string stable' /answers`,
+			`[ -z "$(debconf-set-selections -c /answers 2>&1)" ]; grep -x 'd-i mirror/suite string trixie' /answers`,
 			`sed -z 's/\\\n//g' /answers | sed -n 's/^d-i preseed.[a-z]*_command string//p'`},
 		{"centos", "kickstart", `[ $(grep -c '^%' /answers) = $((2 * $(grep -c '^%end' /answers))) ]`,
 			`section() { sed -n "/^%$1/,/^%end/{/^%/!p}" /answers; }; section post >/post; section onerror >/onerror

@@ -135,7 +135,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.run("machine provision web1 --detach")
 	old := r.waitInstance("web1", "copying image os.img").UUID
 	r.refused("machine provision web1 --detach", "in progress since", "at step image")
-	r.run("machine destroy web1 --yes --detach")
+	r.run("machine destroy web1 --yes")
 	r.run("machine provision web1 --detach")
 	r.waitInstance("web1", "copying image os.img")
 	close(release)

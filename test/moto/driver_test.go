@@ -47,6 +47,7 @@ func TestEC2Driver(t *testing.T) {
 		{"WrongSettingsAreNamedAndNothingIsCreated", rig.wrongSettings},
 		{"PassesTheSuiteWithCuts", rig.suite},
 		{"SettingsShapeTheInstance", rig.settingsShapeTheInstance},
+		{"InstanceHasEncryptedVolumesTagsAndAProfile", rig.accountPolicies},
 		{"InstanceThatIsListedLateIsNeitherDoubledNorLost", rig.listedLate},
 		{"OtherOrganizationsAndAccountsTouchNothing", rig.otherOwners},
 		{"ImageIsDeletedWithItsSnapshotOnceUnused", rig.imageLife},
@@ -145,6 +146,8 @@ func (r rig) wrongSettings() {
 			"ami-00000000", strings.Repeat("x", 17000),
 			"ec2.instanceType ec2.keyPair ec2.securityGroups ec2.spot ec2.zone image user-data"},
 		{values{"ec2.subnet": "subnet-00000000", "vm_capacity": 1024}, moto.Image, "", "ec2.subnet vm_capacity"},
+		{values{"ec2.encrypted": "yes", "ec2.volumeType": "fast", "ec2.tags": "a=b,muster:organization=other"},
+			moto.Image, "", "ec2.encrypted ec2.tags ec2.volumeType"},
 		{values{"ec2.instanceType": "t4g.micro"}, moto.Image, "", "ec2.instanceType"},
 		{values{"ec2.securityGroups": "*"}, "debian.qcow2", "", "ec2.securityGroups image"},
 		{values{"ec2.secretKey": "wrong"}, moto.Image, "", "ec2.accessKey"},
@@ -207,6 +210,30 @@ func (r rig) settingsShapeTheInstance() {
 	if slices.Contains(r.Instances("running"), id) || strings.Contains(r.Call("DescribeVolumes"), volume) {
 		r.t.Error("the instance or its volume is left")
 	}
+}
+
+func (r rig) accountPolicies() {
+	r.AddInstanceProfile("reader")
+	c, id := r.launch(moto.Image, values{
+		"ec2.encrypted":       true,
+		"ec2.volumeType":      "gp3",
+		"ec2.tags":            "team=shop, stage=prod",
+		"ec2.instanceProfile": "reader",
+	})
+
+	instance := r.Call("DescribeInstances", "InstanceId.1", id)
+	if !strings.Contains(instance, "instance-profile/reader<") || !strings.Contains(instance, ">shop<") {
+		r.t.Errorf("the instance is:\n%s", instance)
+	}
+
+	volume := r.Call("DescribeVolumes", "VolumeId.1", moto.Texts(instance, "volumeId")[0])
+	for _, want := range []string{"<encrypted>true<", ">gp3<", ">prod<"} {
+		if !strings.Contains(volume, want) {
+			r.t.Errorf("the volume lacks %s:\n%s", want, volume)
+		}
+	}
+
+	r.must(r.Destroy(r.t.Context(), c))
 }
 
 func (r rig) listedLate() {

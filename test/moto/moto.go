@@ -155,6 +155,12 @@ func (c *Cloud) addUser(name, policy string) aws.Credentials {
 	return aws.Credentials{AccessKeyID: Texts(key, "AccessKeyId")[0], SecretAccessKey: Texts(key, "SecretAccessKey")[0]}
 }
 
+// AddInstanceProfile creates an instance profile without a role.
+func (c *Cloud) AddInstanceProfile(name string) {
+	_, err := c.send("iam", "CreateInstanceProfile", "InstanceProfileName", name)
+	c.must(err)
+}
+
 // KeysWith returns the keys of a new user who may only do these actions.
 func (c *Cloud) KeysWith(actions string) aws.Credentials {
 	return c.addUser(fmt.Sprintf("%.8x", sha256.Sum256([]byte(actions))),
@@ -196,6 +202,7 @@ func (c *Cloud) send(service, action string, pairs ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	defer resp.Body.Close()
 
 	out, err := io.ReadAll(resp.Body)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -47,6 +48,10 @@ type applier struct {
 }
 
 func (a *applier) apply(ctx context.Context) error {
+	if machine := a.d.machine(); machine != nil {
+		return a.applyMachine(ctx, machine)
+	}
+
 	if err := a.checkUnchanged(ctx); err != nil {
 		return err
 	}
@@ -167,7 +172,12 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 		verb = ".set"
 	}
 
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil {
+	op := o.op(o.Type.Route+verb, a.org)
+	if o.usesDefaults {
+		op.Query = url.Values{"default": {"true"}}
+	}
+
+	if err := a.call(ctx, op, o.withInlineContents(o.newDoc(a.org))); err != nil {
 		return err
 	}
 

@@ -50,6 +50,10 @@ func (h Hotfix) changedUnits() map[unit]bool {
 				other = o.withoutContent()
 			}
 
+			if o.wantsMachine != other.wantsMachine {
+				changed[unit{path: machineOf(o).home}] = true
+			}
+
 			for _, f := range diffObject(o, other) {
 				changed[unitOf(o.home, f)] = true
 			}

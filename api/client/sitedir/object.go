@@ -19,7 +19,7 @@ type Object struct {
 	Type     model.Type
 	Doc      *ordered.Object
 	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
-	Instance *ordered.Object   // a host's machine, if it has one; only used for export
+	Instance *ordered.Object   // a host's machine, if it has one; never applied
 
 	trees      map[string]*filetree.Tree // of an application, by name
 	name       string
@@ -33,6 +33,10 @@ type Object struct {
 	whole bool
 	// onlyNamed means that a site declares none of the object's own fields, although it may declare settings and children.
 	onlyNamed bool
+	// wantsMachine means that a site declares a machine for the host.
+	wantsMachine bool
+	// usesDefaults means that the server adds its driver's parameters and templates to the platform.
+	usesDefaults bool
 
 	// ownerProblem says why a job, webhook or channel on the server has stopped acting, or is "".
 	ownerProblem string

@@ -107,6 +107,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 		allowShortSteps(s)
 	}
 
+	allowMachineKeys(t, s)
 	if isRenamable(t) {
 		s.Set(keyRenamedFrom, &yamldoc.Shape{
 			Kind: "string",

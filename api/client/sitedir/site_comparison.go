@@ -28,7 +28,12 @@ type SiteComparison struct {
 	Claims []model.SiteClaim
 	// Refusal is the reason why the site must not be applied, or nil.
 	Refusal error
+	// HasPostponed is true if some deletions are missing from Differences, because they must wait for the destruction
+	// of a machine.
+	HasPostponed bool
 
+	// unfinished holds the site's machines that are still being created.
+	unfinished []MachineWait
 	// forget holds the IDs of things that the site owns and that no longer exist.
 	forget []string
 	// released holds the IDs of the hosts with machines that the site no longer declares. Pruning only gives them up.
@@ -49,12 +54,14 @@ type Owners struct {
 }
 
 // CompareSite is like Compare for a site, a directory of YAML files that may describe only part of an organization. It
-// only deletes what the site owns. Even among those objects, it spares hosts with machines and objects that contain
-// something that must stay. server is nil if the organization does not exist, and should come from WithRenames.
+// only deletes what the site owns. Even among those objects, it spares hosts with machines that it does not own, and
+// objects that contain something that must stay. server is nil if the organization does not exist, and should come from
+// WithRenames.
 func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 	c := SiteComparison{site: local.Site, generated: local.all().generatedSettings()}
 	if server == nil {
 		c.Differences = Compare(local, nil)
+		c.addMachines(local, nil, nil, nil)
 		return c
 	}
 
@@ -82,7 +89,8 @@ func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 	}
 
 	// Compare deletes every object that desired lacks, so add a placeholder for each one that must stay.
-	protected := owned.protectedObjects(current.Objects, foreign)
+	unwanted := unwantedMachines(&current, inSite, owned)
+	protected := owned.protectedObjects(current.Objects, unwanted, foreign)
 	for _, o := range current.Objects {
 		if inSite[o.home] != nil || protected[o] == nil {
 			continue
@@ -103,6 +111,7 @@ func CompareSite(local, server *Tree, owners Owners) SiteComparison {
 		}
 	}
 
+	c.addMachines(local, onServer, unwanted, recorded)
 	c.refuseStaleName(local.all(), server.all(), owned, foreign)
 	return c
 }
@@ -226,7 +235,7 @@ func (c *SiteComparison) spare(o *Object, protected map[*Object]*Object) {
 		return
 	}
 
-	if o.Instance != nil {
+	if o.Instance != nil || (o.Type.Single && cause == o.owner) {
 		c.released = append(c.released, idIn(o.Doc))
 	}
 
@@ -245,6 +254,10 @@ func (c *SiteComparison) spareForeignItems(d *Difference, own, foreign ownership
 		// Ownership is tracked for each setting. Files and parameters belong to the owner of their object.
 		item := items(d.server.Doc, f.list)[f.item]
 		isSetting := f.list == "settings"
+		if !isSetting && d.local.usesDefaults {
+			return true // the driver has added it
+		}
+
 		if (isSetting && own[idIn(item)]) || (!isSetting && own.has(d.server)) {
 			return false
 		}
@@ -308,6 +321,10 @@ func (own ownership) missingIn(t *Tree) []string {
 	left := maps.Clone(own)
 	for _, o := range t.Objects {
 		delete(left, idIn(o.Doc))
+		if o.Instance != nil {
+			delete(left, idIn(o.Instance))
+		}
+
 		for _, s := range items(o.Doc, "settings") {
 			delete(left, idIn(s))
 		}
@@ -319,14 +336,27 @@ func (own ownership) missingIn(t *Tree) []string {
 // protectedObjects returns the objects that must not be deleted: hosts with machines, objects that the site does not
 // own or in which another site has settings, and the ancestors of these. Each maps to the object that is the reason,
 // which for an environment is one of its hosts if possible. foreign is what other sites own.
-func (own ownership) protectedObjects(objects []*Object, foreign ownership) map[*Object]*Object {
+//
+// A host in unwanted, whose machine the site destroys, only protects its ancestors.
+func (own ownership) protectedObjects(objects, unwanted []*Object, foreign ownership) map[*Object]*Object {
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
-		if o.Instance == nil && own.has(o) && !foreign.hasSettingOf(o) {
+		// A machine keeps its platform and distribution.
+		if o.Type.Single && o.owner.Instance != nil && !slices.Contains(unwanted, o.owner) {
+			kept[o] = o.owner
+		}
+
+		isOwn := own.has(o) && !foreign.hasSettingOf(o)
+		if o.Instance == nil && isOwn {
 			continue
 		}
 
-		for at := o; at != nil; at = at.owner {
+		first := o
+		if isOwn && slices.Contains(unwanted, o) {
+			first = o.owner
+		}
+
+		for at := first; at != nil; at = at.owner {
 			if kept[at] == nil || (kept[at] == at && at.Type.Name == "environment") {
 				kept[at] = o
 			}
@@ -459,6 +489,10 @@ func (l Leftover) Includes(object model.RevisionObject) bool {
 // description names an object of the server with its owners, such as "host web1 of environment Prod". It is empty for
 // the organization.
 func (o *Object) description() string {
+	if o.Type.Name == model.MachineClaim {
+		return "the machine of " + o.owner.description()
+	}
+
 	var parts []string
 	for at := cmp.Or(o.beforeRename, o); at.owner != nil; at = at.owner {
 		parts = append(parts, strings.TrimSuffix(at.Type.Path, "s")+" "+at.name)

@@ -113,6 +113,7 @@ func (r *siteReader) addTranslated(top *yamldoc.Node, owner *Object, t model.Typ
 		return err
 	}
 
+	r.translateMachineKeys(o, n)
 	r.validate(top, o, n)
 	r.declare(o, n, r.Count() > before)
 	r.tree.Objects = append(r.tree.Objects, o)
@@ -150,6 +151,7 @@ func (r *siteReader) ownFields(t model.Type, name string, n *yamldoc.Node) *orde
 		switch {
 		case value == nil, isChild, key == keyRenamedFrom, key == "settings" && t.Settings, t.Single && key == "name":
 			continue
+		case isSiteKey(t, key):
 		case key == t.NameField && value.Text() != name:
 			r.Add(value, "%s is %.80q, but its key or file says %q: remove it, or make them agree", key, value.Text(), name)
 		case key == "hosts" && t.Name == "role": // the API calls a role's selector "q"

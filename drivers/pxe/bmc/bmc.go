@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
@@ -36,6 +38,8 @@ const (
 
 // session is a connection to a BMC.
 type session interface {
+	// identify returns IDs of the machine that do not depend on how the BMC's address is spelled.
+	identify(ctx context.Context) ([]string, error)
 	isOn(ctx context.Context) (bool, error)
 	// power sends Start, Stop, Off or Reboot.
 	power(ctx context.Context, a drivers.Action) error
@@ -49,7 +53,10 @@ type protocol interface {
 
 // BMC is the controller of one machine. Each method opens its own connection, and returns within 30 seconds. Errors
 // name the setting to change. They are final if the BMC refuses the credentials or the request.
-type BMC struct{ protocol protocol }
+type BMC struct {
+	protocol protocol
+	claim    func(ctx context.Context, ids []string) error // see drivers.Call.ClaimController
+}
 
 // New returns the BMC that the call's power.* settings describe, without contacting it. It returns nil and no error if
 // the machine has no BMC. Invalid settings are final errors that name the setting.
@@ -92,7 +99,7 @@ func New(c drivers.Call) (*BMC, error) {
 		return nil, err
 	}
 
-	return &BMC{p}, nil
+	return &BMC{protocol: p, claim: c.ClaimController}, nil
 }
 
 type credentials struct{ user, password string }
@@ -134,6 +141,43 @@ func (b *BMC) IsOn(ctx context.Context) (on bool, err error) {
 	return on, err
 }
 
+// Check tests that the BMC responds and does not belong to another machine. It changes nothing on the BMC.
+func (b *BMC) Check(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return b.withClaim(ctx, func(s session) error {
+		_, err := s.isOn(ctx)
+		return err
+	})
+}
+
+// withClaim opens a session, and calls do if the BMC that has answered belongs to the call's machine. Every change goes
+// through here.
+func (b *BMC) withClaim(ctx context.Context, do func(session) error) error {
+	return b.protocol.with(ctx, func(s session) error {
+		if b.claim == nil {
+			return do(s)
+		}
+
+		ids, err := s.identify(ctx)
+		if err != nil {
+			return err
+		}
+
+		if err := b.claim(ctx, ids); err != nil {
+			return err
+		}
+
+		return do(s)
+	})
+}
+
+// endpointID identifies the BMC at the other end of a connection. It omits the protocol's standard port, so that a BMC
+// has the same ID with IPMI and with Redfish.
+func endpointID(peer net.Addr, standardPort string) string {
+	return strings.TrimSuffix(peer.String(), ":"+standardPort)
+}
+
 // Power starts a power action, unless the machine is already in the resulting state. Stop asks the operating system to
 // shut down. Reboot resets the machine without a shutdown, or starts it if it is off.
 func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
@@ -143,7 +187,7 @@ func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return b.protocol.with(ctx, func(s session) error {
+	return b.withClaim(ctx, func(s session) error {
 		on, err := s.isOn(ctx)
 		switch {
 		case err != nil:
@@ -163,7 +207,7 @@ func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 func (b *BMC) SetBoot(ctx context.Context, d Device, firmware string) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return b.protocol.with(ctx, func(s session) error { return s.setBoot(ctx, d, firmware) })
+	return b.withClaim(ctx, func(s session) error { return s.setBoot(ctx, d, firmware) })
 }
 
 // unreachable converts a connection error to a driver error about the BMC's address. It is final only if the address is

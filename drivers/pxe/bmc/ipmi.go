@@ -70,6 +70,7 @@ func (p *ipmi) with(ctx context.Context, do func(session) error) error {
 	if err != nil {
 		return unreachable(err)
 	}
+
 	defer conn.Close()
 
 	s, err := newIPMISession(conn, p.credentials)
@@ -265,4 +266,8 @@ func ipmiError(err error) error {
 	}
 
 	return unreachable(err)
+}
+
+func (s *ipmiSession) identify(context.Context) ([]string, error) {
+	return []string{endpointID(s.RemoteAddr(), ipmiPort)}, nil
 }

@@ -13,7 +13,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"strings"
@@ -160,14 +162,18 @@ type link struct {
 // system has the properties of a ComputerSystem that are used here.
 type system struct {
 	ETag       string `json:"@odata.etag"`
+	UUID       string
 	PowerState string
 	Boot       struct {
-		Mode string `json:"BootSourceOverrideMode"`
+		Mode   string `json:"BootSourceOverrideMode"`
+		Target string `json:"BootSourceOverrideTarget"`
 	}
-	Actions struct {
+	Settings struct{ SettingsObject link } `json:"@Redfish.Settings"`
+	Actions  struct {
 		Reset struct {
 			Target  string   `json:"target"`
 			Allowed []string `json:"ResetType@Redfish.AllowableValues"`
+			Info    string   `json:"@Redfish.ActionInfo"` // path of a resource that lists the allowed values instead
 		} `json:"#ComputerSystem.Reset"`
 	}
 }
@@ -178,7 +184,10 @@ type redfishSession struct {
 	redfish
 	http   http.RoundTripper // follows no redirect and uses no proxy
 	system system
-	status int // of the last response
+	status int      // of the last response
+	peer   net.Addr // of the last connection
+	etag   string   // for the next PATCH
+	alone  bool     // the BMC is known to have only this system
 }
 
 func (p *redfish) with(ctx context.Context, do func(session) error) error {
@@ -215,6 +224,7 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 		}
 
 		s.path = systems.Members[0].Path
+		s.alone = true
 	}
 
 	header, err := s.send(ctx, http.MethodGet, s.path, nil, &s.system)
@@ -237,6 +247,10 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	}
 
 	target := url.URL{Scheme: "https", Host: s.host, Path: ref.Path} // the credentials go to no other host
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(info httptrace.GotConnInfo) { s.peer = info.Conn.RemoteAddr() },
+	})
+
 	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(content))
 	if err != nil {
 		return nil, drivers.Invalid(KeyAddress, "%.300s", err.Error())
@@ -248,9 +262,9 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 		req.Header.Set("Content-Type", "application/json")
 	}
 
-	// Strict controllers require the ETag that was read with the system.
-	if method == http.MethodPatch && s.system.ETag != "" {
-		req.Header.Set("If-Match", s.system.ETag)
+	// Strict controllers require the ETag that was read with the resource.
+	if method == http.MethodPatch && s.etag != "" {
+		req.Header.Set("If-Match", s.etag)
 	}
 
 	s.status = 0
@@ -315,6 +329,31 @@ func (s *redfishSession) refusal(request string, status int, data []byte) error 
 	return drivers.Invalid(KeyAddress, "%s", text)
 }
 
+// identify returns the BMC's IP address, followed by the system's path if the BMC has several, and the system's UUID.
+// The UUID recognizes a BMC that has several addresses.
+func (s *redfishSession) identify(ctx context.Context) ([]string, error) {
+	endpoint := endpointID(s.peer, "443")
+	if !s.alone {
+		var systems struct{ Members []link }
+		if _, err := s.send(ctx, http.MethodGet, systemsPath, nil, &systems); err != nil {
+			return nil, err
+		}
+
+		if len(systems.Members) > 1 {
+			endpoint += fmt.Sprintf("%.200s", s.path)
+		}
+	}
+
+	// Many boards leave the factory with the same placeholder instead of a UUID.
+	uuid := strings.ToLower(s.system.UUID)
+	isPlaceholder := strings.Trim(uuid, "0f-") == "" || strings.HasSuffix(uuid, "-0006-000700080009")
+	if isPlaceholder || len(uuid) != len("00000000-0000-0000-0000-000000000000") {
+		return []string{endpoint}, nil
+	}
+
+	return []string{endpoint, uuid}, nil
+}
+
 func (s *redfishSession) isOn(context.Context) (bool, error) {
 	switch s.system.PowerState {
 	case "On", "PoweringOn", "PoweringOff", "Paused":
@@ -335,15 +374,70 @@ func (s *redfishSession) power(ctx context.Context, a drivers.Action) error {
 		drivers.Reboot: {"ForceRestart", "PowerCycle"},
 	}[a]
 
-	i := slices.IndexFunc(kinds, func(kind string) bool {
-		return len(reset.Allowed) == 0 || slices.Contains(reset.Allowed, kind)
-	})
+	allowed, err := s.resetTypes(ctx)
+	if err != nil {
+		return err
+	}
+
+	i := slices.IndexFunc(kinds, func(kind string) bool { return len(allowed) == 0 || slices.Contains(allowed, kind) })
 	if i < 0 || reset.Target == "" {
 		return drivers.Invalid(KeyType, "the BMC does not offer the reset %s", strings.Join(kinds, " or "))
 	}
 
-	_, err := s.send(ctx, http.MethodPost, reset.Target, map[string]string{"ResetType": kinds[i]}, nil)
+	_, err = s.send(ctx, http.MethodPost, reset.Target, map[string]string{"ResetType": kinds[i]}, nil)
 	return err
+}
+
+// resetTypes returns the types of reset that the BMC advertises, or nil if it doesn't say.
+func (s *redfishSession) resetTypes(ctx context.Context) ([]string, error) {
+	reset := s.system.Actions.Reset
+	if len(reset.Allowed) > 0 || reset.Info == "" {
+		return reset.Allowed, nil
+	}
+
+	var info struct {
+		Parameters []struct {
+			Name            string
+			AllowableValues []string
+		}
+	}
+
+	if _, err := s.send(ctx, http.MethodGet, reset.Info, nil, &info); err != nil && s.status != http.StatusNotFound {
+		return nil, err
+	}
+
+	for _, parameter := range info.Parameters {
+		if parameter.Name == "ResetType" {
+			return parameter.AllowableValues, nil
+		}
+	}
+
+	return nil, nil
+}
+
+// resource is a resource that can be patched.
+type resource struct{ path, etag string }
+
+// bootResources returns the resources that may accept a boot override, the most likely one first. Some BMCs accept it
+// only at the system's settings resource, and others have such a resource only for other properties.
+func (s *redfishSession) bootResources(ctx context.Context) ([]resource, error) {
+	own := resource{s.path, s.system.ETag}
+	path := s.system.Settings.SettingsObject.Path
+	if path == "" {
+		return []resource{own}, nil
+	}
+
+	var pending system
+	header, err := s.send(ctx, http.MethodGet, path, nil, &pending)
+	settings := resource{path, cmp.Or(header.Get("ETag"), pending.ETag)}
+	switch {
+	case s.status == http.StatusNotFound:
+		return []resource{own}, nil
+	case pending.Boot.Target == "":
+		return []resource{own, settings}, err
+	}
+
+	return []resource{settings, own}, err
 }
 
 func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string) error {
@@ -357,22 +451,43 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 		boot["BootSourceOverrideMode"] = mode // many controllers have it read-only
 	}
 
-	err := s.patchBoot(ctx, boot)
+	resources, err := s.bootResources(ctx)
+	if err != nil {
+		return err
+	}
+
+	err = s.patchAny(ctx, resources, boot)
 	if d == Disk && drivers.IsFinal(err) { // some controllers have no lasting override
 		boot["BootSourceOverrideEnabled"] = "Once"
-		err = s.patchBoot(ctx, boot)
+		err = s.patchAny(ctx, resources, boot)
 	}
 
 	return err
 }
 
+// patchAny writes the boot override to the first resource that accepts it. If all refuse, it returns the first refusal.
+func (s *redfishSession) patchAny(ctx context.Context, resources []resource, boot map[string]string) (refusal error) {
+	for _, target := range resources {
+		err := s.patchBoot(ctx, target, boot)
+		if !drivers.IsFinal(err) {
+			return err
+		}
+
+		if refusal == nil {
+			refusal = err
+		}
+	}
+
+	return refusal
+}
+
 // patchBoot writes the boot override. Some controllers reject their own ETag in the form in which they sent it, so
 // after status 412 it tries other forms, and finally "*". That is safe because the new values do not depend on the old
 // ones.
-func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) (err error) {
-	strong := strings.TrimPrefix(s.system.ETag, "W/")
-	for _, s.system.ETag = range slices.Compact([]string{s.system.ETag, strong, strings.Trim(strong, `"`), "*"}) {
-		_, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+func (s *redfishSession) patchBoot(ctx context.Context, target resource, boot map[string]string) (err error) {
+	strong := strings.TrimPrefix(target.etag, "W/")
+	for _, s.etag = range slices.Compact([]string{target.etag, strong, strings.Trim(strong, `"`), "*"}) {
+		_, err = s.send(ctx, http.MethodPatch, target.path, map[string]any{"Boot": boot}, nil)
 		if s.status != http.StatusPreconditionFailed {
 			break
 		}

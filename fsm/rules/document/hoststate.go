@@ -178,6 +178,10 @@ func setIdleState(
 
 	roleProblems := roleReasons(r, hostID)
 	reasons = append(reasons, roleProblems...)
+	if work, ok := state.Get[model.MachineWork](r, instance.ID); ok && work.Do == model.ActionDestroy && work.Error != "" {
+		reasons = append(reasons, "its machine could not be destroyed: "+work.Error)
+	}
+
 	reasons = appendPauseReasons(reasons, r, hostID)
 	waitReason := agents.HostWaitReason(r, hostID)
 	if waitReason != "" {

@@ -197,9 +197,12 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	}
 
 	// MachineWork is an operation that a driver is performing at the provider, such as creating the machine.
-	if w, ok := state.Get[model.MachineWork](r, instance.ID); ok && w.Blocks() {
-		doc.Step = w.Stage
+	work, hasWork := state.Get[model.MachineWork](r, instance.ID)
+	if hasWork && work.Blocks() {
+		doc.Step = work.Stage
 	}
+
+	doc.CanProvision = instance.Gone || (hasWork && work.Provisions() && work.Failed)
 
 	// Encode an empty list as [], not null.
 	if doc.Properties == nil {
@@ -225,6 +228,8 @@ func machineWaitReason(r state.Reader, i *model.InstanceRow) string {
 		return ""
 	case w.Question != "" && w.Error == "":
 		return model.WaitsAtQuestion + w.Question
+	case w.Do == model.ActionDestroy && w.Error == "":
+		return "the machine is being destroyed"
 	case w.Progress != "" && w.Error == "":
 		return w.Progress
 	case w.Step == model.StepEnroll && i.Agentless:

@@ -113,6 +113,7 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 	}
 
 	e.addMachines(tx, orgID)
+	e.addDestructions(tx)
 	e.addSessionRequests(tx)
 	e.findWeakened(tx, orgID)
 	for _, other := range state.Notes[effects](tx) {

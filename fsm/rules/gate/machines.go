@@ -132,6 +132,16 @@ func (e effects) addMachines(tx *state.Tx, orgID string) {
 	}
 }
 
+// addDestructions counts the hosts that read a machine which the transaction starts to destroy. They change only after
+// the platform has confirmed the destruction, in a transaction that passes no gate.
+func (e effects) addDestructions(tx *state.Tx) {
+	for _, work := range startedWork(tx) {
+		if host, ok := state.Get[model.HostRow](tx.Before(), work.HostID); ok && work.Do == model.ActionDestroy {
+			e.addReach(tx, revision.ReachOfRemoval(tx.Before(), host))
+		}
+	}
+}
+
 // addNextMachine counts an edit of what an existing host's next machine receives, if every change in its environment
 // needs approval. Otherwise whoever provisions the host later would release an edit that nobody has reviewed.
 func (e effects) addNextMachine(tx *state.Tx, hostID string) {

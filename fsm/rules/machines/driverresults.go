@@ -134,7 +134,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, result DriverResu
 		}
 	}
 
-	// Read the instance only now, because SetProperties has modified it. It is nil while a machine is being destroyed.
+	// Read the instance only now, because SetProperties has modified it.
 	instance := instanceOfWork(tx, work)
 	if instance != nil {
 		// Handle is the driver's id for the machine. Seeded means that the driver has put an enrollment token on the
@@ -154,11 +154,11 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, result DriverResu
 }
 
 // recordSuccess moves a machine's work (its pending operation) to its next step after a successful driver call, or
-// finishes it. instance is nil if the machine was being destroyed.
+// finishes it. instance is nil if a destruction has outlived it.
 func recordSuccess(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
 	switch {
-	case instance == nil:
-		return finishWork(tx, work, nil, "it was destroyed")
+	case instance == nil, work.Do == model.ActionDestroy:
+		return finishDestruction(tx, work, instance)
 	case work.Do == model.ActionCleanUp:
 		instance.Seeded = false
 		return finishWork(tx, work, instance, "")
@@ -262,7 +262,7 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 
 // recordFailure records that a machine's work (its pending operation) had a failed driver call or exceeded a time
 // limit. The work is retried after result.RetryAfter, unless result.Final is set. In that case it is marked as failed,
-// and users are notified. instance is nil if the machine is being destroyed.
+// and users are notified. instance is nil if a destruction has outlived it.
 func recordFailure(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
 	work.Attempts++
 	work.Error = plainLines(result.Error)

@@ -61,6 +61,17 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	return state.Put(tx, work)
 }
 
+// RecordInstallerDownload records that a machine's installer has reached the node and downloaded a file.
+func RecordInstallerDownload(tx *state.Tx, instanceID string) error {
+	work, ok := state.Edit[model.MachineWork](tx, instanceID)
+	if !ok || work.Fetched {
+		return nil
+	}
+
+	work.Fetched = true
+	return state.Put(tx, work)
+}
+
 // RecordInstallerStep adds the installer's current step to the timeline. Progress means that any open question was
 // answered, so work that failed because of the question is resumed. It returns a Conflict error if the machine is not
 // being created.

@@ -27,6 +27,7 @@ type DriverInfo struct {
 	Name, Text string
 	Power      bool                  // it starts and stops machines
 	Images     bool                  // it makes images
+	Physical   bool                  // it installs existing servers over the network
 	Lacks      []model.MachineAction // power actions that it does not have
 	// PlatformOnly has the keys of the connection settings and credentials that only a platform and its organization may
 	// set.
@@ -65,6 +66,44 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 	}
 
 	return beginProvisioning(tx, host, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
+}
+
+// AwaitRelease makes a host's new machine wait until the revisions of a rollout are released. Until then, the machine
+// would be created without the settings in those revisions, and some of them can't be changed afterward.
+func AwaitRelease(tx *state.Tx, hostID string, ro *model.RolloutRow) error {
+	instance, err := instances.Edit(tx, ro.OrgID, hostID)
+	if err != nil {
+		return err
+	}
+
+	work, err := machineWork(tx, ro.OrgID, instance.ID)
+	if err != nil {
+		return err
+	}
+
+	work.AwaitsRollout = ro.ID
+	work.Progress = "waiting until rollout " + ro.ID + " is released"
+	return state.Put(tx, work)
+}
+
+// AwaitsRelease reports whether work is still held back by AwaitRelease.
+func AwaitsRelease(r state.Reader, work *model.MachineWork) bool {
+	for id := work.AwaitsRollout; id != ""; {
+		key := model.RolloutKey(work.OrgID, id)
+		if unreleased, ok := state.Get[model.UnreleasedRow](r, key); ok && unreleased.Open {
+			return true
+		}
+
+		// A rollout that takes the place of another one also delivers its revisions.
+		ro, ok := state.Get[model.RolloutRow](r, key)
+		if !ok {
+			return false
+		}
+
+		id = ro.ReplacedBy
+	}
+
+	return false
 }
 
 // checkNotMigrated returns Conflict if a machine is gone from its platform while its agent is still connected, which
@@ -232,6 +271,11 @@ func errHasInstance(h *model.HostRow) error {
 // succeeded.
 func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
+	if ok && w.Do == model.ActionDestroy {
+		return model.Errorf(model.Conflict, "the machine of host %q is not destroyed yet: %s",
+			h.Name, cmp.Or(w.Error, "wait until its platform has confirmed that"))
+	}
+
 	if !ok || !w.Provisions() {
 		return errHasInstance(h)
 	}
@@ -254,8 +298,10 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 		w.Begun = tx.Now()
 		w.Actor = tx.Actor()
 		w.Boots = nil
+		w.Firmware = ""
 		if w.Installer != "done" {
 			w.Installer = ""
+			w.Fetched = false
 		}
 	}
 
@@ -396,7 +442,7 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	instance, ok := state.Edit[model.InstanceRow](tx, token.HostID)
 	host, hostExists := state.Get[model.HostRow](tx, token.HostID)
-	if !ok || !hostExists || instance.ID != token.InstanceID {
+	if !ok || !hostExists || instance.ID != token.InstanceID || IsBeingDestroyed(tx, instance.ID) {
 		return nil, model.Errorf(model.Forbidden,
 			"the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
@@ -469,51 +515,6 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	return nil
 }
 
-// Destroy deletes a host's instance (the record of its machine), which makes the host DEFINED immediately, and asks the
-// driver to destroy the machine in the background. A machine that no driver created is only forgotten. It can fail with
-// a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
-func Destroy(tx *state.Tx, orgID, hostID string) error {
-	instance, err := instances.Edit(tx, orgID, hostID)
-	if err != nil {
-		return err
-	}
-
-	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
-	if err != nil {
-		return err
-	}
-
-	// If the platform no longer has the machine but its agent is connected, it probably runs elsewhere on the same disk,
-	// which must not be deleted.
-	if err := checkNotMigrated(tx, host, instance); err != nil {
-		return err
-	}
-
-	if err := orchestrate.DeleteInstance(tx, orgID, hostID); err != nil {
-		return err
-	}
-
-	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
-	if !ok {
-		return nil
-	}
-
-	// The instance is gone and the host may be deleted next, so the work carries everything that the driver needs.
-	remains := model.Remains{Handle: instance.Handle, Properties: instance.Properties, Addresses: instance.Addresses}
-
-	// A machine with MAC addresses boots from the network, and is turned off through its BMC. If those settings are
-	// invalid, the machine just stays on.
-	if len(instance.Addresses) > 0 {
-		remains.Power, _ = PowerSettings(tx, orgID, hostID)
-	}
-
-	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, model.MachineWork{
-		Do:      model.ActionDestroy,
-		Step:    model.StepCall,
-		Remains: remains,
-	})
-}
-
 // Machines lists the pending and failed work on an organization's machines, oldest first.
 func Machines(r state.Reader, orgID string) []model.Machine {
 	rows := slices.Clone(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)))
@@ -569,20 +570,4 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	}
 
 	return w, retryWork(tx, w)
-}
-
-// AbandonMachine gives up destroying a machine, and leaves it on its platform. It can fail with a NotFound error, or a
-// Conflict error if the machine still belongs to a host.
-func AbandonMachine(tx *state.Tx, orgID, id string) error {
-	w, err := machineWork(tx, orgID, id)
-	if err != nil {
-		return err
-	}
-
-	if w.Do != model.ActionDestroy {
-		return model.Errorf(model.Conflict, "the machine belongs to host %s: delete or forget that host's instance", w.Name)
-	}
-
-	state.Delete[model.MachineWork](tx, id)
-	return endStage(tx, w, model.StepCanceled, "the machine was left on its platform"+orchestrate.AskedBy(tx))
 }

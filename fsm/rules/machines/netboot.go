@@ -21,18 +21,13 @@ const maxInstallations = 2
 
 // CheckAddresses returns an error if another machine of the organization was provisioned with one of an instance's MAC
 // addresses. The error does not name that machine, because the user may not have permission to see it. It can fail with
-// a Conflict error, or an Unavailable error if the other machine is being destroyed.
+// a Conflict error.
 //
 // Other organizations don't matter, because each network boot service installs for one organization only.
 func CheckAddresses(r state.Reader, orgID, instanceID string, addresses []string) error {
 	for _, mac := range addresses {
 		if other, ok := state.Find[model.InstanceRow](r, model.WithAddress(orgID, mac)); ok && other.ID != instanceID {
 			return errAddressTaken(mac)
-		}
-
-		if state.Any[model.MachineWork](r, model.WithAddress(orgID, mac)) {
-			return model.Errorf(model.Unavailable,
-				"mac_address: the previous machine with %s is still being destroyed: see muster machine list --operations", mac)
 		}
 	}
 
@@ -140,6 +135,39 @@ func RecordNetworkBoot(tx *state.Tx, orgID, instanceID string, boot NetworkBoot)
 	text := fmt.Sprintf("%s (%s) boots the installer: installation %d of at most %d",
 		boot.MAC, boot.From, len(work.Boots), maxInstallations)
 	return true, errors.Join(notify.MachineNote(tx, instance, stageInstall, text), state.Put(tx, work))
+}
+
+// AwaitsFirmware returns the work that is waiting for the machine with a MAC address to boot its installer, unless an
+// unsupported firmware has been recorded for that work already.
+func AwaitsFirmware(r state.Reader, orgID, mac string) (*model.MachineWork, bool) {
+	instance, ok := state.Find[model.InstanceRow](r, model.WithAddress(orgID, mac))
+	if !ok {
+		return nil, false
+	}
+
+	work, isAwaited := AwaitedBoot(r, instance)
+	return work, isAwaited && work.Firmware == ""
+}
+
+// RecordUnsupportedFirmware warns in a machine's timeline that it has tried to boot with a firmware that Muster cannot
+// serve. Anyone on the network can cause this, so it warns only once for each request to provision the host.
+func RecordUnsupportedFirmware(tx *state.Tx, orgID, mac, firmware string) error {
+	stored, ok := AwaitsFirmware(tx, orgID, mac)
+	if !ok {
+		return nil
+	}
+
+	work := *stored
+	work.Firmware = firmware
+	warning := model.MachineEntry{
+		Instance: work.InstanceID,
+		Step:     stageInstall,
+		Result:   model.StepWarning,
+		Text: mac + " tried to boot with unsupported firmware, " + firmware +
+			": boot an x86-64 server with PXE or UEFI HTTP boot",
+	}
+
+	return errors.Join(notify.MachineEntry(tx, work.HostID, warning), state.Put(tx, &work))
 }
 
 // PowerSettings returns the effective settings for the power control (BMC) of a host's machine. It returns Conflict if

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -137,7 +139,7 @@ func detach(tx *state.Tx, hostID, what string, c state.Row) error {
 // copyAttachments copies the platform and distribution of a host, with the settings of their contexts.
 func copyAttachments(tx *state.Tx, from, to *model.HostRow) error {
 	if c, p, err := lookup.PlatformOf(tx, from.OrgID, from.ID); err == nil {
-		doc := model.PlatformContext{Platform: p.Name, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(c))}
+		doc := model.PlatformContext{Platform: p.Name, Settings: withoutHardware(lookup.OwnSettings(tx, lookup.OwnerOf(c)))}
 		if _, err := SetPlatform(tx, to.OrgID, to.ID, doc); err != nil {
 			return err
 		}
@@ -151,4 +153,9 @@ func copyAttachments(tx *state.Tx, from, to *model.HostRow) error {
 	}
 
 	return nil
+}
+
+// withoutHardware removes the settings that identify one physical machine.
+func withoutHardware(settings []model.Setting) []model.Setting {
+	return slices.DeleteFunc(settings, func(s model.Setting) bool { return model.IsHardwareKey(s.Key) })
 }

@@ -176,8 +176,14 @@ func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
 func removalsAndMachineWork(tx *state.Tx) map[string]string {
 	out := map[string]string{}
 	for _, w := range state.Changed[model.MachineWork](tx) {
-		if w.New != nil {
-			out[w.New.HostID] += string(w.New.Do) + " "
+		if w.New == nil {
+			continue
+		}
+
+		// A plan to destroy one machine must not apply to its successor.
+		out[w.New.HostID] += string(w.New.Do) + " "
+		if w.New.Do == model.ActionDestroy {
+			out[w.New.HostID] += w.New.InstanceID + " "
 		}
 	}
 

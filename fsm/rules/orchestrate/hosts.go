@@ -193,7 +193,8 @@ func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
 	return moveLinks(tx, h.OrgID, lookup.Path(tx, old), lookup.Path(tx, h))
 }
 
-// DeleteHost deletes a host with its dependents. It can fail with a NotFound error, or a Conflict error if it has an
+// DeleteHost deletes a host with its dependents. If the host's machine is being destroyed, the host is only deleted
+// once the platform has confirmed that. It can fail with a NotFound error, or a Conflict error if it has an
 // instance.
 func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
@@ -201,7 +202,13 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
+	if instance, ok := state.Get[model.InstanceRow](tx, hostID); ok {
+		if work, ok := state.Edit[model.MachineWork](tx, instance.ID); ok && work.Do == model.ActionDestroy && !work.Failed {
+			revision.NoteDeletion(tx, h)
+			work.DeletesHost = true
+			return state.Put(tx, work)
+		}
+
 		return model.Errorf(model.Conflict, "host %q still has a machine. To uninstall its applications and then "+
 			"delete it, run muster host retire %s. Add --skip-cleanup if the machine is gone",
 			h.Name, lookup.HostPath(tx, h))
@@ -238,7 +245,8 @@ func freeHostName(r state.Reader, envID, base string) string {
 }
 
 // copyHost copies a host into an environment under the given name, with its settings, platform, distribution and
-// applications. The copy has no instance, changes, drift or generated secrets (contract section 4.1).
+// applications. The copy has no instance, changes, drift or generated secrets (contract section 4.1), and no settings
+// that identify the original's hardware.
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	if err := revision.CheckCurrent(tx, from); err != nil {
 		return nil, err
@@ -253,7 +261,7 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 		Description: from.Description,
 		Labels:      from.Labels,
 		DriftRule:   from.DriftRule,
-		Settings:    copiedSettings(tx, from),
+		Settings:    withoutHardware(copiedSettings(tx, from)),
 	})
 	if err != nil {
 		return nil, err

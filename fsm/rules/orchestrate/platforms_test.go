@@ -48,7 +48,7 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 		return err
 	})
 
-	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu, windows",
+	w.Refused(model.Invalid, "choose one of almalinux, centos, cloud-init, debian, fedora, opensuse, rocky, ubuntu, windows",
 		func(tx *state.Tx) error {
 			_, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "x"}, "beos")
 			return err

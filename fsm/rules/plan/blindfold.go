@@ -52,6 +52,9 @@ func CheckCommittable(tx *state.Tx) error {
 	return nil
 }
 
+// IsBlindfolded reports whether r belongs to an edit in which secrets may resolve to something other than their values.
+func IsBlindfolded(r state.Reader) bool { return wornBlindfold(r) != nil }
+
 // wornBlindfold returns the blindfold that is in effect for a reader, or nil.
 func wornBlindfold(r state.Reader) *blindfold {
 	if b, ok := state.Attached(r).(*blindfold); ok && b.isWorn.Load() {

@@ -189,6 +189,7 @@ func (m *machineData) with(settings variables, token string) variables {
 
 	for name, value := range map[string]any{
 		"_urls":         urls,
+		"_retries":      m.retries(),
 		"_report_url":   m.boot.URL("report"),
 		"_applications": map[string]any{"packages": packages, "services": services},
 		"_agent": map[string]any{
@@ -221,6 +222,24 @@ func (m *machineData) with(settings variables, token string) variables {
 	}
 
 	return out
+}
+
+// retries returns how often a machine should repeat a request to the node, with five seconds between the attempts, so
+// that it keeps trying for as long as Muster waits for it by default, or for model.ProvisionTimeout.
+func (m *machineData) retries() int {
+	const perMinute, imageMinutes, installerMinutes, maxMinutes = 12, 15, 90, 24 * 60
+	for _, vars := range []variables{m.distribution.vars, m.platform.vars} {
+		text := strings.Trim(string(vars[model.ProvisionTimeout]), `"`)
+		if minutes, err := strconv.ParseFloat(text, 64); err == nil && minutes > 0 {
+			return int(min(minutes, maxMinutes)*perMinute) + 1
+		}
+	}
+
+	if textOf(m.distribution.vars[model.FlavorImage]) != "" {
+		return imageMinutes * perMinute
+	}
+
+	return installerMinutes * perMinute
 }
 
 // domainType returns the domain type that the libvirt driver will use regardless of the template, or "" if the template

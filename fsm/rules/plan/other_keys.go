@@ -25,6 +25,10 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 		return nil, false
 	}
 
+	// Muster itself reads these settings when it provisions a machine.
+	used.Names[model.ProvisionTimeout] = true
+	used.Names[model.ProvisionAgent] = true
+
 	addSettingKeys(used.Names, r, o, key, see)
 	return slices.Sorted(maps.Keys(used.Names)), !used.Any
 }

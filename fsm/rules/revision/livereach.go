@@ -34,16 +34,19 @@ func ReachesOf(tx *state.Tx, orgID string) []Reach {
 
 // NoteDeletion adds to the reach of a transaction the reach of deleting a host, for work that does so later.
 func NoteDeletion(tx *state.Tx, host *model.HostRow) {
-	NoteReach(tx, func() Reach {
-		b := newLiveReachBuilder(tx.Before(), host.OrgID)
-		b.Hosts[host.ID] = true
-		if env, ok := state.Get[model.EnvironmentRow](tx.Before(), host.EnvID()); ok {
-			b.addListReaders(env)
-			b.addLinkReaders(hostName{env, host.Name})
-		}
+	NoteReach(tx, func() Reach { return ReachOfRemoval(tx.Before(), host) })
+}
 
-		return b.Reach
-	})
+// ReachOfRemoval returns the hosts that can change if a host or its machine disappears.
+func ReachOfRemoval(r *state.View, host *model.HostRow) Reach {
+	b := newLiveReachBuilder(r, host.OrgID)
+	b.Hosts[host.ID] = true
+	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		b.addListReaders(env)
+		b.addLinkReaders(hostName{env, host.Name})
+	}
+
+	return b.Reach
 }
 
 // ReadersOfEnvironment returns the hosts that can read a new machine of an environment in their host lists.

@@ -86,7 +86,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	case row.Destroys != "":
 		// This is a retry of destroying the machine whose id is in row.Destroys. The MachineWork row, which tells the driver
 		// to do that, is deleted once the machine is gone. Without it, there is nothing to retry.
-		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
+		if work, ok := state.Get[model.MachineWork](tx, row.Destroys); ok && work.Do == model.ActionDestroy {
 			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
@@ -138,7 +138,7 @@ func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 		return err
 	}
 
-	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has {
+	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has || ro.Action.Action == string(model.ActionDestroy) {
 		row.Destroys = i.ID
 	}
 
@@ -317,7 +317,7 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 
 	if row.Destroys != "" { // the driver retries forever, so its first error ends the turn
 		work, working := state.Get[model.MachineWork](r, row.Destroys)
-		return !working || work.Error != ""
+		return !working || work.Do != model.ActionDestroy || work.Error != ""
 	}
 
 	instance, ok := state.Get[model.InstanceRow](r, row.HostID)
@@ -342,11 +342,14 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 // exists until the driver has succeeded.
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
-	switch work, destroying := state.Get[model.MachineWork](tx, row.Destroys); {
+	work, hasWork := state.Get[model.MachineWork](tx, row.Destroys)
+	switch destroying := hasWork && work.Do == model.ActionDestroy; {
 	case destroying && work.Error == "": // it was retried meanwhile
 		return nil
 	case destroying:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
+	case ok && instance.ID == row.Destroys:
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "the destruction of its machine was called off")
 	case row.Destroys != "":
 		// The driver's work is gone, so the machine was destroyed, and the host succeeds.
 	case !ok:

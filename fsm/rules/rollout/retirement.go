@@ -68,6 +68,10 @@ func (t *target) retire() error {
 		return model.Errorf(model.Conflict, "Muster didn't create the machine, so it can't destroy it. Omit --destroy")
 	}
 
+	if t.Destroy {
+		machines.NoteDestruction(t.tx, t.host.ID)
+	}
+
 	if t.SkipCleanup || instance.Agentless {
 		return nil
 	}
@@ -252,7 +256,7 @@ func queueTeardown(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 }
 
 // deleteRetired deletes a host with its agent, and ends its turn with summary as the reason. If its machine is to be
-// destroyed, the turn waits for the driver instead.
+// destroyed, the turn waits for the driver instead, and the host is only deleted once the driver has succeeded.
 func deleteRetired(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, summary string) (err error) {
 	// Deleting the machine cancels the host's open changes, which must not end this turn.
 	row.Changes = nil

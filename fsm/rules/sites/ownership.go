@@ -46,6 +46,44 @@ func ResolveClaims(tx *state.Tx, orgID string, doc model.SiteWrites, claims []mo
 	return ids, nil
 }
 
+// CheckDestructions returns a Conflict error if a site's writes destroy a machine that the site neither owns nor has
+// just claimed, or that no driver can destroy. Call it after the writes, and before Record.
+func CheckDestructions(tx *state.Tx, orgID, site string, claimed []string) error {
+	for _, instance := range destroyedMachines(tx) {
+		host, _ := state.Get[model.HostRow](tx.Before(), instance.HostID)
+		name := lookup.HostPath(tx.Before(), host)
+		switch {
+		case lookup.SiteOf(tx.Before(), orgID, instance.ID) != site && !slices.Contains(claimed, instance.ID):
+			return model.Errorf(model.Conflict, "site %s does not own the machine of %s; nothing was done: "+
+				"see muster plan, and apply again", site, name)
+		case instance.PlatformID == "":
+			return model.Errorf(model.Conflict, "Muster didn't create the machine of %s, so it can't destroy it; "+
+				"nothing was done: run muster host retire %[1]s first", name)
+		}
+	}
+
+	return nil
+}
+
+// destroyedMachines returns the earlier versions of the instances that a transaction deletes or starts to destroy.
+func destroyedMachines(tx *state.Tx) (destroyed []*model.InstanceRow) {
+	for _, change := range state.Changed[model.InstanceRow](tx) {
+		if change.New == nil && change.Old != nil {
+			destroyed = append(destroyed, change.Old)
+		}
+	}
+
+	for _, change := range state.Changed[model.MachineWork](tx) {
+		if work := change.New; work != nil && work.Do == model.ActionDestroy {
+			if instance, ok := state.Get[model.InstanceRow](tx.Before(), work.HostID); ok {
+				destroyed = append(destroyed, instance)
+			}
+		}
+	}
+
+	return destroyed
+}
+
 // NewClaim returns the place of what a claim names. isNew is false if that doesn't exist, or if the site owns it
 // already.
 func NewClaim(r state.Reader, orgID, site string, claim model.SiteClaim) (place lookup.Place, isNew bool) {
@@ -67,6 +105,15 @@ func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string,
 		}
 
 		return setting.ID, setting, true
+	}
+
+	if claim.Type == model.MachineClaim {
+		instance, ok := state.Get[model.InstanceRow](r, claim.ID)
+		if !ok || instance.OrgID != orgID {
+			return "", nil, false
+		}
+
+		return instance.ID, instance, true
 	}
 
 	tables := []string{claim.Type}
@@ -148,6 +195,10 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 		edited[model.DistributionRow](tx), edited[model.WebhookRow](tx),
 		edited[model.NotificationRow](tx)) {
 		warn(row.Key(), row, "changes to what the site declares")
+	}
+
+	for _, instance := range destroyedMachines(tx) {
+		warn(instance.ID, instance, "this change")
 	}
 
 	for _, change := range state.Changed[model.SettingRow](tx) {

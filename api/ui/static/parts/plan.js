@@ -164,6 +164,7 @@ export function Plan({ plan }) {
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
       ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
+      ${plan.machines?.map(({ host, effect }) => html`<p class="differs">${host}: ${effect}.</p>`)}
       ${plan.newSecrets?.map(({ name, hosts }) => html`<p class="differs">New secrets: ${hostNames(hosts)} ${hosts.length === 1 ? "receives" : "receive"} ${name}</p>`)}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.offboarding?.map((report) => html`<${Offboarding} report=${report} />`)}

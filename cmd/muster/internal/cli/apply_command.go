@@ -37,8 +37,12 @@ To review now and apply later, run muster plan, and pass the ID that it prints t
 plan has changed in the meantime, nothing is applied and the exit status is 6.
 
 A site owns the objects and settings that it declares. When you remove one from the site, it stays
-on the server until you pass --prune. Pruning never deletes a host that has a machine, and asks
-before it deletes a secret. If another site owns an object, pass --take-over.
+on the server until you pass --prune. Pruning asks before it deletes a secret. If another site owns
+an object, pass --take-over.
+
+For a host with "machine: true", the command creates the machine and waits until it is ready. If you
+remove that key or the host, --prune destroys the machine, after a question that names it. Pruning
+never deletes a host with any other machine.
 
 The server records the Git commit with its author and subject. It refuses a checkout that doesn't
 contain the site's last applied commit, because applying it would undo that commit. Outside Git, the
@@ -79,6 +83,10 @@ func applyDirectory(s *session) error {
 
 	s.review.isManual = true // checkPlan shows the differences along with the plan
 	all, err := s.applyDifferences(dir)
+	if err == nil && s.expected != nil && s.expected.hasPostponed {
+		err = s.prunePostponed(dir)
+	}
+
 	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
 		return errDifferences
 	}
@@ -261,6 +269,8 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	// Select drops the deletions unless --prune is set, and returns the secrets that would be deleted.
 	prunedSecrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
+	s.expected.machines = c.site.Machines()
+	s.expected.hasPostponed = c.site.HasPostponed
 	if s.on("dry-run") || s.whole() {
 		if err := s.printDifferences(all); err != nil {
 			return nil, err
@@ -438,9 +448,15 @@ func (s *session) confirmSite(c comparison, plan *model.Plan, prunedSecrets []st
 		question += " " + secretDeletionText(prunedSecrets)
 	}
 
+	destruction := destructionText(c.site.Machines())
+	question = strings.TrimSpace(question + " " + destruction)
+	if destruction != "" && s.on("yes") {
+		s.note("%s", oneLine(destruction))
+	}
+
 	switch {
-	// A deleted secret cannot be restored, so even a reviewed plan is not enough.
-	case len(prunedSecrets) > 0 && s.peek("plan") != "":
+	// A deleted secret or machine cannot be restored, so even a reviewed plan is not enough.
+	case (len(prunedSecrets) > 0 || destruction != "") && s.peek("plan") != "":
 		return "", s.confirm("yes", oneLine(question))
 	case len(c.site.Differences) == 0:
 		return "", nil
@@ -461,7 +477,18 @@ func differencesText(all []sitedir.Difference) string {
 
 // firstFailure describes the first step of a plan that is known to fail, or returns "".
 func firstFailure(p *model.Plan) string {
+	// A machine that doesn't exist yet has no facts, so a step that fails without them may still work.
+	isExisting := func(host string) bool {
+		return !slices.ContainsFunc(p.Machines, func(m model.PlanMachine) bool {
+			return m.Host == host && m.Action == model.ActionCreate
+		})
+	}
+
 	for _, g := range p.Groups {
+		if !slices.ContainsFunc(g.Hosts, isExisting) {
+			continue
+		}
+
 		for _, ch := range g.Changes {
 			for _, t := range ch.Tasks {
 				if t.Error != "" {

@@ -211,7 +211,12 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 		}
 
 		if s.tabular() {
-			text = d.Title() + " " + map[string]string{
+			separator := " "
+			if d.AwaitsPlatform() {
+				separator = " is being "
+			}
+
+			text = d.Title() + separator + map[string]string{
 				sitedir.Create: "created",
 				sitedir.Update: "updated",
 				sitedir.Delete: "deleted",

@@ -11,7 +11,7 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	sh := newShell(t).seed()
 	ks := sh.file("ks", "lang ${lang!} zone ${zone!}\n")
 	for _, c := range []struct{ line, want string }{
-		{"distribution flavors -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\nwindows\n"},
+		{"distribution flavors -o name", "almalinux\ncentos\ncloud-init\ndebian\nfedora\nopensuse\nrocky\nubuntu\nwindows\n"},
 		{"distribution flavors debian -o json", `"key": "kickstartName"`},
 		{"platform create -f " + sh.file("cloud.yaml",
 			"name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n") +
@@ -64,7 +64,7 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"platform delete cloud", "Dev/web1", exitConflict},
 		{"env delete Dev", "Dev/web1", exitConflict},
 		{"setting list --platform cloud --distribution os", "specify one of", exitUsage},
-		{"distribution create x --flavor beos", "choose one of centos", exitFailed},
+		{"distribution create x --flavor beos", "choose one of almalinux", exitFailed},
 	} {
 		if _, errs, code := sh.run(c.line); code != c.code || !strings.Contains(errs, c.want) {
 			t.Errorf("muster %s: exit %d, %s; want %d with %s", c.line, code, errs, c.code, c.want)

@@ -33,6 +33,9 @@ type expectation struct {
 	mayBeHidden bool
 	owners      []string
 
+	machines     []sitedir.MachineWait // the site's machines that are being created or destroyed
+	hasPostponed bool                  // see sitedir.SiteComparison.HasPostponed
+
 	hostIDs map[string]bool // the hosts that the last survey has selected
 }
 

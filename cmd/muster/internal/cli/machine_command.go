@@ -42,7 +42,7 @@ func machineCommand() command {
 				short:   "Create a host's machine on its platform",
 				route:   "host.instance.set",
 				waits:   waitsItself,
-				timeout: 2 * time.Hour,
+				timeout: provisionTimeout,
 				send:    provisionAndFollow,
 				long: `Create a host's machine on its platform. The host is ready when the machine is running, its agent
 has enrolled and its applications are installed. To add a server that already exists, use
@@ -64,12 +64,14 @@ gets no agent, and the host is ready when its first boot reports that it is done
 				request: provision,
 			},
 			{
-				use:     "destroy HOST...",
-				short:   "Destroy a host's machine, but keep the host",
-				route:   "host.instance.delete",
-				waits:   waitsItself,
-				asks:    true,
-				send:    destroyMachine,
+				use:   "destroy HOST...",
+				short: "Destroy a host's machine, but keep the host",
+				route: "host.instance.delete",
+				waits: waitsItself,
+				asks:  true,
+				send:  destroyMachine,
+				long: `Destroy a host's machine, but keep the host. The host keeps its machine and its agent until the
+platform has confirmed the destruction. If the platform refuses, nothing changes.`,
 				example: "  muster machine destroy web1\n  muster machine list --operations",
 			},
 			adoptMachineCommand(),
@@ -357,26 +359,47 @@ func destroyMachine(s *session, op client.Op) error {
 		return err
 	}
 
-	// The host has no machine from now on, so only the list of operations shows the progress.
-	isOwn := func(work model.Machine) bool { return work.Host == op.Params["env"]+"/"+op.Params["host"] }
 	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
-		var watch blockedWatch
-		return pollUntil(ctx, func() (bool, error) {
-			all, err := s.cl.ListMachineWork(ctx, op.Params["org"])
-			switch i := slices.IndexFunc(all, isOwn); {
-			case err != nil || i < 0:
-				return err == nil, err
-			case all[i].Failed:
-				return true, failedf("the machine was not destroyed: %s; to try again: muster machine retry %s",
-					all[i].Error, all[i].ID)
-			case watch.givesUp(all[i].Error != ""):
-				return true, unfinishedf("the machine is not destroyed yet: %s; Muster keeps trying: see "+
-					"muster machine list --operations", all[i].Error)
-			}
-
-			return false, nil
-		})
+		return s.waitForDestruction(ctx, op.Params)
 	})
+}
+
+// waitForDestruction waits until the platform has destroyed a host's machine. The host may be deleted with it.
+func (s *session) waitForDestruction(ctx context.Context, host map[string]string) error {
+	name := host["env"] + "/" + host["host"]
+	isOwn := func(work model.Machine) bool { return work.Host == name && work.Do == model.ActionDestroy }
+	var watch blockedWatch
+	return pollUntil(ctx, func() (bool, error) {
+		all, err := s.cl.ListMachineWork(ctx, host["org"])
+		slices.Reverse(all) // an earlier machine of the host may be listed too
+		switch i := slices.IndexFunc(all, isOwn); {
+		case err != nil:
+			return false, err
+		case i < 0:
+			return true, s.checkDestroyed(ctx, host)
+		case all[i].Failed:
+			return true, failedf("the machine of %s was not destroyed: %s; to try again: muster machine retry %s",
+				name, all[i].Error, all[i].ID)
+		case watch.givesUp(all[i].Error != ""):
+			return true, unfinishedf("the machine of %s is not destroyed yet: %s; Muster keeps trying: see "+
+				"muster machine list --operations", name, all[i].Error)
+		}
+
+		return false, nil
+	})
+}
+
+// checkDestroyed returns an error if a host still has a machine, because someone has called off its destruction.
+func (s *session) checkDestroyed(ctx context.Context, host map[string]string) error {
+	m, err := s.machine(ctx, host)
+	switch {
+	case model.CodeOf(err) == model.NotFound:
+		return nil
+	case m.exists:
+		return failedf("%s/%s still has a machine: see muster host timeline", host["env"], host["host"])
+	}
+
+	return err
 }
 
 func adoptMachineCommand() command {

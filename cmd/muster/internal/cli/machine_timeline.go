@@ -11,57 +11,88 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// machineSteps reads the timeline of a host's machines, and returns each state of an entry once.
+// machineSteps reads the timeline of a host's machines, and reports each piece of news once.
 type machineSteps struct {
 	cl   *client.Client
 	host map[string]string
 	seen map[int]model.MachineEntry
 }
 
-// next returns the entries of the machine's timeline that are new or have changed since the previous call.
-func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
+// next returns a line for each entry of the machine's timeline that has news since the previous call.
+func (t *machineSteps) next(ctx context.Context) (lines []string, err error) {
 	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.machine.timeline.show", Params: t.host})
 	if err != nil {
 		return nil, err
 	}
 
-	changed := []model.MachineEntry{}
 	seen := map[int]model.MachineEntry{}
 	for _, e := range all {
-		old := t.seen[e.Number]
-		if old.Result != e.Result || old.Attempt != e.Attempt || (e.Result == model.StepRunning && old.Text != e.Text) {
-			changed = append(changed, e)
+		if news := stepNews(t.seen[e.Number], e); news != "" {
+			lines = append(lines, stepLine(e.Step, news))
 		}
 
 		seen[e.Number] = e
 	}
 
 	t.seen = seen
-	return changed, nil
+	return lines, nil
 }
 
-// stepLine formats an entry in columns of fixed width, so that later lines fit below it.
-func stepLine(e model.MachineEntry) string {
-	duration := ""
-	if e.Result == model.StepDone || e.Millis > 0 {
-		duration = (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond).String()
+// stepNews says what has happened in a step since old, an earlier state of the same entry, or returns "".
+func stepNews(old, e model.MachineEntry) string {
+	text := e.Text
+	if text == old.Text {
+		text = ""
 	}
 
-	lines := strings.Split(e.Text, "\n")
-	if e.Attempt > 1 {
-		lines[0] += fmt.Sprintf(" (attempt %d)", e.Attempt)
+	switch {
+	case e.Result == model.StepRunning, e.Result == model.StepNote:
+		return text
+	case e.Result == old.Result:
+		return ""
+	case e.Result == model.StepDone:
+		elapsed := (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond)
+		return strings.TrimPrefix(text+": done in "+elapsed.String(), ": ")
 	}
 
-	if e.Actor != "" {
-		lines[0] += " (asked by " + e.Actor + ")"
-	}
+	return strings.TrimSuffix(string(e.Result)+": "+e.Text, ": ")
+}
 
+// stepLine formats a step's name and its news, which may have several lines, as two columns.
+func stepLine(step, text string) string {
+	lines := strings.Split(text, "\n")
 	for n, line := range lines {
 		lines[n] = strings.TrimSpace(oneLine(line))
 	}
 
-	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s",
-		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, duration, strings.Join(lines, "\n    ")))
+	return fmt.Sprintf("  %-10s  %s", oneLine(step), strings.Join(lines, "\n"+strings.Repeat(" ", 14)))
+}
+
+// follow prints the steps of a host's machine until the host is ready.
+func (t *machineSteps) follow(ctx context.Context, s *session) error {
+	isInstalling := false
+	return pollUntil(ctx, func() (bool, error) {
+		m, err := s.machine(ctx, t.host)
+		if err != nil {
+			return false, err
+		}
+
+		lines, _ := t.next(ctx) // the next call returns what this one has missed
+		for _, line := range lines {
+			s.note("%s", line)
+		}
+
+		if !m.exists && m.host.State == model.HostDefined {
+			return true, failedf("the machine was removed from its host in the meantime")
+		}
+
+		if !isInstalling && m.host.State == model.HostProvisioning && m.instance.SynapseState == model.SynapseUp {
+			isInstalling = true
+			s.note("%s", stepLine("configure", "installing the host's applications"))
+		}
+
+		return isReady(m)
+	})
 }
 
 // provisionAndFollow starts provisioning a host's machine. Unless --detach is set, it prints the steps until the host
@@ -74,15 +105,12 @@ func provisionAndFollow(s *session, op client.Op) error {
 		}
 	}
 
-	// onMachine starts the provisioning, and while waiting calls this function on every poll.
-	err := onMachine(func(m machine) (bool, error) {
-		entries, _ := steps.next(s.ctx) // the next call returns what this one has missed
-		for _, e := range entries {
-			s.note("%s", stepLine(e))
-		}
-
-		return isReady(m)
-	})(s, op)
+	err := s.cl.Call(s.ctx, op, nil)
+	if err == nil && s.isWaiting {
+		return s.waitShownBy("muster host timeline "+op.Params["host"]+" --follow", func(ctx context.Context) error {
+			return steps.follow(ctx, s)
+		})
+	}
 
 	if refusal, ok := errors.AsType[*model.Error](err); ok && len(refusal.Messages) > 1 {
 		for _, problem := range refusal.Messages {

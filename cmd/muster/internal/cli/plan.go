@@ -153,16 +153,28 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "gate: %s\n", oneLine(why))
 	}
 
+	for _, m := range p.Machines {
+		fmt.Fprintf(b, "%s: %s\n", oneLine(m.Host), oneLine(m.Effect))
+	}
+
 	writeNewSecrets(b, p.NewSecrets)
+	hasShownMachine := false
 	for _, h := range p.Hosts {
 		// h.Machine lists the files of the host's platform and distribution that would be rendered to create its machine.
 		if len(h.Machine) > 0 {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
 		}
 
+		// These files are long and nearly the same for all machines, so only the first machine's are printed.
 		for _, t := range h.Machine {
+			if hasShownMachine {
+				t.Diff = ""
+			}
+
 			b.WriteString(taskTitle(&t) + taskDetails(&t))
 		}
+
+		hasShownMachine = hasShownMachine || len(h.Machine) > 0
 	}
 
 	for _, groups := range groupsBy(p.Groups, stepsOf) {

@@ -4,11 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
@@ -23,18 +23,9 @@ func settingFlag(f *pflag.FlagSet) {
 func (s *session) addDriverAndSettings(doc map[string]any) error {
 	flags := s.cmd.Flags()
 	if flags.Changed("driver") {
-		class := s.text("driver")
-		if name, ok := map[string]string{
-			"libvirt": "LibvirtDriver",
-			"agent":   "SynapseAgentDriver",
-			"ec2":     "AmazonEc2Driver",
-			"pxe":     "PxeDriver",
-			"free":    "FreeDriver",
-		}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
-			class = "com.guardis.cortex.server.driver." + name
-		} else if !strings.Contains(class, ".") {
-			return usagef("--driver %q: specify libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class",
-				class)
+		class, err := model.DriverClass(s.text("driver"))
+		if err != nil {
+			return usagef("--driver %q: %v", s.text("driver"), err)
 		}
 
 		doc["driver"] = map[string]any{"className": class}

@@ -140,6 +140,10 @@ func (r *report) announce() {
 // continuation says how the work continues after the wait was cut short.
 func (r *report) continuation() string {
 	name := cmp.Or(rolloutName(r.progress.Rollout), r.s.rollout.Last())
+	if r.s.awaitsMachines() {
+		return "the work continues: run muster apply again to keep waiting"
+	}
+
 	if name == "" {
 		return "the work continues: see muster rollout list --state open"
 	}
@@ -260,7 +264,7 @@ func (r *report) finish(outcome error) {
 	case r.progress.ID != "":
 		r.note("%s", r.summary(outcome))
 		r.noteNextSteps()
-	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused) > 0:
+	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused) > 0, r.s.awaitsMachines():
 	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
 		r.note("No host needed a change.")
 	}

@@ -36,6 +36,10 @@ func (s *session) waitUntil(until func(ctx context.Context) error, continuation 
 		return err
 	}
 
+	if s.awaitsMachines() && !s.cmd.Flags().Changed("timeout") {
+		timeout = provisionTimeout
+	}
+
 	if s.cmd.Flags().Changed("soak") && !s.cmd.Flags().Changed("timeout") { // the default would end during the first soak
 		timeout = soakTimeout
 	}
@@ -69,6 +73,11 @@ func (s *session) waitForHosts() error {
 
 		// This comes second, because the command's own rollout may correct the earlier ones.
 		if err := s.waitForSite(ctx, r); err != nil {
+			return err
+		}
+
+		// A new machine may have been waiting for one of those rollouts.
+		if err := s.waitForMachines(ctx, r); err != nil {
 			return err
 		}
 

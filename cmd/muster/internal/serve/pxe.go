@@ -59,6 +59,9 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 		Dir:       cfg.Dir,
 		IsSilent:  c.cluster.IsCopy,
 		Log:       m.log.With("part", "pxe"),
+		Unsupported: func(ctx context.Context, mac, firmware string) error {
+			return provision.RecordUnsupportedFirmware(ctx, c.cluster, cfg.Organization, mac, firmware)
+		},
 		Script: func(ctx context.Context, r drivers.BootRequest) ([]byte, error) {
 			if c.cluster.IsCopy() {
 				return nil, nil // the machine boots from its disk

@@ -27,6 +27,10 @@ const (
 const (
 	systemPath = "/redfish/v1/Systems/1"
 	resetPath  = systemPath + "/Actions/ComputerSystem.Reset"
+
+	settingsPath   = systemPath + "/Settings"
+	actionInfoPath = systemPath + "/ResetActionInfo"
+	resetTypes     = `["On", "ForceOff", "GracefulShutdown", "PowerCycle"]`
 )
 
 // Machine is the state of a FakeRedfish.
@@ -38,6 +42,10 @@ type Machine struct {
 	Boots    []string // the target of each start
 	Resets   []string // the type of each accepted reset
 	Password string
+	UUID     string
+	// Indirect makes the BMC accept a boot override only at its settings resource, as iDRAC 10 does, and list its types
+	// of reset in a resource of their own.
+	Indirect bool
 	// Status, if not 0, is the HTTP status of every response.
 	Status int
 	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a
@@ -143,9 +151,15 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 		return http.StatusOK, `{"Members": [{"@odata.id": "` + systemPath + `"}]}`
 	case request == "GET "+systemPath:
 		return http.StatusOK, m.systemJSON()
-	case request == "PATCH "+systemPath && r.Header.Get("If-Match") != f.etag():
+	case request == "GET "+settingsPath:
+		return http.StatusOK, fmt.Sprintf(`{"Boot": {"BootSourceOverrideTarget": %q}}`, m.Target)
+	case request == "GET "+actionInfoPath:
+		return http.StatusOK, `{"Parameters": [{"Name": "ResetType", "AllowableValues": ` + resetTypes + `}]}`
+	case r.Method == http.MethodPatch && r.URL.Path != m.bootPath():
+		return http.StatusBadRequest, `{"error": {"message": "the property is read-only"}}`
+	case r.Method == http.MethodPatch && r.Header.Get("If-Match") != f.etag():
 		return http.StatusPreconditionFailed, ""
-	case request == "PATCH "+systemPath:
+	case r.Method == http.MethodPatch:
 		m.Target = doc.Boot.BootSourceOverrideTarget
 		m.Override = doc.Boot.BootSourceOverrideEnabled
 		if doc.Boot.BootSourceOverrideMode != "" {
@@ -190,8 +204,22 @@ func (m *Machine) systemJSON() string {
 		power = "On"
 	}
 
-	return fmt.Sprintf(`{"PowerState": %q, "Boot": {"BootSourceOverrideMode": %q},
-		"Actions": {"#ComputerSystem.Reset": {"target": %q,
-		"ResetType@Redfish.AllowableValues": ["On", "ForceOff", "GracefulShutdown", "PowerCycle"]}}}`,
-		power, m.Mode, resetPath)
+	settings := ""
+	resets := `"ResetType@Redfish.AllowableValues": ` + resetTypes
+	if m.Indirect {
+		settings = `"@Redfish.Settings": {"SettingsObject": {"@odata.id": "` + settingsPath + `"}},`
+		resets = `"@Redfish.ActionInfo": "` + actionInfoPath + `"`
+	}
+
+	return fmt.Sprintf(`{"PowerState": %q, "UUID": %q, "Boot": {"BootSourceOverrideMode": %q}, %s
+		"Actions": {"#ComputerSystem.Reset": {"target": %q, %s}}}`, power, m.UUID, m.Mode, settings, resetPath, resets)
+}
+
+// bootPath returns the resource that accepts a boot override.
+func (m *Machine) bootPath() string {
+	if m.Indirect {
+		return settingsPath
+	}
+
+	return systemPath
 }

@@ -1,0 +1,118 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// provisionTimeout is the default of --timeout for commands that wait for new machines.
+const provisionTimeout = 2 * time.Hour
+
+// destructionText names every machine that applying a site destroys, or returns "" if there are none.
+func destructionText(machines []sitedir.MachineWait) string {
+	var names []string
+	for _, m := range machines {
+		if m.IsDestroyed {
+			names = append(names, m.Environment+"/"+m.Host)
+		}
+	}
+
+	switch len(names) {
+	case 0:
+		return ""
+	case 1:
+		return "This destroys the machine of " + names[0] + "."
+	}
+
+	return "This destroys the machines of " + strings.Join(names, ", ") + "."
+}
+
+// awaitsMachines reports whether the command applies a site with machines that are being created or destroyed.
+func (s *session) awaitsMachines() bool { return s.expected != nil && len(s.expected.machines) > 0 }
+
+// prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
+// machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
+func (s *session) prunePostponed(dir string) error {
+	isOneRequest := s.whole() || s.peek("dry-run") == "true" || s.peek("plan") != ""
+	if !s.on("prune") || !s.isWaiting || isOneRequest {
+		return nil
+	}
+
+	// The second comparison finds the new machines again.
+	isNew := func(m sitedir.MachineWait) bool { return !m.IsDestroyed }
+	s.expected.machines = slices.DeleteFunc(s.expected.machines, isNew)
+	r := s.newReport()
+	err := s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
+		defer r.line.clear()
+		return s.waitForMachines(ctx, r)
+	})
+	if err != nil {
+		return err
+	}
+
+	s.review.isDone = false
+	_, err = s.applyDifferences(dir)
+	return err
+}
+
+// waitForMachines waits until the expected site's machines are ready or destroyed, and prints a line for each. The
+// platforms work on all of them concurrently, so following one at a time takes no longer.
+func (s *session) waitForMachines(ctx context.Context, r *report) error {
+	if !s.awaitsMachines() {
+		return nil
+	}
+
+	var first error
+	for _, m := range s.expected.machines {
+		name := m.Environment + "/" + m.Host
+		host := map[string]string{"org": s.expected.org, "env": m.Environment, "host": m.Host}
+		outcome := "machine created"
+		var err error
+		if m.IsDestroyed {
+			outcome = "machine destroyed"
+			r.showProgress(name + ": destroying its machine")
+			err = s.waitForDestruction(ctx, host)
+		} else {
+			err = s.waitForCreation(ctx, r, host)
+		}
+
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+
+		if err != nil {
+			outcome = err.Error()
+			first = cmp.Or(first, err)
+		}
+
+		r.note("  %s  %s", name, outcome)
+	}
+
+	return first
+}
+
+// waitForCreation waits until a host's new machine has enrolled and has tried to install its applications.
+func (s *session) waitForCreation(ctx context.Context, r *report, host map[string]string) error {
+	name := host["env"] + "/" + host["host"]
+	return pollUntil(ctx, func() (bool, error) {
+		m, err := s.machine(ctx, host)
+		switch {
+		case err != nil:
+			return false, err
+		case !m.exists:
+			return true, failedf("the machine of %s was removed in the meantime", name)
+		case m.failure() != nil:
+			return true, failedf("the machine of %s was not created: %s; see muster host timeline %s, and apply again",
+				name, m.failure(), model.ShellWord(name))
+		}
+
+		r.showProgress(name + ": " + cmp.Or(m.instance.Waiting, "installing its applications"))
+		return m.host.State != model.HostProvisioning && !m.isBusy(), nil
+	})
+}

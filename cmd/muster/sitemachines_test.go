@@ -1,0 +1,86 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestSiteCreatesMachinesAndDestroysThemOnlyWhenConfirmed(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	_, info := startDev(t, filepath.Join(dir, "dev"), "--http", testPorts(t, 1)[0], "--simulate")
+	site := t.TempDir()
+	try := func(succeeds bool, line string, want ...string) string {
+		t.Helper()
+		args := append(strings.Fields(strings.ReplaceAll(line, "SITE", site)), "--org", info.Organization)
+		out, errs, code := muster(t, info.at(t, 0).as(info.Admin.PasswordFile, args...)...)
+		for _, w := range append(want, "") {
+			if (code == exitDone) != succeeds || !strings.Contains(out+errs, w) {
+				t.Fatalf("muster %s: status %d, expected %q in:\n%s%s", line, code, w, errs, out)
+			}
+		}
+
+		return out
+	}
+
+	declare := func(parts ...string) {
+		text := "site: s\nenvironments: {Prod: {waves: {batch: 1}}}\n" + strings.Join(parts, "\n")
+		if err := os.WriteFile(filepath.Join(site, "muster.yaml"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	expectPages := func(want int) {
+		t.Helper()
+		if pages, _ := filepath.Glob(dir + "/dev/machines/*/root/etc/page"); len(pages) != want {
+			t.Fatalf("the machines have the pages %v, want %d", pages, want)
+		}
+	}
+
+	const shared = `platforms: {kvm: {driver: libvirt}}
+distributions: {os: {flavor: cloud-init, settings: {image: any}}}
+applications: {page: {files: [{path: /etc/page, content: "${_facts.os}"}]}}
+roles: {web: {hosts: role=web, applications: [page]}}
+hosts:`
+	host := func(name, machine string) string {
+		return "  Prod/" + name + ": {machine: " + machine + ", platform: kvm, distribution: os, labels: {role: web}}"
+	}
+
+	declare("platforms: {a: {driver: kvm}}", "distributions: {a: {flavor: debain}}", "hosts: {Prod/a: {machine: true}}")
+	try(false, "validate SITE", `no driver "kvm"`, `no flavor "debain"`, `"platform" is missing`)
+
+	declare(shared, host("web1", "true"), host("web2", "true"), host("web3", "false"))
+	plan := try(true, "plan SITE", "+ machine Prod/web1", "Prod/web2: create a machine on platform kvm", "/etc/page")
+	_, planID, _ := strings.Cut(plan, "--plan ")
+	try(true, "apply SITE --plan "+planID, "Prod/web1  machine created", "Prod/web2  machine created")
+	expectPages(2)
+	try(true, "apply SITE --prune --detailed-exitcode", "no changes to apply")
+	try(true, "plan SITE --detailed-exitcode", "no differences")
+	try(true, "platform show kvm --download libvirt.domain.fmt", "<domain")
+
+	// The site never destroys this machine, and destroys its own only with --prune and a confirmation.
+	try(true, "machine provision Prod/web3", "enroll      done in")
+	declare(shared, host("web1", "true"))
+	try(true, "apply SITE --yes", "the machine of host web2 of environment Prod is no longer in the site")
+	_, planID, _ = strings.Cut(try(true, "plan SITE", "- machine Prod/web2"), "--plan ")
+	for _, flags := range []string{"", "--plan " + planID} {
+		try(false, "apply SITE --prune "+flags, "This destroys the machine of Prod/web2.")
+	}
+
+	try(true, "machine lock Prod/web2")
+	try(false, "apply SITE --prune --yes", "locked")
+	try(true, "machine unlock Prod/web2")
+	expectPages(3)
+	try(true, "apply SITE --prune --yes --plan "+planID, "Prod/web2  machine destroyed", "host Prod/web3 has a machine")
+	try(false, "host show Prod/web2")
+	expectPages(2)
+
+	// The platform can only be deleted after its last machine.
+	try(true, "host retire Prod/web3 --destroy --yes")
+	declare()
+	try(true, "apply SITE --prune --yes", "Prod/web1  machine destroyed", "platform kvm deleted")
+	try(true, "plan SITE --detailed-exitcode")
+	expectPages(0)
+}

@@ -1,0 +1,77 @@
+//go:build lab
+
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/moto"
+)
+
+// The machine is a container, which starts in seconds. Its image has nginx, because the lab has no package mirror.
+func TestExampleSiteTakesAnEmptyHypervisorToAPage(t *testing.T) {
+	t.Parallel()
+	example, err := os.ReadFile(repository + "/examples/virtual-machine/muster.yaml")
+	if lines := strings.Count(string(example), "\n"); err != nil || lines > 25 {
+		t.Fatalf("the example has %d lines (%v)", lines, err)
+	}
+
+	r := newRig(t, 1)
+	r.must(hypervisor.Image{Repository: repository, Packages: []string{"nginx"}}.Write(t.Context(), r.Pool+"/debian.qcow2"))
+	r.must(os.Mkdir(r.dir+"/site", 0o700))
+	site := strings.Replace(string(example), "qemu:///system", "lxc:///system", 1)
+	r.write("site/muster.yaml", strings.Replace(site, "debian.qcow2", "missing.qcow2", 1))
+	r.sh("! muster apply site --yes", "machine Prod/web1", "does not exist on the hypervisor", "nothing was done")
+
+	r.write("site/muster.yaml", site)
+	t.Log(r.sh("muster apply site --yes", "Prod/web1  machine created"))
+	r.sh(`curl -fsS "http://$(virsh -c lxc:///system net-dhcp-leases default | grep -o '192[0-9.]*')/"`, "Hello from web1")
+	r.sh("muster apply site --prune --detailed-exitcode", "no changes to apply")
+
+	withoutHosts, _, _ := strings.Cut(site, "\nhosts:")
+	r.write("site/muster.yaml", withoutHosts)
+	r.sh("muster apply site --yes; ! muster apply site --prune && virsh -c lxc:///system domstate web1",
+		"This destroys the machine of Prod/web1.", "running")
+	r.sh(`muster apply site --prune --yes; [ -z "$(virsh -c lxc:///system list --all --name)$(muster host list -o name)" ]`)
+}
+
+func TestEC2MachineOfASiteSurvivesARefusedDestruction(t *testing.T) {
+	t.Parallel()
+	r := newEC2Rig(t, 1)
+	r.must(os.Mkdir(r.dir+"/site", 0o700))
+	site := `site: cloud
+environments: {Dev: {}}
+platforms:
+  aws:
+    driver: ec2
+    settings:
+      ec2.region: ` + moto.Region + `
+      ec2.endpoint: ` + r.cloud.URL + `
+      ec2.accessKey: !file ../access-key
+      ec2.secretKey: !file ../secret-key
+distributions: {cloud: {flavor: cloud-init, settings: {image: ` + moto.Image + `}}}
+`
+	r.write("site/muster.yaml", site+"hosts: {Dev/web1: {machine: true, platform: aws, distribution: cloud}}")
+	r.sh("muster apply site --yes --detach")
+	r.sh("! muster apply site --timeout 1s", "no changes to apply", "not done after 1s")
+	r.enroll()
+	r.sh("muster apply site --detailed-exitcode")
+
+	protect := func(value string) {
+		r.cloud.Call("ModifyInstanceAttribute", "InstanceId", r.only(), "DisableApiTermination.Value", value)
+	}
+
+	protect("true")
+	r.sh("! muster machine destroy web1 --yes", "was not destroyed")
+	r.sh("! muster machine provision web1", "is not destroyed yet")
+	r.write("site/muster.yaml", site)
+	r.sh("! muster apply site --prune --yes", "the machine of Dev/web1 was not destroyed")
+	r.sh("muster host show web1 -o wide; muster machine show web1", "READY", "could not be destroyed", "Up")
+
+	protect("false")
+	r.sh("muster apply site --prune --yes; ! muster host show web1", "machine destroyed")
+	r.wantNothingLeft(1)
+}
