@@ -67,8 +67,9 @@ func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal
 	start := time.Now()
 	err := ex.dispatchStep(ctx, s, begun, r)
 	if r.Status == wire.StatusError {
-		for _, denial := range sys.Denials(start) {
-			r.Error += "\nSELinux denied " + denial
+		// Summaries show the start of an error's last line, and the first denial is the most likely cause.
+		if denials := sys.Denials(start); len(denials) > 0 {
+			r.Error += "\nSELinux denied " + strings.Join(denials, "; ")
 		}
 	}
 

@@ -21,7 +21,7 @@ const (
 	auditDelay = 200 * time.Millisecond
 )
 
-// Denials returns the last few distinct accesses that SELinux has denied to any process since a time, in the words of
+// Denials returns the first few distinct accesses that SELinux has denied to any process since a time, in the words of
 // the audit log. It returns nil if SELinux is disabled or the logs cannot be read.
 //
 // It reads the logs instead of subscribing to audit messages, because policies deny that even to unconfined services.
@@ -70,8 +70,9 @@ func findDenials(log string, since time.Time) (denials []string) {
 
 		text := strings.Join(strings.Fields(details.ReplaceAllString(match[3], "")), " ")
 		text = text[:min(len(text), maxDenialLength)]
-		denials = append(slices.DeleteFunc(denials, func(old string) bool { return old == text }), text)
-		denials = denials[max(0, len(denials)-maxDenials):]
+		if len(denials) < maxDenials && !slices.Contains(denials, text) {
+			denials = append(denials, text)
+		}
 	}
 
 	return denials
