@@ -6,17 +6,23 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"regexp"
+	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 const (
 	maxVariables = 32
+	maxSignals   = 8         // that wait for the program
 	maxCommand   = 100 << 10 // bytes; the kernel takes 128 KiB in one argument
 	notStarted   = 255       // exit status
 )
@@ -38,10 +44,11 @@ type channel struct {
 	term     string
 	terminal *terminal // nil if the client asked for none
 	started  bool
+	signals  chan syscall.Signal // from the client to the program
 }
 
 // serveProgram serves an SSH channel of type "session", which runs one shell, command or SFTP server. It handles the
-// client's requests until the channel or the session ends, and then hangs up on the program and waits for it.
+// client's requests until the channel or the session ends, and then hangs up on the program.
 func (s *server) serveProgram(request ssh.NewChannel) {
 	accepted, requests, err := request.Accept()
 	if err != nil {
@@ -49,7 +56,7 @@ func (s *server) serveProgram(request ssh.NewChannel) {
 	}
 
 	// The program runs in the background, so that window changes are still handled.
-	c := &channel{Channel: accepted, s: s, locale: map[string]string{}}
+	c := &channel{Channel: accepted, s: s, locale: map[string]string{}, signals: make(chan syscall.Signal, maxSignals)}
 	ctx, hangUp := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
 	for r := next(ctx, requests); r != nil; r = next(ctx, requests) {
@@ -86,7 +93,7 @@ type job struct {
 
 // handle processes one SSH request on the channel, and returns an error to refuse it. For a shell, a command or SFTP,
 // it waits until the cluster has added the request to the session's audit recording, and returns the job to start. The
-// job is nil for other requests. Once a program has started, only changes of the window size are accepted.
+// job is nil for other requests. Once a program has started, only signals and changes of the window size are accepted.
 func (c *channel) handle(r *ssh.Request) (*job, error) {
 	var text struct{ Value string }
 	switch {
@@ -97,6 +104,8 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 		}
 
 		return nil, c.resize(size.Columns, size.Rows)
+	case r.Type == "signal" && c.started:
+		return nil, c.signal(r.Payload)
 	case c.started: // refused below
 	case r.Type == "env":
 		return nil, c.setLocale(r.Payload)
@@ -115,6 +124,22 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 	}
 
 	return nil, errRefused
+}
+
+// signal passes a signal on to the program, if it is one that sshd accepts.
+func (c *channel) signal(payload []byte) error {
+	var signal struct{ Name string }
+	accepted := []string{"HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"}
+	if ssh.Unmarshal(payload, &signal) != nil || !slices.Contains(accepted, signal.Name) {
+		return errRefused
+	}
+
+	select {
+	case c.signals <- unix.SignalNum("SIG" + signal.Name):
+		return nil
+	default:
+		return errRefused
+	}
 }
 
 func (c *channel) setLocale(payload []byte) error {
@@ -157,7 +182,7 @@ func (c *channel) resize(columns, rows uint32) error {
 		c.terminal.resize(width, height))
 }
 
-// run runs a program. The client gets all output, then EOF, then the exit status.
+// run runs a program. The client gets all output, then EOF, then the exit status or the signal that ended the program.
 func (c *channel) run(ctx context.Context, j *job) {
 	defer c.Close()
 
@@ -166,43 +191,54 @@ func (c *channel) run(ctx context.Context, j *job) {
 		run = c.runInTerminal
 	}
 
-	status, err := run(ctx, j)
+	result, err := run(ctx, j)
+	if ctx.Err() != nil {
+		return
+	}
+
 	if err != nil {
-		status = notStarted
-		_, _ = fmt.Fprintf(c.Stderr(), "muster-agent: %s\r\n", err)
+		result = exit{Status: notStarted}
+		_, _ = fmt.Fprintf(c.Stderr(), "muster-agent: %s\r\n", strings.TrimPrefix(err.Error(), "muster-agent: "))
 	}
 
 	_ = c.CloseWrite()
-	_, _ = c.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
+	if result.Signal == 0 {
+		_, _ = c.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(result.Status)}))
+		return
+	}
+
+	_, _ = c.SendRequest("exit-signal", false, ssh.Marshal(struct {
+		Name              string
+		Core              bool
+		Message, Language string
+	}{Name: strings.TrimPrefix(unix.SignalName(result.Signal), "SIG"), Core: result.Core}))
 }
 
 // runInTerminal runs a job in the channel's pseudo-terminal, and copies its output to the session's recording and then
-// to the client. It returns the exit status, or an error if the program could not start.
-func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
+// to the client. It returns an error if the program could not start.
+func (c *channel) runInTerminal(ctx context.Context, j *job) (exit, error) {
 	t := c.terminal
-	defer t.close()
+	defer t.close() // which hangs up on the program
 
-	cmd := c.command(j.command)
-	cmd.Stdin = t.slave
-	cmd.Stdout = t.slave
-	cmd.Stderr = t.slave
-	cmd.SysProcAttr.Setctty = true
-	if err := cmd.Start(); err != nil {
-		return 0, err
+	started, err := c.start(ctx, j, t.slave, t.slave, t.slave)
+	if err != nil {
+		return exit{}, err
 	}
-
-	defer context.AfterFunc(ctx, t.close)()
 
 	go c.s.copy(t.master, c) // it ends with the channel
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
 	wg.Go(func() { c.s.copy(io.MultiWriter(recorder{c.s}, c), &output{t: t}) })
-	status := wait(ctx, cmd)
+	result, err := c.wait(ctx, started)
 
-	// Send the output that is already buffered, but don't wait for background jobs. The terminal may be closed by now.
+	// Send the output that is already buffered, but don't wait for background jobs.
 	_ = t.master.SetReadDeadline(time.Now())
-	return status, nil
+	if ctx.Err() != nil {
+		t.close()
+	}
+
+	return result, err
 }
 
 // recorder sends output to the recording.
@@ -212,30 +248,33 @@ type recorder struct{ s *server }
 func (r recorder) Write(p []byte) (int, error) { return len(p), r.s.conn.Send(wire.FrameOutput, p) }
 
 // runWithPipes runs a job without a terminal, and copies its input and output between the channel and pipes. It returns
-// the exit status after all output has been sent, or an error if the program could not start. SFTP requests are
-// recorded on their way to the server.
-func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
-	var p pipes
+// after all output has been sent, or with an error if the program could not start. SFTP requests are recorded on their
+// way to the server.
+func (c *channel) runWithPipes(ctx context.Context, j *job) (exit, error) {
+	p := pipes{uid: c.s.cfg.UID}
 	defer p.close()
 
-	cmd := c.command(j.command)
-	var stdin io.WriteCloser
-	var stdout, stderr io.Reader
-	stderr, cmd.Stderr = p.from() // p.start reports any error in creating the pipes
+	stdin, theirStdin := p.to()
+	stdout, theirStdout := p.from()
+	stderr, theirStderr := p.from()
+	files := []*os.File{theirStdin, theirStdout, theirStderr}
 	if j.sftp {
-		// SFTP gets its own descriptors, because a shell profile may print to standard output.
-		stdin, stdout, cmd.ExtraFiles = p.forSFTP()
-		cmd.Stdout = cmd.Stderr
-	} else {
-		stdin, cmd.Stdin = p.to()
-		stdout, cmd.Stdout = p.from()
+		// SFTP gets its own descriptors, because the shell's startup files may use the standard ones.
+		unused, noInput := p.to()
+		_ = unused.Close()
+		files = []*os.File{noInput, theirStderr, theirStderr, theirStdin, theirStdout}
 	}
 
-	if err := p.start(cmd); err != nil {
-		return 0, err
+	var started *process
+	err := p.err
+	if err == nil {
+		started, err = c.start(ctx, j, files...)
 	}
 
-	defer context.AfterFunc(ctx, p.close)()
+	p.closeTheirs()
+	if err != nil {
+		return exit{}, err
+	}
 
 	go func() { // it ends with the channel
 		defer stdin.Close()
@@ -247,9 +286,12 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	}()
 
 	var wg sync.WaitGroup
-	defer wg.Wait()
-
 	wg.Go(func() { c.s.copy(c, stdout) })
 	wg.Go(func() { c.s.copy(c.Stderr(), stderr) })
-	return wait(ctx, cmd), nil
+	result, err := c.wait(ctx, started)
+
+	// As with sshd, a background job that keeps the output open also keeps the channel open.
+	defer context.AfterFunc(ctx, p.close)()
+	wg.Wait()
+	return result, err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -57,6 +56,7 @@ func (s *server) forward(c ssh.NewChannel) {
 	if err != nil {
 		return
 	}
+
 	defer channel.Close()
 
 	var wg sync.WaitGroup
@@ -105,14 +105,13 @@ func (s *server) dial(host string, port uint16) (conn *net.TCPConn, err error) {
 // dialAs connects with a socket that belongs to an account. Firewalls and local services would otherwise take the
 // client for root.
 func dialAs(ctx context.Context, uid int, to netip.AddrPort) (conn *net.TCPConn, err error) {
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
+	err = onOwnThread(func() (err error) {
 		if err = unix.Setfsuid(uid); err == nil {
 			conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, to)
 		}
+
+		return err
 	})
 
-	wg.Wait()
 	return conn, err
 }

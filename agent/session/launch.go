@@ -4,6 +4,7 @@ package session
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
@@ -14,7 +15,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -25,6 +25,7 @@ import (
 	"github.com/muster-hq/muster/agent/stream"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/dispatch/wire/framed"
 )
 
 // Command is the subcommand of the agent that calls Main.
@@ -34,8 +35,12 @@ const Command = "session"
 // because a process outlives its session briefly.
 const maxProcesses = 32
 
-// ready is what the process prints once it has dialed. Anything else is the reason for its failure.
-const ready = "ready"
+// The process prints ready once it has dialed. Anything else is the reason for its failure, which starts with refused
+// if the account may not log in.
+const (
+	ready   = "ready"
+	refused = "the machine doesn't let "
+)
 
 // Launcher starts the processes of sessions. It is safe for concurrent use.
 type Launcher struct {
@@ -56,14 +61,16 @@ type launch struct {
 
 // config is what the SSH server needs.
 type config struct {
-	Account  string
-	UID      int
-	Home     string // if set, programs start there with /bin/sh and the agent's account, without PAM
-	HostKey  ed25519.PrivateKey
-	NeedsKey bool
-	Keys     [][]byte // in the wire format of SSH
-	Forward  []netip.Prefix
-	Idle     time.Duration
+	Account     string
+	UID         int
+	Home, Shell string
+	SwitchUser  bool   // whether programs start through su; if not, they run as the agent's account
+	Client      string // the user's IP address, if known
+	HostKey     ed25519.PrivateKey
+	NeedsKey    bool
+	Keys        [][]byte // in the wire format of SSH
+	Forward     []netip.Prefix
+	Idle        time.Duration
 }
 
 const maxIdle = 30 * time.Minute
@@ -124,11 +131,16 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 		}
 	}
 
-	if cfg.UID, err = accountID(ctx, p.Account); err != nil {
+	user, err := findAccount(ctx, p.Account)
+	if err != nil {
 		return cfg, err
 	}
 
-	if l.Root == "" && os.Geteuid() == 0 {
+	cfg.UID = user.UID
+	cfg.Home = user.Home
+	cfg.Shell = user.Shell
+	cfg.SwitchUser = l.Root == "" && os.Geteuid() == 0
+	if cfg.SwitchUser {
 		return cfg, nil
 	}
 
@@ -137,26 +149,9 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 			"this agent runs with --root or without privileges, so it has sessions only for its own account")
 	}
 
-	// Setting Home makes programs run directly as the agent's account, without runuser.
-	cfg.Home = l.Root
-	if cfg.Home == "" {
-		cfg.Home, err = os.UserHomeDir()
-	}
-
-	return cfg, err
-}
-
-// accountID returns the user id of an account. It asks id, which also knows the accounts of a directory service.
-func accountID(ctx context.Context, account string) (int, error) {
-	out, err := exec.CommandContext(ctx, program("id"), "-u", "--", account).Output()
-	if _, failed := errors.AsType[*exec.ExitError](err); (failed && ctx.Err() == nil) ||
-		account == "" || account[0] == '-' {
-		return 0, &stream.Refusal{Code: wire.RefusedInvalid, Text: fmt.Sprintf("the machine has no account %.40q", account)}
-	} else if err != nil {
-		return 0, fmt.Errorf("look up the account: %w", err)
-	}
-
-	return strconv.Atoi(strings.TrimSpace(string(out)))
+	cfg.Home = cmp.Or(l.Root, cfg.Home)
+	cfg.Shell = "/bin/sh" // a service's account often has no shell
+	return cfg, nil
 }
 
 // program returns the path of a program of the system, or "" if it has none.
@@ -218,6 +213,7 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	if err != nil {
 		return wait, err
 	}
+
 	defer machine.Close()
 
 	text, err := json.Marshal(input)
@@ -244,13 +240,16 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 
 	// Kill the process if ctx ends before its report, which it finishes by closing its standard output.
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
-	switch report, _ := io.ReadAll(io.LimitReader(out, 4096)); string(report) {
-	case ready:
+	text, _ = io.ReadAll(io.LimitReader(out, 4096))
+	switch report := string(text); {
+	case report == ready:
 		return wait, nil
-	case "":
+	case report == "":
 		return wait, errors.New("the process of the session ended before it connected")
+	case strings.HasPrefix(report, refused):
+		return wait, forbidden("%s", report)
 	default:
-		return wait, errors.New(string(report))
+		return wait, errors.New(report)
 	}
 }
 
@@ -267,15 +266,15 @@ func proxyEnvironment() []string {
 	return env
 }
 
-// Main is the main function of a session's process. It reads the Launcher's request from in, dials the node, writes the
-// outcome to out and closes it, and then serves SSH until the stream ends.
+// Main is the main function of a session's process. It reads the Launcher's request from in, checks the account, dials
+// the node, writes the outcome to out and closes it, and then serves SSH until the stream ends.
 func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	var input launch
 	if err := json.NewDecoder(in).Decode(&input); err != nil {
 		return errors.New("the agent starts this command by itself: to open a session, use muster ssh")
 	}
 
-	conn, err := stream.Dial(ctx, input.Call)
+	conn, err := admit(ctx, input)
 	report := ready
 	if err != nil {
 		report = err.Error()
@@ -301,4 +300,16 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	}
 
 	return err
+}
+
+// admit dials the node if the account may log in. The agent itself doesn't check that, because the check leaves a
+// thread in another mount namespace.
+func admit(ctx context.Context, input launch) (*framed.Conn, error) {
+	if input.Config.SwitchUser {
+		if err := checkLogin(ctx, input.Config); err != nil {
+			return nil, fmt.Errorf("%s%s log in: %w", refused, input.Config.Account, err)
+		}
+	}
+
+	return stream.Dial(ctx, input.Call)
 }

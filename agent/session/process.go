@@ -4,158 +4,275 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
-	"maps"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// hangupGrace is how long a program has to end after each signal.
-const hangupGrace = 2 * time.Second
+const (
+	hangupGrace = 2 * time.Second // how long a program has to end after each signal
+	hangupPoll  = 50 * time.Millisecond
+)
 
-// command returns the process that runs a command line as the session's account, or a shell if line is "". It normally
-// uses runuser or su, which open a PAM session. If the agent cannot switch users (cfg.Home is set), it runs /bin/sh
-// directly.
-func (c *channel) command(line string) *exec.Cmd {
+// process is a channel's shell, with the starter and su above it.
+type process struct {
+	root int           // the id of su, or of the starter if there is no su
+	done chan struct{} // closed once exit or err is set
+	exit exit
+	err  error
+}
+
+// start starts the account's shell for a job. files are its standard input, output and error, followed by the pipes of
+// the SFTP server if the job has one.
+func (c *channel) start(ctx context.Context, j *job, files ...*os.File) (*process, error) {
+	request, err := c.startRequest(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+
+	binary, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return nil, err
+	}
+
+	defer binary.Close()
+
+	p := pipes{uid: os.Geteuid()}
+	defer p.closeTheirs()
+
+	control, theirControl := p.to()
+	report, theirReport := p.from()
+
+	// What su and PAM print is not part of the shell's output. It only explains a failure.
+	var messages bytes.Buffer
+	cmd := c.starterCommand()
+	cmd.Stdin = files[0]
+	cmd.Stdout = &messages
+	cmd.Stderr = &messages
+	cmd.ExtraFiles = append([]*os.File{binary, theirControl, theirReport}, files[1:]...)
+	if err = p.err; err == nil {
+		err = onOwnThread(func() error { return c.startAsLogin(cmd) })
+	}
+
+	if err != nil {
+		p.close()
+		return nil, err
+	}
+
+	started := &process{root: cmd.Process.Pid, done: make(chan struct{})}
+	go c.control(control, request, started.done)
+	go func() {
+		defer close(started.done)
+		defer p.close()
+
+		err := json.NewDecoder(io.LimitReader(report, 4096)).Decode(&started.exit)
+		waitErr := cmd.Wait()
+		if err != nil {
+			started.err = errors.New(cmp.Or(strings.TrimSpace(messages.String()), fmt.Sprint("the login ended: ", waitErr)))
+		}
+	}()
+
+	return started, nil
+}
+
+// startRequest describes a job to the starter.
+func (c *channel) startRequest(ctx context.Context, j *job) (request startRequest, err error) {
 	cfg := c.s.cfg
-	env := []string{"PATH=" + sys.SearchPath}
-	argv := []string{cmp.Or(program("runuser"), program("su"), "su"), "-l"}
-	option := "-c"
-	if cfg.Home != "" {
-		argv = []string{"/bin/sh"}
-		env = append(env, "HOME="+cfg.Home, "USER="+cfg.Account)
-	} else {
-		help, _ := exec.Command(argv[0], "--help").Output() // BusyBox and older versions have fewer options
-		if bytes.Contains(help, []byte("--session-command")) {
-			option = "--session-command" // -c takes the controlling terminal away, which sudo and passwd need
-		}
-
-		if len(c.locale) > 0 && bytes.Contains(help, []byte("--whitelist-environment")) {
-			argv = append(argv, "--whitelist-environment="+strings.Join(slices.Sorted(maps.Keys(c.locale)), ","))
-		}
+	request = startRequest{
+		Shell:    cfg.Shell,
+		Home:     cfg.Home,
+		Command:  []byte(j.command),
+		SFTP:     j.sftp,
+		Terminal: c.terminal != nil,
+		Env:      []string{"SHELL=" + cfg.Shell, "HOME=" + cfg.Home, "USER=" + cfg.Account, "LOGNAME=" + cfg.Account},
 	}
 
-	if line != "" {
-		argv = append(argv, option, line)
-	}
-
-	if cfg.Home == "" {
-		argv = append(argv, cfg.Account)
-	}
-
+	// Bash reads ~/.bashrc before a command only if SSH_CLIENT is set. A session has no ports.
+	client := cmp.Or(cfg.Client, "127.0.0.1")
+	request.Env = append(request.Env, "SSH_CLIENT="+client+" 0 22", "SSH_CONNECTION="+client+" 0 127.0.0.1 22")
 	for name, value := range c.locale {
-		env = append(env, name+"="+value)
+		request.Locale = append(request.Locale, name+"="+value)
 	}
 
+	if cfg.SwitchUser {
+		if request.Context, err = userSELinuxContext(ctx, cfg.Account); err != nil {
+			return request, err
+		}
+	}
+
+	if c.terminal == nil {
+		return request, nil
+	}
+
+	request.Env = append(request.Env, "SSH_TTY="+c.terminal.slave.Name())
 	if c.term != "" {
-		env = append(env, "TERM="+c.term)
+		request.Env = append(request.Env, "TERM="+c.term)
 	}
 
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Dir = cmp.Or(cfg.Home, "/")
-	cmd.Env = env
+	if request.Context != "" {
+		if err := labelTerminal(c.terminal.slave, request.Context); err != nil {
+			return request, fmt.Errorf("set the terminal's SELinux label: %w", err)
+		}
+	}
+
+	return request, nil
+}
+
+// starterCommand returns the command that runs the starter as the session's account.
+func (c *channel) starterCommand() *exec.Cmd {
+	cmd := exec.Command(inheritedBinary, Command, StartArgument)
+	if c.s.cfg.SwitchUser {
+		su := cmp.Or(program("su"), program("runuser"), "su")
+		cmd = exec.Command(su, "-l", "-s", inheritedBinary, c.s.cfg.Account, Command, StartArgument)
+	}
+
+	cmd.Dir = "/"
+	cmd.Env = []string{"PATH=" + sys.SearchPath}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.WaitDelay = hangupGrace // a daemon that PAM has started may keep the output open
 	return cmd
 }
 
-// wait waits for a started program, and returns its exit status as a shell reports it. If ctx ends first, it escalates
-// in steps of hangupGrace: SIGHUP to the program's whole session, then SIGKILL to all but the session leader, and
-// finally SIGKILL to the leader.
-func wait(ctx context.Context, cmd *exec.Cmd) int {
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		_ = cmd.Wait() // the state has the result
-	}()
-
-	select {
-	case <-ended:
-	case <-ctx.Done():
-		signalSession(cmd.Process.Pid, unix.SIGHUP, unix.SIGCONT)
+// startAsLogin starts a command with the account's login id, by which the audit log attributes everything that follows,
+// even after sudo. It changes the calling thread.
+func (c *channel) startAsLogin(cmd *exec.Cmd) error {
+	if c.s.cfg.SwitchUser {
+		// This fails if the kernel has no auditing, and in most containers.
+		_ = os.WriteFile("/proc/thread-self/loginuid", []byte(strconv.Itoa(c.s.cfg.UID)), 0)
+		keepSELinuxContext()
 	}
 
-	select {
-	case <-ended:
-	case <-time.After(hangupGrace): // spare the leader, runuser, so that it can close the PAM session
-		signalSession(cmd.Process.Pid, unix.SIGKILL)
-	}
-
-	select {
-	case <-ended:
-	case <-time.After(hangupGrace):
-		_ = cmd.Process.Kill() // it may have ended
-	}
-
-	<-ended
-	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return 128 + int(status.Signal())
-	}
-
-	return cmd.ProcessState.ExitCode()
+	return cmd.Start()
 }
 
-// signalSession signals the processes of a leader's session: the kernel sends SIGHUP only to the leader, and runuser
-// does not pass it on. SIGKILL spares the leader.
-func signalSession(leader int, signals ...unix.Signal) {
-	entries, _ := os.ReadDir("/proc") // without it, wait ends the leader
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || (pid == leader && signals[0] == unix.SIGKILL) {
-			continue
+// control sends the starter its request, and then the client's signals until done is closed.
+func (c *channel) control(to io.Writer, request startRequest, done <-chan struct{}) {
+	encoder := json.NewEncoder(to)
+	for err := encoder.Encode(request); err == nil; {
+		select {
+		case signal := <-c.signals:
+			err = encoder.Encode(signal)
+		case <-done:
+			return
 		}
+	}
+}
 
-		if sid, err := unix.Getsid(pid); err == nil && sid == leader {
-			for _, signal := range signals {
-				_ = unix.Kill(pid, signal) // it may have ended
+// wait waits until the shell or ctx has ended. As with sshd, a shell may outlive its connection, and only loses its
+// terminal or pipes. But if the session was revoked, wait terminates the shell.
+func (c *channel) wait(ctx context.Context, p *process) (exit, error) {
+	select {
+	case <-p.done:
+		return p.exit, p.err
+	case <-ctx.Done():
+	}
+
+	if errors.Is(context.Cause(c.s.ctx), errRevoked) {
+		p.terminate()
+	}
+
+	return exit{}, errEnded
+}
+
+// terminate sends SIGHUP to the shell and its jobs, and SIGKILL after hangupGrace. It spares su and the starter, so
+// that they can close the PAM session.
+func (p *process) terminate() {
+	sessions := map[int]bool{}
+	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGKILL} {
+		signaled := map[int]bool{}
+		for deadline := time.Now().Add(hangupGrace); time.Now().Before(deadline); time.Sleep(hangupPoll) {
+			jobs := p.jobs(sessions)
+			if len(jobs) == 0 && p.isDone() {
+				return
+			}
+
+			for _, id := range jobs {
+				if !signaled[id] {
+					signaled[id] = true
+					_ = syscall.Kill(id, signal) // it may have ended
+					_ = syscall.Kill(id, syscall.SIGCONT)
+				}
 			}
 		}
 	}
+
+	if !p.isDone() {
+		_ = syscall.Kill(-p.root, syscall.SIGKILL)
+	}
 }
 
-// pipes are the pipes of one program. The first error is returned by start.
+// jobs returns the processes in the Unix sessions of the shell and its descendants. It remembers these in sessions,
+// because a job loses its ancestors when the shell exits.
+func (p *process) jobs(sessions map[int]bool) (ids []int) {
+	if !p.isDone() {
+		for _, descendant := range sys.Descendants(p.root) {
+			sessions[descendant.Session] = descendant.Session != p.root
+		}
+	}
+
+	for _, other := range sys.Processes() {
+		if sessions[other.Session] {
+			ids = append(ids, other.ID)
+		}
+	}
+
+	return ids
+}
+
+func (p *process) isDone() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// pipes are the pipes of one program.
 type pipes struct {
+	uid          int // of their owner, who can open them again as /dev/stdout
 	ours, theirs []*os.File
-	err          error
+	err          error // from creating them
 }
 
 // from returns a pipe to which the program writes.
 func (p *pipes) from() (ours, theirs *os.File) {
 	ours, theirs, err := os.Pipe()
-	p.ours = append(p.ours, ours)
-	p.theirs = append(p.theirs, theirs)
-	p.err = errors.Join(p.err, err)
+	p.add(ours, theirs, err)
 	return ours, theirs
 }
 
 // to returns a pipe from which the program reads.
 func (p *pipes) to() (ours, theirs *os.File) {
 	theirs, ours, err := os.Pipe()
-	p.ours = append(p.ours, ours)
-	p.theirs = append(p.theirs, theirs)
-	p.err = errors.Join(p.err, err)
+	p.add(ours, theirs, err)
 	return ours, theirs
 }
 
-// start starts the program, and closes its ends in this process.
-func (p *pipes) start(cmd *exec.Cmd) error {
-	if p.err == nil {
-		p.err = cmd.Start()
+func (p *pipes) add(ours, theirs *os.File, err error) {
+	if err == nil {
+		p.ours = append(p.ours, ours)
+		p.theirs = append(p.theirs, theirs)
+		err = theirs.Chown(p.uid, -1)
 	}
 
+	p.err = errors.Join(p.err, err)
+}
+
+// closeTheirs closes the program's ends in this process.
+func (p *pipes) closeTheirs() {
 	for _, f := range p.theirs {
 		_ = f.Close() // nothing was written
 	}
-
-	return p.err
 }
 
 func (p *pipes) close() {

@@ -23,7 +23,10 @@ const (
 	bufferSize   = 32 << 10
 )
 
-var errEnded = errors.New("the node ended the session")
+var (
+	errEnded   = errors.New("the node ended the session")
+	errRevoked = errors.New("the node revoked the session")
+)
 
 // server serves one SSH connection.
 type server struct {
@@ -112,7 +115,11 @@ func (s *server) closeAtEnd(stream net.Conn) {
 }
 
 // onFrame handles a frame of the node.
-func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
+func (s *server) onFrame(kind wire.FrameKind, payload []byte) error {
+	if kind == wire.FrameEnd && len(payload) > 0 {
+		s.end(errRevoked)
+	}
+
 	if kind != wire.FrameRecorded {
 		s.end(errEnded)
 		return errEnded

@@ -33,6 +33,11 @@ func TestMain(m *testing.M) {
 		return
 	}
 
+	if slices.Equal(os.Args[1:], []string{Command, StartArgument}) {
+		must(0, StartShell())
+		return
+	}
+
 	os.Exit(m.Run())
 }
 
@@ -66,7 +71,7 @@ func start(t *testing.T, change ...func(*config)) *rig {
 	r := &rig{
 		t:      t,
 		served: make(chan struct{}),
-		cfg:    config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), HostKey: newKey(), Idle: time.Hour},
+		cfg:    config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), Shell: "/bin/sh", HostKey: newKey(), Idle: time.Hour},
 	}
 
 	for _, f := range change {
@@ -201,7 +206,7 @@ func TestNothingRunsUntilItIsRecorded(t *testing.T) {
 	}
 }
 
-func TestEndKillsProgramThatIgnoresHangup(t *testing.T) {
+func TestRevocationKillsProgramThatIgnoresHangup(t *testing.T) {
 	r := start(t)
 	s := must(must(r.login("ann")).NewSession())
 	out := must(s.StdoutPipe())
@@ -211,10 +216,104 @@ func TestEndKillsProgramThatIgnoresHangup(t *testing.T) {
 	}
 
 	must(fmt.Fscanln(out, &pid))
-	_ = r.node.Close()
+	_ = r.node.Send(wire.FrameEnd, []byte("killed by admin"))
 	<-r.served
 	if syscall.Kill(pid, 0) == nil {
 		t.Error("it still runs")
+	}
+}
+
+func TestCommandOutlivesALostConnection(t *testing.T) {
+	r := start(t)
+	s := must(must(r.login("ann")).NewSession())
+	must(s.StdinPipe())
+	out := must(s.StdoutPipe())
+	must(0, s.Start("echo started; cat; until test -e go; do sleep 0.1; done; touch done"))
+	must(fmt.Fscanln(out, new(string)))
+	_ = r.node.Close()
+	<-r.served
+	must(0, os.WriteFile(filepath.Join(r.cfg.Home, "go"), nil, 0o600))
+	r.until("the end of the command", func() bool {
+		_, err := os.Stat(filepath.Join(r.cfg.Home, "done"))
+		return err == nil
+	})
+}
+
+func TestSignalReachesTheProgramAndIsReported(t *testing.T) {
+	s := must(must(start(t).login("ann")).NewSession())
+	must(0, errors.Join(s.Start("sleep 600"), s.Signal(ssh.SIGTERM)))
+	err := s.Wait()
+	if exit, _ := errors.AsType[*ssh.ExitError](err); exit == nil || exit.Signal() != "TERM" {
+		t.Errorf("it ended with %v", err)
+	}
+}
+
+func TestCommandRunsAsAnotherAccountWithoutALoginShell(t *testing.T) {
+	if os.Geteuid() != 0 || program("su") == "" {
+		t.Skip("it needs root and su")
+	}
+
+	nobody := must(findAccount(t.Context(), "nobody"))
+	r := start(t, func(c *config) {
+		c.Account = nobody.Name
+		c.UID = nobody.UID
+		c.Home = "/"
+		c.SwitchUser = true
+	})
+
+	must(0, checkLogin(t.Context(), r.cfg))
+	out, err := must(must(r.login("nobody")).NewSession()).CombinedOutput("echo $0 $(id -un) $SHELL > /dev/stderr")
+	if string(out) != "sh nobody /bin/sh\n" || err != nil {
+		t.Errorf("it printed %q: %v", out, err)
+	}
+}
+
+func TestExpiredAccountsAndPasswordsAreRefused(t *testing.T) {
+	t.Parallel()
+	for entry, want := range map[string]string{
+		"":                         "<nil>",
+		"a:!:19000:0:99999:7:::":   "<nil>",
+		"a:x:::::::":               "<nil>",
+		"a:x:19990:0:10:7::20001:": "<nil>",
+		"a:x:19000:0:99999:7::1:":  "it has expired",
+		"a:x:19990:0:10:7::20000:": "it has expired",
+		"a:x:0:0:99999:7:::":       "password has expired",
+		"a:x:19989:0:10:7:::":      "password has expired",
+	} {
+		if err := checkAging(entry, time.Unix(20000*24*60*60, 0)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v, want %s", entry, err, want)
+		}
+	}
+}
+
+func TestSELinuxContextFollowsThePolicyForSSHD(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(0, os.MkdirAll(dir+"/contexts/users", 0o700))
+	for name, text := range map[string]string{
+		"seusers": "# generated\n%ops:staff_u:s0\n__default__:unconfined_u:s0-s0:c0.c1023\nann:user_u:s0\neve:odd_u\n",
+		"contexts/default_contexts": "system_r:crond_t:s0 user_r:cronjob_t:s0\n" +
+			"system_r:sshd_t:s0\tuser_r:user_t:s0 unconfined_r:unconfined_t:s0\n",
+		"contexts/users/staff_u": "system_r:sshd_t:s0 staff_r:staff_t:s0 sysadm_r:sysadm_t:s0\n",
+	} {
+		must(0, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+
+	hasOwnRole := func(label string) bool {
+		user, rest, _ := strings.Cut(label, "_u:")
+		return strings.HasPrefix(rest, user+"_r:")
+	}
+
+	for login, want := range map[string]string{
+		"ann ops": "user_u:user_r:user_t:s0",
+		"bob ops": "staff_u:staff_r:staff_t:s0",
+		"bob dev": "unconfined_u:unconfined_r:unconfined_t:s0-s0:c0.c1023",
+		"eve dev": "",
+	} {
+		names := strings.Fields(login)
+		if got, err := loginContext(dir, names[0], names[1:], hasOwnRole); got != want || (err == nil) != (want != "") {
+			t.Errorf("%s: %q, %v; want %q", login, got, err, want)
+		}
 	}
 }
 

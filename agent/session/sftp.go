@@ -14,23 +14,12 @@ import (
 // SFTPArgument follows Command in the arguments of the process that calls ServeSFTP.
 const SFTPArgument = "sftp"
 
-// The SFTP server is the agent's own binary, started by the account's shell. The binary is passed as a descriptor,
-// because an upgrade may replace the file, and the account may have no access to its path.
+// The SFTP server is the agent's own binary, started by the account's shell with these descriptors.
 const (
-	sftpCommand = "exec /proc/self/fd/3 " + Command + " " + SFTPArgument
+	sftpCommand = "exec " + inheritedBinary + " " + Command + " " + SFTPArgument
 	sftpInput   = 4
 	sftpOutput  = 5
 )
-
-// forSFTP returns the pipes to and from the SFTP server, and the files that it inherits.
-func (p *pipes) forSFTP() (to, from *os.File, inherited []*os.File) {
-	self, err := os.Open("/proc/self/exe")
-	p.theirs = append(p.theirs, self)
-	p.err = errors.Join(p.err, err)
-	to, input := p.to()
-	from, output := p.from()
-	return to, from, []*os.File{self, input, output}
-}
 
 // ServeSFTP serves SFTP on the descriptors that the process has inherited.
 func ServeSFTP() error {

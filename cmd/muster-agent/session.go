@@ -73,10 +73,14 @@ func (f *runFlags) sessions(state *agent.State, log *slog.Logger) stream.Handler
 	}).Start
 }
 
-// sessionCommand runs the process of a session, or its SFTP server.
+// sessionCommand runs the process of a session, the starter of its shell, or its SFTP server.
 func sessionCommand(ctx context.Context, args []string) error {
 	if slices.Equal(args, []string{session.SFTPArgument}) {
 		return session.ServeSFTP()
+	}
+
+	if slices.Equal(args, []string{session.StartArgument}) {
+		return session.StartShell()
 	}
 
 	if len(args) > 0 {

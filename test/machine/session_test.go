@@ -174,7 +174,7 @@ func TestSessionsOnGuestWithoutSSHD(t *testing.T) {
 
 func (r *sessionRig) useStandardClients() {
 	r.client("muster ssh root@web1 -- 'hostname; echo oops >&2; exit 7'", 7, "web1", "oops")
-	r.client("ssh -F ssh_config root@HOST 'kill -9 $$'", 137)
+	r.client("ssh -F ssh_config root@HOST 'kill -9 $$'", 255)
 	r.client("muster ssh nobody-here@web1 true", 255, `no account "nobody-here"`)
 	r.client(`head -c 5000000 /dev/urandom > big; mkdir -p tree/a; cp big tree/a
 scp -F ssh_config big deploy@HOST:
