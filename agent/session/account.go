@@ -40,7 +40,7 @@ func findAccount(ctx context.Context, name string) (sys.User, error) {
 	return user, nil
 }
 
-// accountEntry returns an account's line in the database passwd or shadow, or "" if it has none.
+// accountEntry returns an account's line in the database passwd, shadow or group, or "" if it has none.
 func accountEntry(ctx context.Context, database, name string) string {
 	if name == "" || name[0] == '-' {
 		return ""

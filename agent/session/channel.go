@@ -24,6 +24,7 @@ const (
 	maxVariables = 32
 	maxSignals   = 8         // that wait for the program
 	maxCommand   = 100 << 10 // bytes; the kernel takes 128 KiB in one argument
+	maxExcerpt   = 32 << 10  // bytes that are recorded of each input and output without a terminal
 	notStarted   = 255       // exit status
 )
 
@@ -247,6 +248,38 @@ type recorder struct{ s *server }
 // Write implements io.Writer.
 func (r recorder) Write(p []byte) (int, error) { return len(p), r.s.conn.Send(wire.FrameOutput, p) }
 
+// excerpt sends the first maxExcerpt bytes of an input or output to the recording, and notes there if more follow.
+type excerpt struct {
+	s     *server
+	kind  wire.FrameKind
+	name  string
+	size  int
+	isCut bool
+}
+
+// Write implements io.Writer. For input, it returns only when the node has recorded it.
+func (e *excerpt) Write(p []byte) (int, error) {
+	send := e.s.conn.Send
+	if e.kind == wire.FrameInput {
+		send = e.s.sendAndConfirm
+	}
+
+	part := p[:min(len(p), maxExcerpt-e.size)]
+	e.size += len(part)
+	if len(part) > 0 {
+		if err := send(e.kind, part); err != nil {
+			return 0, err
+		}
+	}
+
+	if len(part) == len(p) || e.isCut {
+		return len(p), nil
+	}
+
+	e.isCut = true
+	return len(p), e.s.record("the rest of the %s is not recorded", e.name)
+}
+
 // runWithPipes runs a job without a terminal, and copies its input and output between the channel and pipes. It returns
 // after all output has been sent, or with an error if the program could not start. SFTP requests are recorded on their
 // way to the server.
@@ -281,13 +314,23 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (exit, error) {
 		if j.sftp {
 			_ = copySFTP(stdin, activityReader{c, c.s}, c.s.record) // an error ends it like EOF
 		} else {
-			c.s.copy(stdin, c)
+			c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FrameInput, name: "input"}, stdin), c)
 		}
 	}()
 
 	var wg sync.WaitGroup
-	wg.Go(func() { c.s.copy(c, stdout) })
-	wg.Go(func() { c.s.copy(c.Stderr(), stderr) })
+	wg.Go(func() {
+		if j.sftp {
+			c.s.copy(c, stdout)
+		} else {
+			c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FramePiped, name: "output"}, c), stdout)
+		}
+	})
+
+	wg.Go(func() {
+		c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FramePiped, name: "error output"}, c.Stderr()), stderr)
+	})
+
 	result, err := c.wait(ctx, started)
 
 	// As with sshd, a background job that keeps the output open also keeps the channel open.

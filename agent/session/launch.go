@@ -121,6 +121,10 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 // or not root cannot switch users, so it allows only its own account.
 func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config, err error) {
 	cfg = config{Account: p.Account, NeedsKey: l.KeysFile != "", Forward: l.Forward, Idle: maxIdle}
+	if address, err := netip.ParseAddr(p.Address); err == nil {
+		cfg.Client = address.WithZone("").String()
+	}
+
 	if cfg.NeedsKey && p.Browser {
 		return cfg, forbidden("the machine needs an SSH key (session-keys), which the browser does not have: use muster ssh")
 	}

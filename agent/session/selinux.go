@@ -251,7 +251,13 @@ func labelTerminal(terminal *os.File, user string) error {
 		return err
 	}
 
-	label, err := askSELinux("relabel", user, strings.TrimRight(string(old[:n]), "\x00"), selinuxNumber("chr_file/index"))
+	// Policies have that rule for the terminals that sshd opens, but not for the agent's.
+	parts := strings.SplitN(strings.TrimRight(string(old[:n]), "\x00"), ":", 4)
+	if len(parts) >= 3 {
+		parts[2] = "sshd_devpts_t"
+	}
+
+	label, err := askSELinux("relabel", user, strings.Join(parts, ":"), selinuxNumber("chr_file/index"))
 	if err != nil {
 		return err
 	}

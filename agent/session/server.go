@@ -115,8 +115,8 @@ func (s *server) closeAtEnd(stream net.Conn) {
 }
 
 // onFrame handles a frame of the node.
-func (s *server) onFrame(kind wire.FrameKind, payload []byte) error {
-	if kind == wire.FrameEnd && len(payload) > 0 {
+func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
+	if kind == wire.FrameRevoke {
 		s.end(errRevoked)
 	}
 
@@ -136,9 +136,14 @@ func (s *server) onFrame(kind wire.FrameKind, payload []byte) error {
 // record adds an event to the session's recording, and waits until the node has written it. After an error, the caller
 // must not do what the event describes.
 func (s *server) record(format string, args ...any) error {
+	return s.sendAndConfirm(wire.FrameEvent, fmt.Appendf(nil, format, args...))
+}
+
+// sendAndConfirm sends a frame for the recording, and waits until the node has written it.
+func (s *server) sendAndConfirm(kind wire.FrameKind, payload []byte) error {
 	s.events.Lock()
 	defer s.events.Unlock()
-	if err := s.conn.Send(wire.FrameEvent, fmt.Appendf(nil, format, args...)); err != nil {
+	if err := s.conn.Send(kind, payload); err != nil {
 		return err
 	}
 

@@ -87,7 +87,7 @@ func start(t *testing.T, change ...func(*config)) *rig {
 		defer r.mu.Unlock()
 
 		fmt.Fprintf(&r.frames, "<%c>%s", kind, payload)
-		if kind == wire.FrameEvent && !r.silent {
+		if (kind == wire.FrameEvent || kind == wire.FrameInput) && !r.silent {
 			return r.node.Send(wire.FrameRecorded, nil)
 		}
 
@@ -151,8 +151,8 @@ func TestCommandReturnsAllOutputAndItsStatus(t *testing.T) {
 		}
 	}
 
-	if n := strings.Count(r.recorded(), "\x00"); n != 3000000 {
-		t.Errorf("%d bytes were recorded, want only the terminal's output", n)
+	if n := strings.Count(r.recorded(), "\x00"); n != 3000000+maxExcerpt {
+		t.Errorf("%d bytes were recorded, want the terminal's output and the start of the other", n)
 	}
 }
 
@@ -206,6 +206,37 @@ func TestNothingRunsUntilItIsRecorded(t *testing.T) {
 	}
 }
 
+func TestInputIsRecordedBeforeItRuns(t *testing.T) {
+	r := start(t)
+	client := must(r.login("ann"))
+	s := must(client.NewSession())
+	s.Stdin = strings.NewReader("echo $((6*7))\n#" + strings.Repeat("x", maxExcerpt))
+	must(0, s.Run("sh"))
+	for _, part := range []string{"<i>echo $((6*7))", "<m>the rest of the input is not recorded", "<p>42"} {
+		r.waitRecorded(part)
+	}
+
+	s = must(client.NewSession())
+	in := must(s.StdinPipe())
+	out := must(s.StdoutPipe())
+	must(0, s.Start("echo started; sh; touch ended"))
+	must(fmt.Fscanln(out, new(string)))
+	r.mu.Lock()
+	r.silent = true
+	r.mu.Unlock()
+	must(io.WriteString(in, "touch ran\n"))
+	r.waitRecorded("<i>touch ran")
+	_ = r.node.Close()
+	r.until("the shell's end", func() bool {
+		_, err := os.Stat(filepath.Join(r.cfg.Home, "ended"))
+		return err == nil
+	})
+
+	if _, err := os.Stat(filepath.Join(r.cfg.Home, "ran")); err == nil {
+		t.Error("input has run that the node had not confirmed")
+	}
+}
+
 func TestRevocationKillsProgramThatIgnoresHangup(t *testing.T) {
 	r := start(t)
 	s := must(must(r.login("ann")).NewSession())
@@ -216,7 +247,7 @@ func TestRevocationKillsProgramThatIgnoresHangup(t *testing.T) {
 	}
 
 	must(fmt.Fscanln(out, &pid))
-	_ = r.node.Send(wire.FrameEnd, []byte("killed by admin"))
+	_ = r.node.Send(wire.FrameRevoke, nil)
 	<-r.served
 	if syscall.Kill(pid, 0) == nil {
 		t.Error("it still runs")
@@ -428,6 +459,22 @@ func TestSFTPRecordsPathsButNoContent(t *testing.T) {
 	}
 }
 
+func TestSFTPRefusesInsteadOfDestroying(t *testing.T) {
+	r := start(t)
+	files := must(sftp.NewClient(must(r.login("ann"))))
+	for _, name := range []string{"a", "b"} {
+		must(0, os.WriteFile(filepath.Join(r.cfg.Home, name), []byte(name), 0o600))
+	}
+
+	if files.RemoveDirectory("a") == nil || files.Rename("a", "b") == nil {
+		t.Error("rmdir of a file or a rename onto a file has succeeded")
+	}
+
+	if entries := must(files.ReadDir(".")); len(entries) != 2 || string(must(io.ReadAll(must(files.Open("b"))))) != "b" {
+		t.Errorf("%d files are left, or b was replaced", len(entries))
+	}
+}
+
 func TestLauncherRefusesWhatItCannotEnforce(t *testing.T) {
 	t.Parallel()
 	me := must(user.Current()).Username
@@ -456,6 +503,11 @@ func TestLauncherRefusesWhatItCannotEnforce(t *testing.T) {
 func FuzzSFTP(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x0e\x03\x00\x00\x00\x01\x00\x00\x00\x01a\x00\x00\x00\x01"))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		// The server's actions would change files, so its requests are only parsed.
+		if len(data) > 0 {
+			(&sftpServer{files: map[string]*openFile{"a": {}}}).parse(data[0], &sftpRequest{rest: data[1:]})
+		}
+
 		var out bytes.Buffer
 		_ = copySFTP(&out, bytes.NewReader(data), func(string, ...any) error { return nil })
 		if !bytes.HasPrefix(data, out.Bytes()) {

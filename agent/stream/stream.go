@@ -75,7 +75,7 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 
 		if result.err == nil {
 			go closeUnused(results, started-len(failures)-1)
-			return framed.New(result.conn), nil
+			return framed.New(result.conn, call.Request.SilenceTimeout()), nil
 		}
 
 		failures = append(failures, result.err.Error())

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 
 	"github.com/coder/websocket"
 )
@@ -47,11 +48,13 @@ func (c *Client) RelaySSH(
 	// Messages are streamed to out, so their size needs no limit.
 	socket.SetReadLimit(-1)
 
-	// The anonymous structs hide WriterTo and ReaderFrom, so that io.CopyBuffer uses our buffers. A write error needs no
+	// The wrappers hide WriterTo and ReaderFrom, so that io.CopyBuffer uses our buffers. A write error needs no
 	// handling here, because the read loop below then fails too.
+	var hasLeft atomic.Bool // the local SSH client has closed one of its pipes
 	go func() {
 		if _, err := io.CopyBuffer(websocket.NetConn(ctx, socket, websocket.MessageBinary),
 			struct{ io.Reader }{in}, make([]byte, sshBuffer)); err == nil {
+			hasLeft.Store(true)
 			_ = socket.Close(websocket.StatusNormalClosure, closedNormally)
 		}
 	}()
@@ -59,11 +62,15 @@ func (c *Client) RelaySSH(
 	for buf := make([]byte, sshBuffer); err == nil; {
 		var message io.Reader
 		if _, message, err = socket.Reader(ctx); err == nil {
-			_, err = io.CopyBuffer(struct{ io.Writer }{out}, message, buf)
+			_, err = io.CopyBuffer(localWriter{out, &hasLeft}, message, buf)
 		}
 	}
 
 	closed, ok := errors.AsType[websocket.CloseError](err)
+	if !ok && hasLeft.Load() {
+		return "", nil // both ends close at the same time, so the server's close frame may never be read
+	}
+
 	if !ok {
 		return "", c.connectionError(ctx, req, err)
 	}
@@ -73,6 +80,22 @@ func (c *Client) RelaySSH(
 	}
 
 	return closed.Reason, nil
+}
+
+// localWriter writes to the local SSH client, and notes if it is gone.
+type localWriter struct {
+	to      io.Writer
+	hasLeft *atomic.Bool
+}
+
+// Write implements io.Writer.
+func (w localWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	if err != nil {
+		w.hasLeft.Store(true)
+	}
+
+	return n, err
 }
 
 // dial opens a WebSocket at the URL of req, with the client's credentials.

@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 )
 
 // A stored recording is a series of records: a length of 4 bytes, and lines of asciicast that are encrypted with
@@ -89,15 +92,23 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 type caster struct {
 	start   time.Time
 	partial []byte // the start of a character whose rest is in the next output
+	inLine  bool   // whether the last input has ended in the middle of a line
+
+	secrets plan.SecretPieces
+	masks   map[wire.FrameKind]*plan.StreamMask // a secret may be split between frames of a kind
 }
 
-// lines returns the lines for a frame from the machine.
+// lines returns the lines for a frame from the machine, with the host's secrets masked.
 func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 	switch kind {
-	case wire.FrameOutput:
-		return c.line("o", c.wholeCharacters(payload)), nil
+	case wire.FrameOutput, wire.FrameInput, wire.FramePiped:
+		if c.masks == nil {
+			c.masks = map[wire.FrameKind]*plan.StreamMask{wire.FrameOutput: {}, wire.FrameInput: {}, wire.FramePiped: {}}
+		}
+
+		return c.output(kind, c.masks[kind].Next(c.secrets, string(payload), false)), nil
 	case wire.FrameEvent: // also as output, since players do not show markers
-		text := printable(string(payload))
+		text := printable(new(plan.StreamMask).Next(c.secrets, string(payload), true))
 		return append(c.line("m", text), c.line("o", "["+text+"]\r\n")...), nil
 	case wire.FrameResize:
 		if columns, rows, ok := parseSize(string(payload)); ok {
@@ -106,6 +117,49 @@ func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 	}
 
 	return nil, fmt.Errorf("%w: frame %q of a session", wire.ErrMalformed, kind)
+}
+
+// lastLines returns the lines for what was held back because it could have been the start of a secret.
+func (c *caster) lastLines() (lines []byte) {
+	for _, kind := range slices.Sorted(maps.Keys(c.masks)) {
+		lines = append(lines, c.output(kind, c.masks[kind].Next(c.secrets, "", true))...)
+	}
+
+	return lines
+}
+
+// output returns the line that shows text. What passes through pipes isn't meant for a terminal, so it is shown without
+// control characters. Input is shown as output, because players ignore input, and each of its lines starts with "< ".
+func (c *caster) output(kind wire.FrameKind, text string) []byte {
+	if text == "" {
+		return nil
+	}
+
+	if kind == wire.FrameOutput {
+		return c.line("o", c.wholeCharacters([]byte(text)))
+	}
+
+	var shown strings.Builder
+	for _, r := range text {
+		if kind == wire.FrameInput {
+			if !c.inLine {
+				shown.WriteString("< ")
+			}
+
+			c.inLine = r != '\n'
+		}
+
+		switch {
+		case r == '\n':
+			shown.WriteString("\r\n")
+		case r == '\t', unicode.IsPrint(r) && r != utf8.RuneError:
+			shown.WriteRune(r)
+		default:
+			shown.WriteByte('.')
+		}
+	}
+
+	return c.line("o", shown.String())
 }
 
 func (c *caster) line(code, text string) []byte {

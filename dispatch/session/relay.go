@@ -174,6 +174,7 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 			ID:      s.row.ID,
 			User:    s.row.User,
 			Account: s.row.Account,
+			Address: s.row.Address,
 			Browser: s.row.Client == model.ClientBrowser,
 		})
 	}

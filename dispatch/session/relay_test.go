@@ -87,7 +87,7 @@ func (r *rig) dialAgent(_ context.Context, _ *model.Agent, p wire.SessionParams)
 
 	near, far := net.Pipe()
 	r.machine = wire.NewSessionConn(far, func(kind wire.FrameKind, _ []byte) error {
-		if kind == wire.FrameEnd {
+		if kind == wire.FrameEnd || kind == wire.FrameRevoke {
 			return errors.Join(io.EOF, far.Close())
 		}
 
@@ -165,6 +165,50 @@ func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 	if stored, _ := os.ReadFile(r.nodes["a"].files.path(fileOf(r.row("s")))); bytes.Contains(stored, []byte("secret")) ||
 		int64(len(stored)) != r.row("s").Size {
 		t.Errorf("stored: %q", stored)
+	}
+}
+
+func TestRecordingShowsPipesAndMasksSecrets(t *testing.T) {
+	r := newRig(t, 1<<20, "a")
+	r.Set(r.Owner(model.LevelHost, r.host), model.Setting{
+		Key: "password", Value: model.ToJSON("hunter2"), Schema: model.ToJSON(map[string]bool{"secret": true}),
+	})
+
+	conn := r.open("s")
+	r.Must(errors.Join(r.machine.Send(wire.FrameEvent, []byte("exec: A=hunter2 sh")),
+		r.machine.Send(wire.FrameInput, []byte("echo hun")), r.machine.Send(wire.FrameInput, []byte("ter2\n\x1b[2Jid\n")),
+		r.machine.Send(wire.FramePiped, []byte("hunter2\n")),
+		r.machine.Send(wire.FrameOutput, []byte("$ hunt")), r.machine.Send(wire.FrameOutput, []byte("er2 hu")),
+		r.machine.Send(wire.FrameEnd, nil)))
+	r.expectEnd(conn, "s", "closed")
+	cast, err := r.cast("a", "s")
+	shown := ""
+	for line := range strings.Lines(cast) {
+		var e [3]any
+		if json.Unmarshal([]byte(line), &e) == nil && e[1] == "o" {
+			shown += fmt.Sprint(e[2])
+		}
+	}
+
+	const want = "[exec: A=******** sh]\r\n< echo ********\r\n< .[2Jid\r\n********\r\n$ ******** hu"
+	if shown != want || strings.Contains(cast, "hunter") {
+		t.Errorf("%v: it shows %q", err, shown)
+	}
+}
+
+func TestOnlyLosingAccessTerminatesPrograms(t *testing.T) {
+	t.Parallel()
+	for reason, want := range map[error]wire.FrameKind{
+		errNotAllowed:  wire.FrameRevoke,
+		errHostDeleted: wire.FrameRevoke,
+		errors.New(model.SessionKilledBy + "ann"): wire.FrameRevoke,
+		errClientLeft:  wire.FrameEnd,
+		errNoLeader:    wire.FrameEnd,
+		errNodeStopped: wire.FrameEnd,
+	} {
+		if got := endFrame(reason); got != want {
+			t.Errorf("%v: frame %c, want %c", reason, got, want)
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -57,6 +58,9 @@ type session struct {
 	records *records
 	caster  caster
 	synced  time.Time // when the file was last flushed
+
+	secretsRead  time.Time // when caster.secrets was last read
+	secretsIndex uint64    // of the state at that time
 }
 
 func newSession(r *Relay, row model.HostSessionRow, allowed func(state.Reader) error) (s *session, err error) {
@@ -111,7 +115,7 @@ func (s *session) run(stream net.Conn) {
 	// The session has ended. Telling the machine may block or fail, which is harmless because closing the stream ends its
 	// side too. Wait briefly, so that the machine's last output still reaches the recording.
 	_ = s.client.Close()
-	wg.Go(func() { _ = s.machine.Send(wire.FrameEnd, []byte(s.Reason())) })
+	wg.Go(func() { _ = s.machine.Send(endFrame(context.Cause(s.ctx)), []byte(s.Reason())) })
 	select {
 	case <-drained:
 	case <-time.After(drainFor):
@@ -119,11 +123,22 @@ func (s *session) run(stream net.Conn) {
 
 	_ = stream.Close() // nothing more is to be sent
 	wg.Wait()
-	if err := s.file.Close(); err != nil {
+	if err := errors.Join(s.write(s.caster.lastLines()), s.file.Close()); err != nil {
 		s.relay.cfg.Log.Error("a recording may be incomplete", "session", s.row.ID, "error", err)
 	}
 
 	s.relay.markClosed(context.Background(), s.row.ID, s.Reason())
+}
+
+// endFrame returns the kind of frame that tells the machine about the end of a session. Programs are only terminated if
+// the user may no longer run them. A failure must not destroy their work.
+func endFrame(reason error) wire.FrameKind {
+	isKilled := strings.HasPrefix(reason.Error(), model.SessionKilledBy)
+	if isKilled || errors.Is(reason, errNotAllowed) || errors.Is(reason, errHostDeleted) {
+		return wire.FrameRevoke
+	}
+
+	return wire.FrameEnd
 }
 
 // copyOutput passes SSH from the machine to the client. It continues after the client has left, so that a client cannot
@@ -186,12 +201,12 @@ func (s *session) isStateOlderThan(d time.Duration) bool {
 	return !known || age > d
 }
 
-// record handles a frame from the machine that is not SSH data. Terminal output, resizes and events are encrypted and
+// record handles a frame from the machine that is not SSH data. Input, output, resizes and events are encrypted and
 // appended to the recording, and an end frame ends the session.
 //
-// An event says what the machine is about to do, and is acknowledged once it is in the recording. If the recording
-// cannot be written, the session ends, so that nothing happens unrecorded. Any returned error stops the reading of the
-// stream.
+// Events and input say what the machine is about to do, and are acknowledged once they are in the recording. If the
+// recording cannot be written, the session ends, so that nothing happens unrecorded. Any returned error stops the
+// reading of the stream.
 func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	if kind == wire.FrameEnd {
 		// An end frame without a reason is a normal logout.
@@ -204,15 +219,21 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 		return io.EOF
 	}
 
+	if err := s.readSecrets(); err != nil {
+		s.end(err)
+		return err
+	}
+
 	lines, err := s.caster.lines(kind, payload)
 	if err != nil {
 		return err
 	}
 
-	_, err = s.file.Write(s.records.seal(lines))
+	err = s.write(lines)
+	needsReceipt := kind == wire.FrameEvent || kind == wire.FrameInput
 
 	// Flush events to disk, but at most once a second.
-	if err == nil && kind == wire.FrameEvent && time.Since(s.synced) > time.Second {
+	if err == nil && needsReceipt && time.Since(s.synced) > time.Second {
 		err = s.file.disk.Sync()
 		s.synced = time.Now()
 	}
@@ -223,11 +244,51 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	case err != nil:
 		s.relay.cfg.Log.Error("a recording cannot be written, so its session ends", "session", s.row.ID, "error", err)
 		s.end(errNotRecorded)
-	case kind == wire.FrameEvent && s.ctx.Err() == nil:
+	case needsReceipt && s.ctx.Err() == nil:
 		return s.machine.Send(wire.FrameRecorded, nil)
 	}
 
 	return err
+}
+
+// write appends lines to the recording.
+func (s *session) write(lines []byte) error {
+	if len(lines) == 0 {
+		return nil
+	}
+
+	_, err := s.file.Write(s.records.seal(lines))
+	return err
+}
+
+// readSecrets updates the secrets that are masked in the recording, at most once a second.
+func (s *session) readSecrets() (err error) {
+	defer catchUnreadable(&err)
+
+	view := s.relay.cfg.Store.Local()
+	if view.Index() == s.secretsIndex || time.Since(s.secretsRead) < time.Second {
+		return nil
+	}
+
+	// A host that was just deleted has no secrets in the state, but its last output may still show them.
+	if secrets := plan.SecretPiecesOf(view, s.row.HostID); secrets != nil {
+		s.caster.secrets = secrets
+	}
+
+	s.secretsIndex = view.Index()
+	s.secretsRead = time.Now()
+	return nil
+}
+
+// catchUnreadable must be deferred. Reading a row that cannot be decrypted panics, which must end only one session.
+func catchUnreadable(err *error) {
+	if p := recover(); p != nil {
+		var isUnreadable bool
+		*err, isUnreadable = state.Unreadable(p)
+		if !isUnreadable {
+			panic(p)
+		}
+	}
 }
 
 // watch returns when the session has ended, and ends it when it may not continue.
@@ -253,16 +314,7 @@ func (s *session) check() {
 // endReason returns the reason why the SSH session must end, or nil if it may continue. It only reads this node's local
 // state, so any node can end a session by writing its row, without sending a message.
 func (s *session) endReason() (err error) {
-	// Reading a row that cannot be decrypted panics. That must end only this session, not the process.
-	defer func() {
-		if p := recover(); p != nil {
-			var unreadable bool
-			err, unreadable = state.Unreadable(p)
-			if !unreadable {
-				panic(p)
-			}
-		}
-	}()
+	defer catchUnreadable(&err)
 
 	view := s.relay.cfg.Store.Local().WithTime(time.Now()) // logins expire without a write
 	row, exists := state.Get[model.HostSessionRow](view, s.row.ID)

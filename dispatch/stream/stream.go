@@ -92,6 +92,7 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 
 	req.Agent = agent.ID
 	req.StreamHello = wire.StreamHello{ID: rand.Text(), Node: s.cfg.Node.Name(), Secret: rand.Text()}
+	req.Patient = req.Purpose == wire.PurposeSSH
 	if conn, err = s.await(ctx, agent.HostID, req); err != nil {
 		release()
 		return nil, err
@@ -273,7 +274,7 @@ func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) err
 			return refuse(conn, err)
 		}
 
-		go s.join(admit(conn), framed.New(peer))
+		go s.join(admit(conn, hello), framed.New(peer, hello.SilenceTimeout()))
 		return nil
 	}
 
@@ -282,7 +283,7 @@ func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) err
 		return refuse(conn, wire.ErrStreamUnknown)
 	}
 
-	waiter.conn <- admit(conn)
+	waiter.conn <- admit(conn, hello)
 	return nil
 }
 
@@ -293,6 +294,7 @@ func (s *Switch) forward(ctx context.Context, from net.Addr, hello wire.StreamHe
 	if err != nil {
 		return nil, err
 	}
+
 	defer release()
 
 	peer, err := s.cfg.Node.DialStream(ctx, hello.Node)
@@ -316,10 +318,10 @@ func (s *Switch) join(agent, peer *framed.Conn) {
 }
 
 // admit responds to a hello that is accepted. If the connection has failed, the stream reports it.
-func admit(conn net.Conn) *framed.Conn {
+func admit(conn net.Conn, hello wire.StreamHello) *framed.Conn {
 	_, _ = conn.Write([]byte{byte(wire.StreamAccepted)})
 	_ = conn.SetDeadline(time.Time{})
-	return framed.New(conn)
+	return framed.New(conn, hello.SilenceTimeout())
 }
 
 // refuse responds to a hello that is not accepted, and returns the cause.

@@ -13,6 +13,7 @@ type SessionParams struct {
 	ID      string `json:"id"`
 	User    string `json:"user"`              // who opened it, for the machine's log
 	Account string `json:"account"`           // on the machine
+	Address string `json:"address,omitempty"` // of the user, for SSH_CLIENT
 	Browser bool   `json:"browser,omitempty"` // the node is the SSH client, so it has no key
 }
 
@@ -23,10 +24,13 @@ type FrameKind byte
 const (
 	frameSSH      FrameKind = 's'
 	FrameOutput   FrameKind = 'o' // to the node: output of a terminal
+	FrameInput    FrameKind = 'i' // to the node: input for a program without a terminal
+	FramePiped    FrameKind = 'p' // to the node: output of such a program
 	FrameResize   FrameKind = 'r' // to the node: COLUMNSxROWS
 	FrameEvent    FrameKind = 'm' // to the node: what the machine is about to do
-	FrameRecorded FrameKind = 'a' // to the machine: an event is in the recording
+	FrameRecorded FrameKind = 'a' // to the machine: an event or input is in the recording
 	FrameEnd      FrameKind = 'e' // to either: why the session ends
+	FrameRevoke   FrameKind = 'k' // to the machine: like FrameEnd, and the session's programs must end too
 )
 
 // MaxFrame is the largest payload of a frame in bytes. An event with the longest command line fits.

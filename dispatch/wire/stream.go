@@ -45,6 +45,18 @@ type StreamHello struct {
 	ID     string `json:"id"`
 	Node   string `json:"node"`   // name of the node at which the caller waits
 	Secret string `json:"secret"` // works once
+	// Patient makes each hop wait longer for a silent peer. It is for streams whose work can't be repeated.
+	Patient bool `json:"patient,omitempty"`
+}
+
+// SilenceTimeout returns how long each hop of the stream waits for a silent peer. TCP doubles its pauses, so it may
+// need almost two minutes to recover from a gap of one.
+func (h StreamHello) SilenceTimeout() time.Duration {
+	if h.Patient {
+		return 2 * time.Minute
+	}
+
+	return 5 * time.Second
 }
 
 // StreamStatus is the byte with which a node responds to a StreamHello.

@@ -96,3 +96,6 @@ func (s *HostSessionRow) End(now time.Time, reason string) {
 		s.Reason = reason
 	}
 }
+
+// SessionKilledBy starts the reason of a session that a user has killed. The user's name follows.
+const SessionKilledBy = "killed by "

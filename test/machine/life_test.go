@@ -18,6 +18,12 @@ const agentToken = "/etc/muster-agent/token"
 func (r *rig) bootWithService(hostname, token string) {
 	r.t.Helper()
 	r.boot(hostname)
+	r.installService(token)
+}
+
+// installService installs the agent with its packaged unit, without starting it.
+func (r *rig) installService(token string) {
+	r.t.Helper()
 	r.guest.Put(r.t, filepath.Join(r.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
 	r.guest.Put(r.t, "../../deploy/systemd/muster-agent.service", "/etc/systemd/system/muster-agent.service", 0o644)
 	r.write("/etc/muster-agent/agent.yaml", "bus: "+r.site.Nodes[0].BusURL())

@@ -298,12 +298,11 @@ func (r *sessionRig) surviveFailures() {
 
 	shell.typeLine("sleep 2345")
 	r.waitSh("pgrep -f '^sleep 2345'")
-	r.must(r.site.Nodes[2].Pause()) // like a loss of power: no connection is closed
-	paused := time.Now()
+	r.site.Nodes[2].Kill()
 	r.waitSh("! pgrep -f '^sleep 2345'")
-	r.t.Logf("the terminal hung up %s after its node fell silent", time.Since(paused))
-	r.must(r.site.Nodes[2].Resume())
-	shell.expect("the session has ended")
+	shell.expect("cannot be reached")
+	r.must(r.site.Nodes[2].Start())
+	r.must(r.site.WaitReady(r.t.Context(), 2))
 	r.waitMuster([]string{"ssh", "root@" + host, "whoami"}, "root")
 }
 

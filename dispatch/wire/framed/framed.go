@@ -1,7 +1,7 @@
 // Package framed keeps a byte stream reliable across proxies and load balancers, which hide TCP's keep-alives and
 // half-closes.
 //
-// A framed connection detects a dead peer within seconds, can close one direction at a time, and distinguishes the end
+// A framed connection detects a dead peer, can close one direction at a time, and distinguishes the end
 // of the data from a lost connection. See dispatch/stream/DESIGN.md.
 package framed
 
@@ -29,7 +29,6 @@ const (
 
 const (
 	pingInterval = time.Second
-	silentPings  = 5                // missed pings after which the peer is dead
 	linger       = 30 * time.Second // how long a peer may take to read what was written before Close
 )
 
@@ -52,14 +51,15 @@ type Conn struct {
 	err                error // why it ended; nil if an end closed it; set before done is closed
 }
 
-// New returns a Conn that owns raw. The other end of raw must be a Conn too.
-func New(raw net.Conn) *Conn {
+// New returns a Conn that owns raw. The other end of raw must be a Conn too. The stream is lost if the peer is silent
+// for longer than timeout.
+func New(raw net.Conn, timeout time.Duration) *Conn {
 	c := &Conn{raw: raw, closed: make(chan struct{}), done: make(chan struct{})}
 	c.read, c.received = net.Pipe()
 	c.write, c.toSend = net.Pipe()
 	go func() { c.end(c.receive()) }()
 	go c.send()
-	go c.watch()
+	go c.watch(timeout)
 	return c
 }
 
@@ -243,7 +243,8 @@ func (c *Conn) send() {
 
 // watch ends a stream whose peer is silent, or does not finish after Close. It counts ticks, so that a pause of this
 // process does not count against the peer.
-func (c *Conn) watch() {
+func (c *Conn) watch(timeout time.Duration) {
+	silentPings := int32(timeout / pingInterval)
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	var giveUp <-chan time.Time
@@ -258,7 +259,7 @@ func (c *Conn) watch() {
 			c.end(errors.New("the peer did not read the last data"))
 		case <-ticker.C:
 			if n := c.silence.Load(); n >= 0 && c.silence.CompareAndSwap(n, n+1) && n+1 >= silentPings {
-				c.end(fmt.Errorf("the peer was silent for %s", silentPings*pingInterval))
+				c.end(fmt.Errorf("the peer was silent for %s", timeout))
 			}
 		}
 	}

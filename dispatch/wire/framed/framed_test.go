@@ -11,8 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/dispatch/wire/framed"
 )
+
+const timeout = 5 * time.Second
 
 // tcpPair returns the two ends of a TCP connection.
 func tcpPair(t *testing.T) (a, b net.Conn) {
@@ -20,6 +23,7 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer ln.Close()
 
 	if a, err = net.Dial("tcp", ln.Addr().String()); err == nil {
@@ -48,7 +52,7 @@ func eachRoute(
 	t.Run("direct", func(t *testing.T) {
 		test(t, func(t *testing.T, pair func(*testing.T) (a, b net.Conn)) (*framed.Conn, *framed.Conn) {
 			a, b := pair(t)
-			return framed.New(a), framed.New(b)
+			return framed.New(a, timeout), framed.New(b, timeout)
 		})
 	})
 
@@ -56,8 +60,8 @@ func eachRoute(
 		test(t, func(t *testing.T, pair func(*testing.T) (a, b net.Conn)) (*framed.Conn, *framed.Conn) {
 			a, left := pair(t)
 			right, b := pair(t)
-			go framed.Join(framed.New(left), framed.New(right))
-			return framed.New(a), framed.New(b)
+			go framed.Join(framed.New(left, timeout), framed.New(right, timeout))
+			return framed.New(a, timeout), framed.New(b, timeout)
 		})
 	})
 }
@@ -147,11 +151,23 @@ func TestCloseEndsAlthoughThePeerReadsNothing(t *testing.T) {
 func TestSilentPeerIsNoticedWithinFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		raw, _ := net.Pipe()
-		c := framed.New(raw)
+		c := framed.New(raw, timeout)
 		start := time.Now()
 		_, err := c.Write(make([]byte, 1<<20))
 		if !errors.Is(err, framed.ErrLost) || time.Since(start) > 5*time.Second {
 			t.Errorf("after %s: %v", time.Since(start), err)
+		}
+	})
+}
+
+func TestPatientStreamSurvivesAMinuteOfSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		raw, peer := net.Pipe()
+		c := framed.New(raw, wire.StreamHello{Patient: true}.SilenceTimeout())
+		time.AfterFunc(100*time.Second, func() { peer.Write([]byte("D\x00\x02hi")) })
+		got, err := io.ReadAll(c)
+		if string(got) != "hi" || !errors.Is(err, framed.ErrLost) {
+			t.Errorf("it has read %q: %v", got, err)
 		}
 	})
 }
@@ -161,7 +177,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add([]byte("D\xff\xff"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		raw, peer := net.Pipe()
-		c := framed.New(raw)
+		c := framed.New(raw, timeout)
 		go func() {
 			peer.Write(data)
 			peer.Close()

@@ -105,7 +105,7 @@ func formsOf(secrets []string) []string {
 		quoted, _ := json.Marshal(s) // cannot fail
 		plain := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(s)
 		out = append(out, s, string(quoted[1:len(quoted)-1]), plain,
-			strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`),
+			strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`), strings.ReplaceAll(s, "'", `'"'"'`),
 			url.QueryEscape(s), url.PathEscape(s), base64.StdEncoding.EncodeToString([]byte(s)))
 	}
 

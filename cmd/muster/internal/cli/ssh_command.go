@@ -174,7 +174,7 @@ func (s *session) sshOptions() ([]string, error) {
 
 	return []string{ // %n is the name as it was typed; %h is in lower case
 		"ProxyCommand " + line + " --stdio -- '%r@%n'", "KnownHostsCommand " + line + " --known-hosts -- %n",
-		"StrictHostKeyChecking yes", "HostKeyAlgorithms ssh-ed25519", "ServerAliveInterval 20",
+		"StrictHostKeyChecking yes", "HostKeyAlgorithms ssh-ed25519", "ServerAliveInterval 20", "ServerAliveCountMax 9",
 	}, nil
 }
 
