@@ -85,6 +85,8 @@ func (c Access) checkQuestion(q wire.Question) error {
 	switch {
 	case q.Subject == wire.SubjectFile, q.Subject == wire.SubjectSensor:
 		return c.Allow.Check(allow.Files)
+	case q.Subject == wire.SubjectOutput:
+		return c.Allow.Check(allow.Commands)
 	case q.Subject == wire.SubjectPreview:
 		return c.Allow.Check(allow.Changes)
 	case isStream && q.Stream.Purpose == wire.PurposeLibvirt:

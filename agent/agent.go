@@ -74,6 +74,8 @@ type Options struct {
 	Binary *upgrade.Binary
 	// Guard undoes a risky change if the agent cannot. It may be nil.
 	Guard *risky.Guard
+	// Supervisors lets commands outlive the agent. If it is nil, they run below this process.
+	Supervisors *once.Supervisors
 	// Access limits what the server may do.
 	Access Access
 	// Inventory answers inventory commands. If it is nil, the agent ignores them.
@@ -240,7 +242,7 @@ func Open(o Options) (*Agent, error) {
 
 	// These two need the collections.
 	a.watches = newWatches(a)
-	a.executions = newExecutions(a)
+	a.executions = newExecutions(a, o.Supervisors)
 	return a, nil
 }
 

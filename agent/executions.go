@@ -11,17 +11,18 @@ import (
 
 // newExecutions returns the runner for work that must happen at most once, such as the commands of "muster run". It
 // runs them through the "executables" collection.
-func newExecutions(a *Agent) *once.Runner {
+func newExecutions(a *Agent, supervisors *once.Supervisors) *once.Runner {
 	executors := map[string]once.Executor{}
 	if programs, ok := a.collections.Get("executables").(once.Programs); ok {
 		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
 	}
 
 	return once.New(once.Options{
-		Log:       a.log,
-		Dir:       filepath.Join(a.stateDir, "executions"),
-		Executors: executors,
-		Check:     a.access.checkExecution,
+		Log:         a.log,
+		Dir:         filepath.Join(a.stateDir, "executions"),
+		Executors:   executors,
+		Supervisors: supervisors,
+		Check:       a.access.checkExecution,
 		SinceBoot: func() time.Duration {
 			_, since := a.clock.boot()
 			return since
@@ -41,4 +42,14 @@ func (a *Agent) sendExecutions(ctx context.Context, l publisher) error {
 			}
 		}
 	}
+}
+
+// answerOutput responds to a request for a part of a command's full output.
+func (a *Agent) answerOutput(q wire.Question) wire.Answer {
+	part, err := a.executions.ReadOutput(q.Name, q.Offset)
+	if err != nil {
+		return errorAnswer(err)
+	}
+
+	return wire.Answer{Part: part, End: len(part) < wire.MaxPart}
 }

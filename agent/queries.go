@@ -191,6 +191,8 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	switch q.Subject {
 	case wire.SubjectFile:
 		return a.answerFile(ctx, q, limit)
+	case wire.SubjectOutput:
+		return a.answerOutput(q)
 	case wire.SubjectPreview:
 		return a.answerPreview(ctx, q, limit)
 	case wire.SubjectStream:
@@ -279,6 +281,7 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	if err != nil {
 		return nil, errResourceBusy
 	}
+
 	defer unlock()
 
 	call := caller{log: a.log, c: c, limit: limit}

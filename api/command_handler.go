@@ -4,8 +4,11 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -14,6 +17,10 @@ import (
 // LiveOutput returns what the running commands of a rollout have printed after a cursor, with the ids of the hosts
 // instead of their names.
 type LiveOutput func(ctx context.Context, orgID, rolloutID, cursor string) (model.LiveOutput, error)
+
+// FullOutput reads a part of an execution's output from the machine that ran it. The last part ends at or near the
+// limit of what a machine keeps.
+type FullOutput func(ctx context.Context, hostID, executionID string, offset int64) (FilePart, error)
 
 // commandEndpoints returns the endpoints that run commands on hosts and show their output. Permission to see output is
 // checked for each host.
@@ -89,8 +96,122 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	out, err := v.Output(ro, hostID, after)
+	if step := c.query.Get("full"); step != "" && err == nil {
+		err = completeOutput(c, r, at, ro, hostID, step, out.Groups)
+	}
+
 	c.showsSecret = err == nil && ro.Actor != c.caller.name // the start of the rollout was recorded
 	return out, err
+}
+
+// completeOutput replaces the truncated output of one step in a host's groups by the output that its machine has kept.
+func completeOutput(
+	c *call, r state.Reader, at scope, ro *model.RolloutRow, hostID, step string, groups []model.OutputGroup,
+) error {
+	if hostID == "" {
+		return model.Errorf(model.Invalid, "full: the output comes from one machine, so specify the parameter host too")
+	}
+
+	if c.wait > 0 { // it would transfer the output again after every change
+		return model.Errorf(model.Invalid, "full: it can't be combined with wait, so wait for the result first")
+	}
+
+	e, err := c.rolloutViewer(r, at).Execution(ro, hostID, step)
+	i := slices.IndexFunc(groups, func(g model.OutputGroup) bool { return g.Step == step && g.Truncated })
+	if err != nil || i < 0 {
+		return err
+	}
+
+	if c.srv.cfg.FullOutput == nil {
+		return notImplemented(c.route)
+	}
+
+	text, size, err := readFullOutput(c, at, e, plan.SecretPiecesOf(r, e.RunsOn()))
+	if err != nil {
+		return err
+	}
+
+	// The agent may have taken seconds, during which the caller could have lost access.
+	view := c.srv.cfg.Store.Local()
+	if err := c.caller.checkStillValid(view); err != nil {
+		return err
+	}
+
+	if at, err = c.scope(view); err != nil {
+		return err
+	}
+
+	if _, err := c.rolloutViewer(view, at).Execution(ro, hostID, step); err != nil {
+		return err
+	}
+
+	groups[i].Output = text
+	groups[i].Truncated = size < e.Printed
+	if !groups[i].Truncated {
+		groups[i].PrintedBytes = 0
+	}
+
+	return nil
+}
+
+// maxFullText limits full output after masking and escaping, which can multiply its size.
+const maxFullText = 24 << 20
+
+// readFullOutput returns the masked and escaped output of an execution from its machine, and its original size.
+func readFullOutput(
+	c *call, at scope, e *model.ExecutionRow, secrets plan.SecretPieces,
+) (text string, size int64, err error) {
+	// Limit how many large outputs the organization holds in memory at the same time.
+	c.endComputation()
+	if err := c.reserveTransfer(); err != nil {
+		return "", 0, err
+	}
+
+	var mask plan.StreamMask
+	var out strings.Builder
+	var unescaped string
+	for isLast := false; !isLast && out.Len() < maxFullText; {
+		ctx, cancel := context.WithTimeout(c.req.Context(), agentTimeout)
+		part, err := c.srv.cfg.FullOutput(ctx, e.RunsOn(), e.ID, size)
+		cancel()
+		if err != nil {
+			return "", 0, err
+		}
+
+		if _, err := c.admit(at.org.ID); err != nil {
+			return "", 0, err
+		}
+
+		isLast = part.End
+		size += int64(len(part.Data))
+		unescaped += mask.Next(secrets, string(part.Data), isLast)
+		end := len(unescaped)
+		if !isLast {
+			end = endOfWholeCharacters(unescaped)
+		}
+
+		next := agents.EscapeOutput(unescaped[:end])
+		unescaped = unescaped[end:]
+		c.endComputation()
+		if err := c.reserveMemory(len(next)); err != nil {
+			return "", 0, err
+		}
+
+		out.WriteString(next)
+	}
+
+	return out.String(), size, nil
+}
+
+// endOfWholeCharacters returns the length of text without an incomplete last character or line ending.
+func endOfWholeCharacters(text string) int {
+	for i := len(text) - 1; i >= max(len(text)-utf8.UTFMax, 0); i-- {
+		if utf8.RuneStart(text[i]) && !utf8.FullRuneInString(text[i:]) {
+			return i
+		}
+	}
+
+	return len(strings.TrimSuffix(text, "\r"))
 }
 
 // showLiveOutput returns what the running commands of a rollout have printed after a cursor. The output comes from the

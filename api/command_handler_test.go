@@ -19,10 +19,12 @@ func (w *waveSite) failCommands() {
 	for _, e := range state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions) {
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{
-				AgentID: e.AgentID,
-				ID:      e.ID,
-				Failure: "exit status 1",
-				Output:  "printed by " + e.AgentID,
+				AgentID:   e.AgentID,
+				ID:        e.ID,
+				Failure:   "exit status 1",
+				Output:    "printed by " + e.AgentID,
+				Truncated: true,
+				Printed:   100_000,
 			}}, 1<<20)
 		})
 	}
@@ -38,6 +40,16 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 			}
 
 			return out, nil
+		}
+
+		c.FullOutput = func(_ context.Context, _, _ string, offset int64) (api.FilePart, error) {
+			if offset == 0 {
+				return api.FilePart{Data: []byte("printed in full: \x1b s3cret-")}, nil
+			} else if offset < 28 {
+				return api.FilePart{Data: []byte("default caf\xc3")}, nil
+			}
+
+			return api.FilePart{Data: []byte("\xa9"), End: true}, nil
 		}
 	})
 
@@ -64,6 +76,11 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 		{"uma", "GET", ro + "/live", "", 200, `"Dev/h01"`, "-"},
 		{"hugo", "GET", ro + "/output", "", 200, "printed by h00", "h01"},
 		{"hugo", "GET", ro + "/output?host=h01", "", 200, `"groups":[]`, "printed"},
+		{"hugo", "GET", ro + "/output?host=h00&full=command", "", 200, `x1b ******** café","truncated":true`, "h01"},
+		{"hugo", "GET", ro + "/output?host=h01&full=command", "", 404, "no result", "printed"},
+		{"hugo", "GET", ro + "/output?host=h00&full=other", "", 404, "no result", "printed"},
+		{"hugo", "GET", ro + "/output?full=command", "", 400, "parameter host", "printed"},
+		{"audra", "GET", ro + "/output?host=h00&full=command", "", 403, "secrets", "printed"},
 		{"hugo", "GET", ro + "/live", "", 200, "printed by h00", "h01"},
 		{"hugo", "POST", inAcme + "/rollouts/_start", onBoth, 403, "1 of the 2 hosts", "printed"},
 		{"hugo", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 200, "Run id", "printed"},

@@ -100,6 +100,8 @@ type Config struct {
 
 	// LiveOutput asks the leader for the output of running commands; nil: there is none.
 	LiveOutput LiveOutput
+	// FullOutput reads the output that a machine has kept. If it is nil, only stored output is available.
+	FullOutput FullOutput
 
 	// Discovery reaches the machines that ask to join without a token; nil: discovery cannot be turned on.
 	Discovery Discovery

@@ -378,6 +378,8 @@ func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 		return nil
 	}
 
+	// Mask known secrets before any text is stored.
+	output, isTruncated := agents.CleanResult(view, agent.HostID, result.Output)
 	d.reports.add(agent.OrgID, report{
 		agentID: agent.ID,
 		id:      result.ID,
@@ -386,9 +388,10 @@ func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 			ID:         result.ID,
 			Killed:     result.Killed,
 			ExitStatus: result.ExitStatus,
-			// Mask known secrets before the text is stored.
-			Failure: agents.CleanFailure(view, agent.HostID, result.Failure),
-			Output:  agents.CleanOutput(view, agent.HostID, result.Output),
+			Failure:    agents.CleanFailure(view, agent.HostID, result.Failure),
+			Output:     output,
+			Truncated:  isTruncated || result.Printed > wire.MaxOutput,
+			Printed:    result.Printed,
 		},
 	})
 

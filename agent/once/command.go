@@ -3,6 +3,7 @@ package once
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -47,7 +48,7 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 		}
 
 		// If ctx cut this attempt short, the previous failure is more informative.
-		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil {
+		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.Failure != context.Cause(ctx).Error() {
 			out = again
 		}
 	}
@@ -58,6 +59,11 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) wire.ExecutionResult {
 	r, err := c.Programs.Stream(ctx, cmd.Argv, cmd.As, string(w.Content), w.Live)
 	switch {
+	case errors.Is(err, sys.ErrStillRunning):
+		return wire.ExecutionResult{Failure: "interrupted: " + err.Error(), Output: r.Stdout}
+	case err != nil && ctx.Err() != nil:
+		cause := context.Cause(ctx)
+		return wire.ExecutionResult{Failure: cause.Error(), Killed: errors.Is(cause, errKilled), Output: r.Stdout}
 	case err != nil:
 		return wire.ExecutionResult{Failure: "not run: " + err.Error(), Output: r.Stdout}
 	case r.ExitCode != 0:

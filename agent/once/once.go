@@ -18,8 +18,8 @@ import (
 
 // Executor does one kind of work.
 type Executor interface {
-	// Execute returns when the work is done, or soon after ctx has ended. The Runner sets the ID of the result, and its
-	// Failure if the work has failed after ctx ended.
+	// Execute returns when the work is done, or soon after ctx has ended. The cause of ctx is then the Failure of
+	// the result. The Runner sets its ID.
 	Execute(ctx context.Context, w Work) wire.ExecutionResult
 }
 
@@ -54,6 +54,8 @@ type Options struct {
 	Log       *slog.Logger
 	Dir       string              // for outcomes; it is created when needed
 	Executors map[string]Executor // by kind
+	// Supervisors runs commands outside this process. If it is nil, their Executor runs them, and they end with the agent.
+	Supervisors *Supervisors
 	// Check returns why the machine refuses an execution, or nil.
 	Check func(wire.Execution) error
 	// SinceBoot returns the time since the boot, including the time in which the machine was suspended.
@@ -77,17 +79,41 @@ type task struct {
 	grants chan wire.Grant
 	killed context.Context
 	kill   context.CancelFunc
+	// isAdopted is set if an earlier agent has started the execution, whose supervisor was still running.
+	isAdopted bool
 }
 
-// New returns a Runner that begins nothing until Run.
+func newTask(e wire.Execution) *task {
+	// The token exists only in this process, and the orchestrator grants only one. So a restarted agent cannot run the
+	// work again.
+	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
+	t.killed, t.kill = context.WithCancel(context.Background())
+	return t
+}
+
+// New returns a Runner that begins nothing until Run. Commands that are still running come first in its queue.
 func New(o Options) *Runner {
-	return &Runner{
+	r := &Runner{
 		o:        o,
 		outcomes: outcomes{o.Dir},
 		waiting:  make(chan *task, maxWaiting),
 		messages: make(chan Message, 4*maxConcurrent),
 		tasks:    map[string]*task{},
 	}
+
+	if o.Supervisors == nil {
+		return r
+	}
+
+	running := r.outcomes.running()
+	for _, id := range running[:min(len(running), maxWaiting)] {
+		t := newTask(wire.Execution{ID: id})
+		t.isAdopted = true
+		r.tasks[id] = t
+		r.waiting <- t
+	}
+
+	return r
 }
 
 // Messages returns what is to be sent to the orchestrator.
@@ -135,10 +161,7 @@ func (r *Runner) Offer(e wire.Execution) {
 		return
 	}
 
-	// The token exists only in this process, and the orchestrator grants only one. So a restarted agent cannot run the
-	// work again.
-	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
-	t.killed, t.kill = context.WithCancel(context.Background())
+	t := newTask(e)
 	if e.Kill {
 		t.kill()
 	}
@@ -170,7 +193,7 @@ func (r *Runner) Grant(g wire.Grant) {
 	}
 }
 
-// Run works on executions until ctx ends, which interrupts those that run.
+// Run works on executions until ctx ends. Commands with a supervisor continue, and other work is interrupted.
 func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -194,7 +217,7 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// work claims an execution, runs it and reports its outcome.
+// work carries out an execution and reports its outcome.
 func (r *Runner) work(ctx context.Context, t *task) {
 	defer func() {
 		r.mu.Lock()
@@ -203,19 +226,50 @@ func (r *Runner) work(ctx context.Context, t *task) {
 		delete(r.tasks, t.ID)
 	}()
 
-	g, granted := r.claim(ctx, t)
-	if !granted {
+	out, hasEnded := r.carryOut(ctx, t)
+	if !hasEnded {
 		return
 	}
 
-	r.o.Log.Info("beginning an execution", "id", t.ID, "kind", t.Kind)
-	out := r.execute(ctx, t, g.Content)
 	out.ID = t.ID
 	r.o.Log.Info("an execution has ended", "id", t.ID, "succeeded", out.Failure == "")
 	r.send(wire.KindExecutionResult, out)
 	if err := r.outcomes.put(out); err != nil {
 		r.o.Log.Warn("an outcome was not stored; if its message is lost, it counts as interrupted", "id", t.ID, "error", err)
 	}
+
+	r.outcomes.deleteOld()
+}
+
+// carryOut claims an execution and runs it, or waits for one that is running already. hasEnded is false if the claim
+// was denied, or if the execution continues after ctx has ended.
+func (r *Runner) carryOut(ctx context.Context, t *task) (out wire.ExecutionResult, hasEnded bool) {
+	if t.isAdopted {
+		return r.o.Supervisors.adopt(ctx, r.outcomes, t)
+	}
+
+	g, granted := r.claim(ctx, t)
+	if !granted {
+		return out, false
+	}
+
+	if t.killed.Err() != nil {
+		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}, true
+	}
+
+	r.o.Log.Info("beginning an execution", "id", t.ID, "kind", t.Kind)
+	live := newLines(func(text string) bool {
+		// Live output may fill only half of the queue, to leave room for claims and results.
+		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
+	})
+	defer live.close()
+
+	w := Work{Payload: t.Payload, Content: g.Content, Live: live}
+	if t.Kind == wire.ExecuteCommand && r.o.Supervisors != nil {
+		return r.o.Supervisors.run(ctx, r.o.Dir, t, w)
+	}
+
+	return r.execute(ctx, t, w), true
 }
 
 // claim asks the orchestrator for permission to start, and repeats the request until it gets a response that is at most
@@ -236,34 +290,21 @@ func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool
 	return g, false
 }
 
-// execute runs work that the orchestrator has permitted to start, such as a user's command, and streams its output to
-// the orchestrator. content is its script, if any. The work is stopped if agentCtx ends, a user kills it, or it exceeds
-// its time limit. The result's Failure then says which of these happened.
-func (r *Runner) execute(agentCtx context.Context, t *task, content []byte) wire.ExecutionResult {
-	if t.killed.Err() != nil {
-		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}
-	}
-
+// execute does work in this process. The work is stopped if agentCtx ends, a user kills it, or it exceeds its time
+// limit.
+func (r *Runner) execute(agentCtx context.Context, t *task, w Work) wire.ExecutionResult {
 	// Detach from agentCtx, so that each of the three ways to stop sets its own cause.
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(agentCtx))
-	defer cancel(nil)
-	defer context.AfterFunc(agentCtx, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
-	defer context.AfterFunc(t.killed, func() { cancel(errKilled) })()
-	defer time.AfterFunc(t.Limit, func() {
-		cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit))
-	}).Stop()
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(agentCtx))
+	defer stop(nil)
+	defer context.AfterFunc(agentCtx, func() { stop(errors.New("interrupted: the agent was stopped")) })()
+	defer context.AfterFunc(t.killed, func() { stop(errKilled) })()
 
-	live := newLines(func(text string) bool {
-		// Live output may fill only half of the queue, to leave room for claims and results.
-		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
-	})
+	ctx, cancel := withLimit(ctx, t.Limit)
+	defer cancel()
+	return r.o.Executors[t.Kind].Execute(ctx, w)
+}
 
-	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})
-	live.close()
-	if cause := context.Cause(ctx); cause != nil && out.Failure != "" && out.ExitStatus == nil {
-		out.Failure = cause.Error()
-		out.Killed = errors.Is(cause, errKilled)
-	}
-
-	return out
+// withLimit returns a context that ends when work has run for as long as it may.
+func withLimit(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("killed: it ran longer than its limit of %s", limit))
 }

@@ -78,6 +78,7 @@ func TestOnlyTheNewestOutcomesAreKept(t *testing.T) {
 		}
 	}
 
+	s.deleteOld()
 	if files, _ := os.ReadDir(s.dir); len(files) != maxOutcomes || isValidID("../key") || isValidID("A/B") {
 		t.Errorf("%d files are kept, or a path is a valid id", len(files))
 	}

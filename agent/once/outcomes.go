@@ -12,10 +12,12 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// Limits for the number and the age of stored outcomes.
+// Limits for stored outcomes and full outputs.
 const (
-	maxOutcomes   = 64
-	maxOutcomeAge = 7 * 24 * time.Hour
+	maxOutcomes    = 64
+	maxOutputs     = 1000
+	maxOutputBytes = 128 << 20 // of all full outputs
+	maxOutcomeAge  = 7 * 24 * time.Hour
 )
 
 // outcomes keeps the last outcomes, in one file each. The files are not synced: an execution whose file is lost counts
@@ -43,11 +45,26 @@ func (s outcomes) put(o wire.ExecutionResult) error {
 		return err
 	}
 
-	defer s.deleteOld()
+	if _, isStored := s.get(o.ID); isStored { // by a supervisor
+		return nil
+	}
+
 	return os.WriteFile(filepath.Join(s.dir, o.ID), data, 0o600)
 }
 
-// deleteOld deletes the outcomes that are too old or too many. After an error the next call tries again.
+// running returns the ids of the executions whose supervisors are running.
+func (s outcomes) running() (ids []string) {
+	entries, _ := os.ReadDir(s.dir) // it exists once a command has run
+	for _, e := range entries {
+		if id, isOutput := strings.CutSuffix(e.Name(), outputSuffix); isOutput && s.supervisorOf(id) > 0 {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
+}
+
+// deleteOld deletes the outcomes and outputs that are too old or too many. After an error the next call tries again.
 func (s outcomes) deleteOld() {
 	entries, _ := os.ReadDir(s.dir)
 	var files []fs.FileInfo
@@ -58,8 +75,21 @@ func (s outcomes) deleteOld() {
 	}
 
 	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
-	for i, f := range files {
-		if i >= maxOutcomes || time.Since(f.ModTime()) > maxOutcomeAge {
+	var results, outputs int
+	var outputBytes int64
+	for _, f := range files {
+		isExpired := time.Since(f.ModTime()) > maxOutcomeAge
+		id, isOutput := strings.CutSuffix(f.Name(), outputSuffix)
+		if isOutput {
+			outputs++
+			outputBytes += f.Size()
+			isExpired = (isExpired || outputs > maxOutputs || outputBytes > maxOutputBytes) && s.supervisorOf(id) == 0
+		} else {
+			results++
+			isExpired = isExpired || results > maxOutcomes
+		}
+
+		if isExpired {
 			_ = os.Remove(filepath.Join(s.dir, f.Name()))
 		}
 	}

@@ -66,6 +66,9 @@ type Command struct {
 	OutlivesAgent bool
 	// StartsDaemons lets the processes that still run when the program has ended outlive the agent's unit.
 	StartsDaemons bool
+	// OwnsProcess says that this process exists only to run the program. When ctx ends, every descendant of the program
+	// is then stopped instead of its process group, and Run returns only when they are gone.
+	OwnsProcess bool
 	// Verify protects root from a program with an absolute path that unprivileged users can change: it runs from a copy,
 	// and only if its SHA-256 is Digest.
 	Verify bool
@@ -148,13 +151,21 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	if err != nil {
 		return Result{}, err
 	}
+
 	defer stdout.close()
 
 	stderr, err := newOutput(c)
 	if err != nil {
 		return Result{}, err
 	}
+
 	defer stderr.close()
+
+	if c.OwnsProcess {
+		if err := adoptOrphans(); err != nil {
+			return Result{}, fmt.Errorf("keep track of the processes of %s: %w", c.Argv[0], err)
+		}
+	}
 
 	cmd := m.newCmd(ctx, c, program)
 	cmd.Stdout = cmp.Or(c.Output, stdout.file)
@@ -174,6 +185,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		if err != nil {
 			return Result{}, err
 		}
+
 		defer script.Close()
 		cmd.ExtraFiles = []*os.File{script} // descriptor 3, which is ScriptPath
 	}
@@ -186,7 +198,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		return Result{}, fmt.Errorf("start %s: %w", c.Argv[0], err)
 	}
 
-	waitErr := cmd.Wait()
+	code, err := waitForProgram(ctx, cmd, c)
 	readers := m.finishOutputs(stdout, stderr)
 
 	// Move those daemons out of the agent's systemd service, so that they survive when the agent stops.
@@ -195,7 +207,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	}
 
 	result := Result{
-		ExitCode:  exitCode(cmd.ProcessState),
+		ExitCode:  code,
 		Stdout:    stdout.String(),
 		Stderr:    stderr.String(),
 		Truncated: stdout.truncated() || stderr.truncated(),
@@ -205,7 +217,19 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		result.Advice = lineEndAdvice(program)
 	}
 
-	return result, runError(ctx, c.Argv[0], result.ExitCode, waitErr)
+	return result, err
+}
+
+// waitForProgram waits for a started program, and returns its exit status and the error for Run.
+func waitForProgram(ctx context.Context, cmd *exec.Cmd, c Command) (int, error) {
+	if c.OwnsProcess {
+		defer cmd.Process.Release() //nolint:errcheck // it only closes a descriptor
+		return waitForTree(ctx, cmd.Process.Pid, c.Grace)
+	}
+
+	err := cmd.Wait()
+	code := exitCode(cmd.ProcessState)
+	return code, runError(ctx, c.Argv[0], code, err)
 }
 
 // newCmd prepares the process for c, except for its outputs and its script.
@@ -219,6 +243,10 @@ func (m *Machine) newCmd(ctx context.Context, c Command, program string) *exec.C
 
 	if c.As != nil {
 		attr.Credential = &syscall.Credential{Uid: c.As.UID, Gid: c.As.GID, Groups: c.As.Groups}
+	}
+
+	if c.OwnsProcess {
+		ctx = context.WithoutCancel(ctx) // waitForTree stops the program
 	}
 
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -236,13 +264,15 @@ func (m *Machine) newCmd(ctx context.Context, c Command, program string) *exec.C
 	return cmd
 }
 
-// exitCode returns the exit status as a shell reports it: 128 plus the signal number if a signal ended the process.
-func exitCode(state *os.ProcessState) int {
-	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+func exitCode(state *os.ProcessState) int { return shellStatus(state.Sys().(syscall.WaitStatus)) }
+
+// shellStatus returns the exit status as a shell reports it: 128 plus the signal number if a signal ended the process.
+func shellStatus(status syscall.WaitStatus) int {
+	if status.Signaled() {
 		return 128 + int(status.Signal())
 	}
 
-	return state.ExitCode()
+	return status.ExitStatus()
 }
 
 // runError converts the error of exec.Cmd.Wait to the error of Run.

@@ -27,36 +27,55 @@ func (m *Machine) hasSystemd() bool {
 
 func scopeName() string { return "muster-" + strings.ToLower(rand.Text()[:12]) + ".scope" }
 
-// InScope returns a command line that runs argv in its own systemd scope, so that stopping the agent's unit does not
-// kill it. It returns argv unchanged if no scope can be created: a broken systemd must not prevent the installation of
-// the package that repairs it.
-func (m *Machine) InScope(ctx context.Context, argv []string) []string {
+// ScopeCommand returns a command line that runs argv in a new systemd scope, or nil if the machine has no way to do
+// that. The command line fails if systemd refuses.
+func (m *Machine) ScopeCommand(name, description string, argv []string) []string {
 	// Some versions of systemd-run expand variables in arguments.
 	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
-		return argv
+		return nil
 	}
 
 	systemdRun, err := m.program("systemd-run")
 	if err != nil {
-		return argv
+		return nil
 	}
 
+	options := []string{"--scope", "--quiet", "--collect", "--unit=" + name, "--description=" + description, "--"}
+	return slices.Concat([]string{systemdRun}, options, argv)
+}
+
+// StopScope stops the processes of a systemd scope, if there is one.
+func (m *Machine) StopScope(ctx context.Context, name string) {
+	if m.hasSystemd() {
+		_, _ = m.Run(ctx, Command{Argv: []string{"systemctl", "stop", name}}) // the scope ends with its last process
+	}
+}
+
+// InScope returns a command line that runs argv in its own systemd scope, so that stopping the agent's unit does not
+// kill it. It returns argv unchanged if no scope can be created: a broken systemd must not prevent the installation of
+// the package that repairs it.
+func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	wrap := func(argv ...string) []string {
-		return append([]string{systemdRun, "--scope", "--quiet", "--collect", "--unit=" + scopeName(),
-			"--description=" + filepath.Base(argv[0]) + ", started by muster-agent", "--"}, argv...)
+		return m.ScopeCommand(scopeName(), filepath.Base(argv[0])+", started by muster-agent", argv)
+	}
+
+	scoped := wrap(argv...)
+	harmless := wrap("true")
+	if scoped == nil || harmless == nil {
+		return argv
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()
 
 	// A failure of systemd-run looks like a failure of the program, so first try a scope with a harmless command.
-	probe := exec.CommandContext(ctx, systemdRun, wrap("true")[1:]...)
+	probe := exec.CommandContext(ctx, harmless[0], harmless[1:]...)
 	probe.Env = []string{"PATH=" + SearchPath}
 	if probe.Run() != nil {
 		return argv
 	}
 
-	return wrap(argv...)
+	return scoped
 }
 
 // unitProcesses returns the ids of the processes in the agent's systemd service, and nil if the agent is not part of a

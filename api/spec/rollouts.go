@@ -47,6 +47,8 @@ func rollouts() []Section {
 				param[string]("host", "Only this host."),
 				param[int]("after",
 					"Omit the hosts that had already finished at this index, which comes from an earlier response."),
+				param[string]("full", "Retrieve up to 16 MiB of this step's output from the host, such as full=command. "+
+					"It requires the parameter host, whose agent must be online."),
 			},
 			Func: "GetRolloutOutput",
 			Doc:  "returns the output of a rollout's commands. Hosts with identical results are grouped.",

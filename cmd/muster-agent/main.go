@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/agent/session"
 )
@@ -100,7 +101,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
 	case session.Command:
-		// The agent starts itself with this command, and with "guard" and plugin.SupervisorCommand below.
+		// The agent starts itself with this command, and with "guard" and the supervisors below.
 		err = sessionCommand(ctx, args[1:])
 	case "guard":
 		err = guardCommand(ctx, args[1:], stderr)
@@ -112,6 +113,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = applyCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "plugin":
 		err = pluginCommand(ctx, args[1:], stdout, stderr)
+	case once.SupervisorCommand:
+		err = superviseCommand(ctx, args[1:])
 	case plugin.SupervisorCommand:
 		err = plugin.Supervise(ctx, os.Stdin, stdout)
 	case "help", "--help", "-help", "-h":

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/agenttest"
+	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
@@ -24,8 +25,9 @@ import (
 const runAsAgent = "MUSTER_TEST_AS_AGENT"
 
 func TestMain(m *testing.M) {
-	// plugins run below a copy of the agent
-	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) {
+	// Plugins and commands run below a copy of the agent.
+	isSupervisor := slices.Contains(os.Args, plugin.SupervisorCommand) || slices.Contains(os.Args, once.SupervisorCommand)
+	if os.Getenv(runAsAgent) != "" || isSupervisor {
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
 

@@ -334,6 +334,7 @@ func runAgent(
 		Proxy:         f.proxy,
 		Binary:        binary,
 		Guard:         guard,
+		Supervisors:   f.supervisors(system),
 		Inventory:     machine,
 		Causes:        cause.New(system, causeTimeout),
 		Patcher:       patcherOf(system, collections, filepath.Join(state.Dir, "updates.json")),

@@ -54,8 +54,9 @@ type Grant struct {
 
 // Limits of output, in bytes.
 const (
-	MaxOutput = 64 << 10 // that an outcome keeps, half from the beginning and half from the end
-	MaxLines  = 32 << 10 // of Lines.Text
+	MaxOutput     = 64 << 10 // that an outcome keeps, half from the beginning and half from the end
+	MaxLines      = 32 << 10 // of Lines.Text
+	MaxFullOutput = 16 << 20 // that the machine keeps, from the beginning
 )
 
 // Lines is output of a running execution. It is sent once. It has only whole lines, so that no secret is divided
@@ -72,4 +73,5 @@ type ExecutionResult struct {
 	Killed     bool   `json:"killed,omitempty"`  // because of Execution.Kill
 	ExitStatus *int   `json:"exitStatus,omitempty"`
 	Output     string `json:"output,omitempty"`
+	Printed    int64  `json:"printed,omitempty"` // bytes of all output, if a supervisor has counted them
 }

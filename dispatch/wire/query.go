@@ -26,6 +26,7 @@ type Subject string
 const (
 	SubjectFile    Subject = "file"    // part of a file's content
 	SubjectSensor  Subject = "sensor"  // current value of a sensor
+	SubjectOutput  Subject = "output"  // part of an execution's full output; see MaxFullOutput
 	SubjectStream  Subject = "stream"  // dial a node; see StreamRequest
 	SubjectPreview Subject = "preview" // what steps would do; Answer.Part has a Prediction for each, from Compress
 )
@@ -34,7 +35,7 @@ const (
 type Question struct {
 	Subject    Subject `json:"subject"`
 	Collection string  `json:"collection,omitempty"` // of the sensor
-	// Name is the absolute path of the file, or the id of the sensor within its collection.
+	// Name is the absolute path of the file, the id of the execution, or the id of the sensor within its collection.
 	Name   string `json:"name"`
 	Offset int64  `json:"offset,omitempty"` // of the part of the file, in bytes
 	Limit  int    `json:"limit,omitempty"`  // maximum length of the part in bytes, up to MaxPart

@@ -145,6 +145,8 @@ type ExecutionRow struct {
 	ExitStatus *int      `json:"exitStatus,omitempty"`
 	Output     string    `json:"output,omitempty"`     // digest of the masked and escaped output
 	OutputSize int       `json:"outputSize,omitempty"` // in bytes; it stays when the output is deleted
+	Truncated  bool      `json:"truncated,omitempty"`  // the stored output is incomplete
+	Printed    int64     `json:"printed,omitempty"`    // bytes that the program has printed, if Truncated is set
 }
 
 // RunsOn returns the id of the host whose agent does the execution.
@@ -213,8 +215,11 @@ type OutputGroup struct {
 	Reason     string       `json:"reason,omitempty"`     // why it failed, waits or did not run
 	Offline    bool         `json:"offline,omitempty"`    // the hosts have not begun, and cannot at present
 	// Output is the standard output and standard error, with secrets masked and control characters escaped.
-	Output string   `json:"output"`
-	Hosts  []string `json:"hosts"` // as ENVIRONMENT/HOST
+	Output string `json:"output"`
+	// Truncated is set if a part of the output is missing. The parameter full retrieves up to 16 MiB from the host.
+	Truncated    bool     `json:"truncated,omitempty"`
+	PrintedBytes int64    `json:"printedBytes,omitempty"` // the size of all output, if it is truncated
+	Hosts        []string `json:"hosts"`                  // as ENVIRONMENT/HOST
 }
 
 // LiveOutput is the recent output of commands that are still running.

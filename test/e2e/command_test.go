@@ -181,6 +181,19 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
 	}
 
+	id := rolloutIn(r.shell("h00 h01", "seq 100000; cat f").ends(0, "--host production/h0", " --full"))
+	r.expectMuster(0, 0, "rollout output -o json "+id, `"truncated": true`, `"printedBytes": 588909`)
+	r.expectMuster(0, 64, "rollout output --full "+id, "--host")
+	full := r.expectMuster(0, 0, "rollout output --full --host h01 "+id, "\n50000\n", "\n100000\n********")
+	if lines := strings.Count(full, "\n"); lines != 100000 {
+		t.Errorf("the full output has %d lines", lines)
+	}
+
+	id = rolloutIn(r.shell("h00", "yes 123456789 | head -c 17000000").ends(0))
+	if full := r.begin(0, "rollout output --full "+id).ends(1, "only the beginning of the 17000000"); len(full) < 16<<20 {
+		t.Errorf("%d bytes were retrieved", len(full))
+	}
+
 	r.shell("h00 --max-runtime 60s", "sleep 99 & echo $! >pid").ends(0)
 	pid, err := strconv.Atoi(strings.TrimSpace(r.fileOf("h00", "pid")))
 	r.must(err)
@@ -316,7 +329,9 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 		}
 	}
 
-	id := rolloutIn(p.ends(3, "interrupted: the agent was restarted"))
+	// A command is only interrupted if its agent was killed between its claim and its start.
+	_ = p.cmd.Wait()
+	id := rolloutIn(p.text())
 	var out model.RolloutOutput
 	r.must(json.Unmarshal([]byte(r.expectMuster(other, 0, "rollout output -o json "+id)), &out))
 	total := 0
@@ -325,8 +340,9 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 		for _, host := range g.Hosts {
 			total++
 			lines := r.fileOf(filepath.Base(host), "lines")
-			if (lines != "line\n" && (lines != "" || g.State == model.RolloutSucceeded)) ||
-				(g.State != model.RolloutSucceeded && !strings.HasPrefix(g.Reason, "interrupted")) {
+			hasRunOnce := g.State == model.RolloutSucceeded && lines == "line\n"
+			hasNotRun := strings.HasPrefix(g.Reason, "interrupted") && lines == ""
+			if !hasRunOnce && !hasNotRun {
 				t.Errorf("%s is %s (%s), and has %q", host, g.State, g.Reason, lines)
 			}
 		}

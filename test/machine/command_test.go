@@ -4,7 +4,7 @@ package machine
 
 import "testing"
 
-func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
+func TestCommandsRunAsAccountsAndAreKilledCompletely(t *testing.T) {
 	r := start(t)
 	r.sh("groupadd logs; useradd -m -G logs deploy")
 	script := r.local("who.sh", "#!/bin/bash -e\necho \"$(id -un) $(id -Gn) $HOME $1\"\ntouch /root/x\n")
@@ -18,15 +18,12 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	const sleeping = `cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\0' ' ' | grep -o 'sleep 100[0-9]' || true`
 	r.expect(sleeping, "")
 
-	// As in the packaged unit. By default systemd signals the command too, which may then end before the agent knows why.
-	r.write("/etc/systemd/system/muster-agent.service.d/kill.conf", "[Service]\nKillMode=mixed\n")
-	r.sh("systemctl daemon-reload")
 	r.muster("run", host, "--", "sh", "-c", "sleep 1003 &")
-	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"),
-		"interrupted")
+	r.contains(r.muster("run", host, "--", "sh", "-c",
+		"echo >>/root/restarts; systemctl restart muster-agent; echo survived in $(cat /proc/self/cgroup)"),
+		"survived in", "/muster-command-")
 	r.expect(sleeping, "sleep 1003")
 
-	// Its result may be recorded before its return.
 	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host)
 
 	// It seems to be online, so the broker holds the offer.
@@ -44,4 +41,17 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	r.sh("systemctl restart muster-agent")
 	r.contains(r.musterFails("run", host, "--wait-offline", "--", "id"), `only as deploy, not as "root"`)
 	r.contains(r.muster("run", host, "--as", "deploy", "--wait-offline", "--", "id", "-un"), "web1: deploy")
+}
+
+// With libpam-systemd, su moves to another scope and starts a new Unix session.
+func TestCommandsHaveDirectoryGroupsAndCannotEscapeThroughSu(t *testing.T) {
+	r := startWithSSHD(t)
+	r.contains(r.muster("run", host, "--as", "dora", "--", "id", "-Gn"), "dora lab")
+	r.contains(r.musterFails("run", host, "--max-runtime", "3s", "--", "su", "ann", "-c",
+		`trap 'touch ~/cleaned' EXIT TERM; cat /proc/self/cgroup; (trap '' TERM; setsid sleep 303 &); sleep 304; true`),
+		"/session-", "killed")
+	r.sh("test -e ~ann/cleaned; ! pgrep -f '^sleep 30[34]'")
+
+	r.contains(r.musterFails("run", host, "--", "sh", "-c", "sleep 305 & kill -9 $PPID; wait"), "interrupted")
+	r.sh("! pgrep -f '^sleep 305'")
 }

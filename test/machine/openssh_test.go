@@ -118,7 +118,7 @@ until test -s out; do sleep 0.1; done; echo > p; wait $!`, "status 9"},
 		{"nohup outlives its terminal", "", "", leave + `leave -tt $A 'trap "" HUP; ` + work + "'" + await, "finished"},
 		{"hangup", "", "", leave + `leave -tt $A 'trap "touch w/done; exit" HUP; echo; while :; do sleep 0.1; done'` + await,
 			"finished"},
-		{"gap in the network", "", "", `ssh root@$H 'nft "add table inet gap; add chain inet gap in {type filter hook input priority 0; policy drop;}"
+		{"gap in the network", "", "nft flush ruleset", `ssh root@$H 'nft "add table inet gap; add chain inet gap in {type filter hook input priority 0; policy drop;}"
 sleep 8; nft delete table inet gap; echo survived'`, "survived"},
 	}
 }

@@ -71,3 +71,18 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 	submit(p)
 	p.See("1 of 1", "killed")
 }
+
+func TestTruncatedOutputIsDownloadedInFull(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Verbose")
+	startAgent(s, "web1", "")
+	s.Do("PUT", "{E}/hosts/web1/_run", `{"argv": ["seq", "30000"]}`)
+	rollouts := decodeAs[struct{ Items []struct{ ID string } }](t, s.Do("GET", "{O}/rollouts/", nil))
+
+	p := s.Open("{O}/rollouts/" + rollouts.Items[0].ID)
+	p.See("A part of this output is omitted.")
+	p.Eval(`(URL.createObjectURL = (blob) => (blob.text().then((text) => (window.saved = text)), "#"), HTMLAnchorElement.prototype.click = () => {}, true)`)
+	p.Click("Download full output")
+	p.Wait(`window.saved?.split("\n").length === 30001`)
+	p.Axe()
+}

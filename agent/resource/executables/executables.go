@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,17 +31,25 @@ type System interface {
 type Options struct {
 	// Limit is how many bytes of each output are kept, from the beginning and the end; 0 means 64 KiB.
 	Limit int
+	// OwnsProcess is for a process that exists only to call Stream. See sys.Command.
+	OwnsProcess bool
 }
+
+// stopGrace is the time between SIGTERM and SIGKILL for a program that owns its process.
+const stopGrace = 10 * time.Second
 
 // Collection implements resource.Collection and resource.Actor. The id is a name for the log, or the path of
 // the program if the action has no argv.
 type Collection struct {
-	sys   System
-	limit int
+	sys         System
+	limit       int
+	ownsProcess bool
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection { return &Collection{sys: s, limit: o.Limit} }
+func New(s System, o Options) *Collection {
+	return &Collection{sys: s, limit: o.Limit, ownsProcess: o.OwnsProcess}
+}
 
 // Name returns "executables".
 func (c *Collection) Name() string { return "executables" }
@@ -142,6 +151,11 @@ func (c *Collection) Stream(
 
 	cmd.Script = script
 	cmd.Live = live
+	if c.ownsProcess {
+		cmd.OwnsProcess = true
+		cmd.Grace = stopGrace
+	}
+
 	return c.sys.Run(ctx, cmd)
 }
 
@@ -245,7 +259,7 @@ func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error
 				return cmd, fmt.Errorf("the agent does not run as root and cannot run a program as %q", args.User)
 			}
 
-			if cmd.As, err = c.credential(user); err != nil {
+			if cmd.As, err = c.credential(ctx, user); err != nil {
 				return cmd, err
 			}
 		}
@@ -262,7 +276,8 @@ func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error
 	return cmd, nil
 }
 
-func (c *Collection) credential(user sys.User) (*sys.Credential, error) {
+// credential returns the ids of a user, with the groups from /etc/group and from directory services.
+func (c *Collection) credential(ctx context.Context, user sys.User) (*sys.Credential, error) {
 	groups, err := c.sys.Groups()
 	if err != nil {
 		return nil, err
@@ -272,6 +287,18 @@ func (c *Collection) credential(user sys.User) (*sys.Credential, error) {
 	for _, g := range groups {
 		if slices.Contains(g.Members, user.Name) && g.GID != user.GID {
 			cred.Groups = append(cred.Groups, uint32(g.GID))
+		}
+	}
+
+	// A static program can't ask NSS itself. id fails if a group has no name, so only its output counts.
+	listed, err := c.sys.Run(ctx, sys.Command{Argv: []string{"id", "-G", "--", user.Name}})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("look up the groups of %s: %w", user.Name, err)
+	}
+
+	for field := range strings.FieldsSeq(listed.Stdout) {
+		if id, err := strconv.ParseUint(field, 10, 32); err == nil && !slices.Contains(cred.Groups, uint32(id)) {
+			cred.Groups = append(cred.Groups, uint32(id))
 		}
 	}
 

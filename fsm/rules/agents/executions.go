@@ -176,6 +176,8 @@ type ExecutionOutcome struct {
 	Failure, Output string
 	Killed          bool
 	ExitStatus      *int
+	Truncated       bool  // a part of Output is missing already
+	Printed         int64 // bytes of all output
 }
 
 // RecordOutcomes ends executions (single runs of a command on a host) with the results that one organization's agents
@@ -202,6 +204,11 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 
 		output := budget.fit(tx, e, o.Output)
 		e.OutputSize = len(output)
+		e.Truncated = o.Truncated || output != o.Output
+		if e.Truncated {
+			e.Printed = max(o.Printed, 0)
+		}
+
 		if output != "" {
 			if e.Output, err = state.PutContent(tx, e.OrgID, []byte(output)); err != nil {
 				return err
@@ -320,11 +327,22 @@ func CleanFailure(r state.Reader, hostID, text string) string {
 // CleanOutput returns output of a host's machine as it is stored and shown: of limited size, with known secrets masked,
 // and with the characters escaped that could control a terminal.
 func CleanOutput(r state.Reader, hostID, text string) string {
+	clean, _ := CleanResult(r, hostID, text)
+	return clean
+}
+
+// CleanResult is like CleanOutput, and also reports whether it had to omit a part of the output.
+func CleanResult(r state.Reader, hostID, text string) (clean string, isTruncated bool) {
 	if text == "" {
-		return ""
+		return "", false
 	}
 
-	text = plan.MaskTexts(r, hostID, cutMiddle(text, maxHostOutput))[0]
+	escaped := EscapeOutput(plan.MaskTexts(r, hostID, cutMiddle(text, maxHostOutput))[0])
+	return cutMiddle(escaped, maxHostOutput), max(len(text), len(escaped)) > maxHostOutput
+}
+
+// EscapeOutput escapes the characters that could control a terminal, and replaces invalid bytes.
+func EscapeOutput(text string) string {
 	var out strings.Builder
 	for _, c := range strings.ReplaceAll(text, "\r\n", "\n") {
 		if c != '\n' && c != '\t' && (unicode.IsControl(c) || unicode.Is(unicode.Bidi_Control, c)) {
@@ -334,7 +352,7 @@ func CleanOutput(r state.Reader, hostID, text string) string {
 		}
 	}
 
-	return cutMiddle(out.String(), maxHostOutput)
+	return out.String()
 }
 
 // cutMiddle leaves out the middle of a string that is longer than limit bytes.

@@ -98,6 +98,23 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	return out, nil
 }
 
+// Execution returns the execution of a step in a host's turn. It returns a NotFound error unless the execution has
+// ended and the caller may see its output.
+func (v Viewer) Execution(ro *model.RolloutRow, hostID, step string) (*model.ExecutionRow, error) {
+	hosts, err := v.OutputHosts(ro)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, e := range v.executionsByHost(ro)[hostID] {
+		if e.Name == step && e.Done && hosts[hostID] != "" {
+			return e, nil
+		}
+	}
+
+	return nil, model.Errorf(model.NotFound, "the host has no result for the step %.40q in this rollout", step)
+}
+
 // executionsByHost returns a rollout's executions by the host whose turn they belong to. An execution that runs on
 // another host is omitted unless the caller may see that host's output.
 func (v Viewer) executionsByHost(ro *model.RolloutRow) map[string][]*model.ExecutionRow {
@@ -130,11 +147,13 @@ func (v Viewer) results(
 
 	for _, execution := range executions {
 		group := model.OutputGroup{
-			Step:       execution.Name,
-			State:      agents.ExecutionState(execution),
-			ExitStatus: execution.ExitStatus,
-			Reason:     execution.Failure,
-			Output:     execution.Output,
+			Step:         execution.Name,
+			State:        agents.ExecutionState(execution),
+			ExitStatus:   execution.ExitStatus,
+			Reason:       execution.Failure,
+			Output:       execution.Output,
+			Truncated:    execution.Truncated,
+			PrintedBytes: execution.Printed,
 		}
 
 		// The host counts as offline if its turn starts with this execution, no agent has claimed it yet (which sets Token),
@@ -145,6 +164,7 @@ func (v Viewer) results(
 				agents.HostWaitReason(v.State, execution.RunsOn()) != ""
 		} else if execution.Output == "" && execution.OutputSize > 0 {
 			group.Reason = cmp.Or(group.Reason, "exit status 0") + "; the output was deleted after 7 days"
+			group.Truncated = false // the machine has deleted it too
 		}
 
 		groups = append(groups, group)

@@ -5,6 +5,7 @@ import { changeKind, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { maySomewhere } from "../session.js";
 import { count, sentence } from "../text.js";
+import { saveFile, showFailure } from "./admin-form.js";
 import { CopyButton } from "./copy.js";
 import { ErrorMessage } from "./error.js";
 import { worstFirst } from "./host-grid.js";
@@ -55,7 +56,34 @@ function Live({ text }) {
   return html`<pre class="code" ref=${element} tabindex="0" role="group" aria-label="Live output" onScroll=${scrolled}>${text || "No output yet."}</pre>`;
 }
 
-function Group({ group: { step, state, reason, output, hosts } }) {
+/** FullOutput offers the output that a host has kept as a download. */
+function FullOutput({ path, step, hosts }) {
+  const [chosen, setChosen] = useState("");
+  const [isPartial, setPartial] = useState(false);
+  const host = hosts.includes(chosen) ? chosen : hosts[0];
+  async function download() {
+    const { data } = await send({ path, query: { host, full: step }, reveal: true });
+    const group = data.groups.find((group) => group.step === step);
+    setPartial(group.truncated);
+    saveFile(group.output, `${nameOf(host)}.log`);
+  }
+  const choice = html`
+    <select aria-label="Host of the full output" value=${host} onChange=${(event) => setChosen(event.target.value)}>
+      ${hosts.map((name) => html`<option key=${name} value=${name}>${name}</option>`)}
+    </select>
+  `;
+  return html`
+    <div class="row wrap padded">
+      <span class="muted grow">${isPartial ? "The host has kept only the beginning of the output." : "A part of this output is omitted."}</span>
+      ${hosts.length > 1 && choice}
+      <button class="link" onClick=${() => download().catch(showFailure)}>Download full output</button>
+    </div>
+  `;
+}
+
+function Group({ group, namesHosts = true }) {
+  const { step, state, reason, output, truncated, path } = group;
+  const hosts = namesHosts ? group.hosts : [];
   const [all, setAll] = useState(false);
   const shown = all ? hosts : hosts.slice(0, namedHosts);
   return html`
@@ -68,6 +96,7 @@ function Group({ group: { step, state, reason, output, hosts } }) {
         ${output && html`<${CopyButton} text=${output} />`}
       </div>
       ${output && html`<pre class="code" tabindex="0" role="group" aria-label="Output">${output}</pre>`}
+      ${truncated && html`<${FullOutput} path=${path} step=${step} hosts=${group.hosts} />`}
     </div>
   `;
 }
@@ -77,11 +106,13 @@ export function useOutput(org, rollout, hosts) {
   const executes = rollout?.waves?.check || rollout?.workflow || (hosts.length > 0 && hosts.every((row) => !row.changes?.length));
   const path = rollout && executes && maySomewhere("shell", org) && orgPath(org, "rollouts", rollout.id, "output");
   const { data, error, reload } = useData(path, { ...onChanges, reveal: true });
-  return { reload, command: data?.command, groups: data?.groups ?? [], error: error?.status === 403 ? undefined : error };
+  const groups = (data?.groups ?? []).map((group) => ({ ...group, path }));
+  return { reload, command: data?.command, groups, error: error?.status === 403 ? undefined : error };
 }
 
 /** HostOutput shows the results of one host. */
-export const HostOutput = ({ groups }) => groups.map((group) => html`<${Group} key=${group.id} group=${{ ...group, hosts: [] }} />`);
+export const HostOutput = ({ groups, host }) =>
+  groups.map((group) => html`<${Group} key=${group.id} group=${{ ...group, hosts: [host] }} namesHosts=${false} />`);
 
 /** Output shows lines while hosts run, and then equal results once. Failures come first. */
 export function Output({ org, rollout, output: { command, groups: all, error } }) {

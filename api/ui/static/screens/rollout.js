@@ -202,7 +202,7 @@ function HostSteps({ org, row, groups }) {
     <${Card} class="sticky" title=${host} note=${outcome(row)} actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}>
       ${paths.map((path) => html`<${Steps} key=${path} path=${path} />`)}
       ${row.packages?.length > 0 && html`<div class="result"><${Table} label="Updated packages" rows=${row.packages} columns=${packageColumns} /></div>`}
-      <${HostOutput} groups=${groups} />
+      <${HostOutput} groups=${groups} host=${hostKey(row)} />
       ${paths.length + groups.length === 0 && html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`}
     <//>
   `;

@@ -35,11 +35,16 @@ func rolloutOutputCommand() command {
 		run:   showRolloutOutput,
 		long: `Show the output of the commands that a rollout ran, for example with muster run. Hosts with
 identical results are grouped together. Output is kept for 7 days, and reading it requires the shell
-permission.`,
+permission.
+
+The cluster stores 64 KiB for each host. To retrieve up to 16 MiB from a host that is online, add
+--full.`,
 		example: "  muster rollout output\n" +
-			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
+			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow\n" +
+			"  muster rollout output 3f9a1c07b2e4 --host web1 --full > web1.log",
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "show only the output from this `HOST`")
+			f.Bool("full", false, "print only the output of one host, and retrieve any omitted part from the host")
 			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
 		},
 	}
@@ -56,6 +61,11 @@ func showRolloutOutput(s *session) error {
 
 	follower := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
 	follower.host = s.text("host")
+	full := s.on("full")
+	if full && s.on("follow") {
+		return usagef("--full shows a command that has ended, so it can't be combined with --follow")
+	}
+
 	if s.on("follow") {
 		follower.stream = true
 		follower.waitsForOffline = true
@@ -65,6 +75,10 @@ func showRolloutOutput(s *session) error {
 	out, err := follower.fetch(s.ctx, 0)
 	if err != nil {
 		return err
+	}
+
+	if full {
+		return follower.printFull(out)
 	}
 
 	if !s.tabular() {
@@ -133,6 +147,63 @@ func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.Rol
 
 	err = f.s.cl.Call(ctx, op, &out)
 	return out, err
+}
+
+// printFull prints the results of one host, after retrieving what is missing in them. As a table, it prints nothing but
+// the output.
+func (f *outputFollower) printFull(out model.RolloutOutput) error {
+	for _, g := range out.Groups {
+		if len(g.Hosts) > 1 || g.Hosts[0] != out.Groups[0].Hosts[0] {
+			return usagef("--full shows the output of one host: select it with --host")
+		}
+	}
+
+	for i, g := range out.Groups {
+		if !g.Truncated {
+			continue
+		}
+
+		op := f.op("rollouts.output.show")
+		op.Query.Set("host", g.Hosts[0])
+		op.Query.Set("full", g.Step)
+		var full model.RolloutOutput
+		if err := f.s.cl.Call(f.s.ctx, op, &full); err != nil {
+			return err
+		}
+
+		if j := slices.IndexFunc(full.Groups, func(other model.OutputGroup) bool { return other.Step == g.Step }); j >= 0 {
+			out.Groups[i] = full.Groups[j]
+		}
+	}
+
+	if !f.s.tabular() {
+		return f.printDocument(out)
+	}
+
+	for _, g := range out.Groups {
+		if _, err := io.WriteString(f.s.w, g.Output); err != nil {
+			return err
+		}
+
+		if g.State != model.RolloutSucceeded {
+			f.s.note("%s", f.heading(g))
+		}
+
+		if g.Truncated {
+			return fmt.Errorf("the host has kept only the beginning of the %d bytes that the command printed; "+
+				"to see the end, omit --full", g.PrintedBytes)
+		}
+	}
+
+	return nil
+}
+
+// noteTruncation says how to get the part of a result's output that is missing.
+func (f *outputFollower) noteTruncation(g model.OutputGroup) {
+	if g.Truncated {
+		f.s.note("for the full output, run: muster rollout output %s --host %s --full",
+			f.params["rollout"], oneLine(model.ShellWord(g.Hosts[0])))
+	}
 }
 
 // follow polls the rollout and prints its results until it has ended or stopped. It returns the rollout's outcome as an
@@ -329,6 +400,7 @@ func (f *outputFollower) printRest(g model.OutputGroup) error {
 		f.s.note("%s", f.heading(g))
 	}
 
+	f.noteTruncation(g)
 	return nil
 }
 
@@ -378,7 +450,9 @@ func (f *outputFollower) printGroup(g model.OutputGroup) error {
 		return err
 	}
 
-	return f.printLines("    ", g.Output)
+	err := f.printLines("    ", g.Output)
+	f.noteTruncation(g)
+	return err
 }
 
 // printDocument prints the output for programs: the document, or a row for each host.

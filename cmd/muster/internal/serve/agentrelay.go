@@ -130,6 +130,15 @@ func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (ou
 	return out, nil
 }
 
+// fullOutput implements api.FullOutput.
+func (a agentAPI) fullOutput(ctx context.Context, hostID, executionID string, offset int64) (api.FilePart, error) {
+	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectOutput, Name: executionID, Offset: offset})
+
+	// The agent is not trusted, so it can't prolong the request with small parts.
+	isLast := len(out.Part) < wire.MaxPart || offset+int64(len(out.Part)) >= wire.MaxFullOutput
+	return api.FilePart{Data: out.Part, End: isLast}, err
+}
+
 // ReadFile implements api.Agents.
 func (a agentAPI) ReadFile(ctx context.Context, hostID, path string, offset int64) (api.FilePart, error) {
 	out, err := a.ask(ctx, hostID, wire.Question{

@@ -404,6 +404,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Agents:      agentAPI{node},
 		AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		LiveOutput:  agentAPI{node}.live,
+		FullOutput:  agentAPI{node}.fullOutput,
 		Discovery:   discoveryAPI{node, m.cfg.enrollTokens(), installs},
 		InstallLine: installs.line,
 		Views:       views.OwnProgram(),
