@@ -181,7 +181,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
 	}
 
-	id := rolloutIn(r.shell("h00 h01", "seq 100000; cat f").ends(0, "--host production/h0", " --full"))
+	id := rolloutIn(r.shell("h00 h01", "seq 100000; cat f").ends(0, "--host 'production/h0", " --full"))
 	r.expectMuster(0, 0, "rollout output -o json "+id, `"truncated": true`, `"printedBytes": 588909`)
 	r.expectMuster(0, 64, "rollout output --full "+id, "--host")
 	full := r.expectMuster(0, 0, "rollout output --full --host h01 "+id, "\n50000\n", "\n100000\n********")

@@ -132,7 +132,12 @@ func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (ou
 
 // fullOutput implements api.FullOutput.
 func (a agentAPI) fullOutput(ctx context.Context, hostID, executionID string, offset int64) (api.FilePart, error) {
-	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectOutput, Name: executionID, Offset: offset})
+	out, err := a.ask(ctx, hostID, wire.Question{
+		Subject: wire.SubjectOutput,
+		Name:    executionID,
+		Offset:  offset,
+		Limit:   wire.MaxPart,
+	})
 
 	// The agent is not trusted, so it can't prolong the request with small parts.
 	isLast := len(out.Part) < wire.MaxPart || offset+int64(len(out.Part)) >= wire.MaxFullOutput
