@@ -1,0 +1,214 @@
+package costs
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
+)
+
+const (
+	org         = "/organizations/acme"
+	environment = org + "/environments/Prod"
+	password    = "correct horse"
+)
+
+// object is a JSON object in a request.
+type object = map[string]any
+
+// server is an API server and the leader's background tasks, with simulated agents. It runs them one after another, so
+// that the counts don't depend on timing. A role assigns the application web to all hosts.
+type server struct {
+	*rulestest.World
+	handler http.Handler
+	index   fleet.Index
+	hostIDs map[string]string // by the name of the host, which is also the ID of its agent
+	names   []string
+
+	rowsRead atomic.Int64
+	written  cost
+}
+
+func newServer(t *testing.T, hosts int) *server {
+	t.Helper()
+	world := &rulestest.World{T: t, DB: statetest.New(t, orchestrate.Tables()...)}
+	s := &server{World: world, hostIDs: map[string]string{}, written: cost{}}
+	hasher := auth.Hasher{MemoryKiB: 8}
+	s.Do(func(tx *state.Tx) error { return rulestest.Err(account.FirstStart(tx, "admin", hasher.Hash(password))) })
+
+	built, err := api.New(api.Config{Store: s.DB, Log: slog.New(slog.DiscardHandler), Hasher: hasher, Fleet: &s.index})
+	s.Must(err)
+	s.handler = built.Handler()
+
+	s.send("POST", "/organizations/", object{"name": "acme"})
+	s.send("POST", org+"/environments/", object{"name": "Prod"})
+	organization, err := lookup.OrganizationByName(s.DB.Local(), "acme")
+	s.Must(err)
+	prod, err := lookup.ByName[model.EnvironmentRow](s.DB.Local(), organization.ID, "Prod")
+	s.Must(err)
+	s.Org = organization.ID
+	s.Env = prod.ID
+
+	s.Content(s.App(rulestest.NginxApp), "site.conf", "listen ${port}; server_name ${_host.name};\n")
+	s.send("POST", org+"/roles/", object{"name": "web", "q": "*", "applications": []string{"web"}})
+	for range hosts {
+		s.enroll()
+	}
+
+	s.settle()
+	s.DB.Store().OnRead(func(table string, n int) {
+		// The change history has no rows. Its size is bounded, and depends on the time since its last rotation.
+		if table != "_changes" {
+			s.rowsRead.Add(int64(n))
+		}
+	})
+
+	s.DB.BeforeCommit(func(c *state.Commit) {
+		s.written["commits"]++
+		s.written["rows written"] += int64(len(c.Writes))
+		s.written["bytes written"] += int64(c.EncodedSize())
+	})
+
+	return s
+}
+
+// measure returns the cost of f.
+func (s *server) measure(f func()) cost {
+	s.rowsRead.Store(0)
+	s.written = cost{"commits": 0, "rows written": 0, "bytes written": 0}
+	allocations := countAllocations(f)
+
+	result := s.written
+	s.written = cost{}
+	result["allocations"] = allocations
+	result["rows read"] = s.rowsRead.Load()
+	return result
+}
+
+// enroll adds a host, and returns its name.
+func (s *server) enroll() string {
+	name := fmt.Sprintf("h%04d", len(s.names))
+	s.names = append(s.names, name)
+	s.hostIDs[name] = s.Enroll(name, name)
+	s.Connected(name, true)
+	return name
+}
+
+// send sends a request that must succeed, and returns the ID of its rollout, or "". body may be nil.
+func (s *server) send(method, path string, body any) (rolloutID string) {
+	s.T.Helper()
+	content := ""
+	if body != nil {
+		content = string(model.ToJSON(body))
+	}
+
+	req := httptest.NewRequestWithContext(s.T.Context(), method, "/api"+path, strings.NewReader(content))
+	req.SetBasicAuth("admin", password)
+	req.Header.Set("Content-Type", "application/json")
+	response := httptest.NewRecorder()
+	s.handler.ServeHTTP(response, req)
+	if response.Code >= http.StatusMultipleChoices {
+		s.T.Fatalf("%s %s: %d %s", method, path, response.Code, response.Body)
+	}
+
+	return response.Header().Get(spec.HeaderRollout)
+}
+
+// plan runs the deferred plans to their end.
+func (s *server) plan() {
+	planner := orchestrate.NewPlanner(s.DB)
+	for more := true; more; {
+		var err error
+		_, more, err = planner.Step(s.T.Context())
+		s.Must(err)
+	}
+}
+
+// lead runs the planner, and then the rollouts until they wait for agents.
+func (s *server) lead() {
+	runner := rollout.Runner{Store: s.DB}
+	for {
+		s.plan()
+		idle, err := runner.Step(s.T.Context(), state.NewWatchSet())
+		s.Must(err)
+		if idle >= time.Minute {
+			return
+		}
+
+		s.Advance(idle)
+	}
+}
+
+// work lets the agent of a host run its next order, and reports whether there was one.
+func (s *server) work(name string) bool {
+	view := s.DB.Local()
+	order, isOpen := state.Find[model.Order](view, model.OpenOrderOf(s.hostIDs[name]))
+	if !isOpen {
+		if agent, _ := state.Get[model.Agent](view, name); !agents.MaySend(view, agent) {
+			return false
+		}
+
+		order = s.Order(s.hostIDs[name], model.NewID())
+	}
+
+	s.Do(func(tx *state.Tx) error {
+		change, _ := agents.EditChange(tx, order.ChangeID)
+		var outcomes []agents.StepOutcome
+		for i := range change.Tasks {
+			outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
+		}
+
+		return agents.RecordResult(tx, name, order.ID, outcomes)
+	})
+
+	return true
+}
+
+// execute lets the agents run their open commands, and reports whether there were any.
+func (s *server) execute() bool {
+	open := state.List[model.ExecutionRow](s.DB.Local(), model.OpenExecutions)
+	for _, e := range open {
+		outcomes := []agents.ExecutionOutcome{{AgentID: e.AgentID, ID: e.ID}}
+		s.Do(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "claim")) })
+		s.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, outcomes, 1<<20) })
+	}
+
+	return len(open) > 0
+}
+
+// settle runs the leader and the agents until nothing is left to do.
+func (s *server) settle() {
+	for isBusy := true; isBusy; {
+		s.lead()
+		isBusy = s.execute()
+		for _, name := range s.names {
+			isBusy = s.work(name) || isBusy
+		}
+	}
+}
+
+// expectSucceeded fails the test unless a rollout has succeeded on a number of hosts. Without this check, an operation
+// that does nothing would look cheap.
+func (s *server) expectSucceeded(rolloutID string, hosts int) {
+	s.T.Helper()
+	site := rulestest.Site{World: s.World}
+	site.Expect(rolloutID, model.RolloutSucceeded, model.RolloutCounts{Succeeded: hosts})
+}
