@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// Three nodes with default settings share their machine with processes that keep it busy, while clients write 100
+// Three nodes with default settings share their machine with processes that keep it busy, while clients write 400
 // settings a second. The leader must stay. Afterwards, with the machine quiet, the leaders of Muster and of etcd
 // with its defaults are killed in turn: the time without a leader depends on the timeouts then, not on luck. Set
 // MUSTER_LONG to a duration for a longer run.
@@ -70,7 +70,7 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 // Each writer sends a request every writeInterval, whether or not the earlier ones have been answered.
 const (
 	writers       = 4
-	writeInterval = writers * time.Second / 100
+	writeInterval = writers * time.Second / 400
 )
 
 // keepLeader fails the test if there is an election while the machine is busy.
