@@ -18,3 +18,14 @@ type=AVC msg=audit(103.000:5): avc:  denied  { read } for  pid=9 name="a" dev="s
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func FuzzFindDenials(f *testing.F) {
+	f.Add(`audit(101.000:3): avc:  denied  { name_bind } for  pid=9 comm="nginx" src=81 permissive=0`)
+	f.Fuzz(func(t *testing.T, log string) {
+		denials := findDenials(log, time.Time{})
+		isTooLong := func(denial string) bool { return len(denial) > maxDenialLength }
+		if len(denials) > maxDenials || slices.ContainsFunc(denials, isTooLong) {
+			t.Errorf("the denials exceed their limits: %q", denials)
+		}
+	})
+}
