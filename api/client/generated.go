@@ -3871,6 +3871,7 @@ func (c *Client) ListRolloutHosts(ctx context.Context, org string, rollout strin
 // Options:
 //   - [WithHost]: Only this host.
 //   - [WithAfter]: Omit the hosts that had already finished at this index, which comes from an earlier response.
+//   - [WithFull]: Retrieve up to 16 MiB of this step's output from the host, such as full=command. It requires the parameter host, whose agent must be online.
 func (c *Client) GetRolloutOutput(ctx context.Context, org string, rollout string, opts ...Option) (model.RolloutOutput, error) {
 	return result[model.RolloutOutput](ctx, c.request("rollouts.output.show", "", opts, org, rollout))
 }
@@ -5337,6 +5338,9 @@ func WithForce(value bool) Option { return withQuery("force", value) }
 
 // WithFrom sets the query parameter from.
 func WithFrom[T int | string](value T) Option { return withQuery("from", value) }
+
+// WithFull sets the query parameter full.
+func WithFull(value string) Option { return withQuery("full", value) }
 
 // WithGroup sets the query parameter group.
 func WithGroup[T bool | string](value T) Option { return withQuery("group", value) }
