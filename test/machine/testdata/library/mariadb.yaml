@@ -17,9 +17,10 @@ answers: |
   ss -Htln | grep 127.0.0.1:3306
 steps:
   - drift: systemctl stop mariadb
-  - drift: |
-      mariadb -e "drop database \`my-shop\`; alter user shop@localhost identified by 'x'; grant select on *.* to shop@localhost with grant option"
-      systemctl restart muster-agent # it checks at its start
+  # The agent checks at its start. Each step damages one resource, because only the drift that is already reported is reapplied.
+  - drift: mariadb -e 'drop database `my-shop`'; systemctl restart muster-agent
+  - drift: mariadb -e "alter user shop@localhost identified by 'x'"; systemctl restart muster-agent
+  - drift: mariadb -e 'grant select on *.* to shop@localhost with grant option'; systemctl restart muster-agent
   - set: {mariadb_options: {nonsense: 1}}
     fails: unknown variable
   - set: {mariadb_options: {socket: /missing/socket}} # valid, but the server does not start
