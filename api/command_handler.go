@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -157,6 +158,9 @@ func completeOutput(
 // maxFullText limits full output after masking and escaping, which can multiply its size.
 const maxFullText = 24 << 20
 
+// fullOutputTimeout is a little shorter than the minute that clients wait for a response.
+const fullOutputTimeout = 55 * time.Second
+
 // readFullOutput returns the masked and escaped output of an execution from its machine, and its original size.
 func readFullOutput(
 	c *call, at scope, e *model.ExecutionRow, secrets plan.SecretPieces,
@@ -166,6 +170,11 @@ func readFullOutput(
 	if err := c.reserveTransfer(); err != nil {
 		return "", 0, err
 	}
+
+	// The bus limits an agent's speed, so the usual timeout is too short. The request's audit record needs it too.
+	longer, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), fullOutputTimeout)
+	context.AfterFunc(c.conn, cancel)
+	c.req = c.req.WithContext(longer)
 
 	var mask plan.StreamMask
 	var out strings.Builder

@@ -40,6 +40,15 @@ func piecesOf(forms []string) (pieces SecretPieces) {
 	return slices.Compact(pieces)
 }
 
+// indexByFirstByte returns, for each byte, the index of the first piece that starts with it or a greater byte.
+func (pieces SecretPieces) indexByFirstByte() (first [257]int) {
+	for b := range first {
+		first[b] = sort.Search(len(pieces), func(i int) bool { return int(pieces[i][0]) >= b })
+	}
+
+	return first
+}
+
 // match returns the length of the longest piece at the start of text, and whether text ends in the middle of a piece.
 func (pieces SecretPieces) match(text string) (length int, isPartial bool) {
 	// The pieces that remain all start with text[:depth], so a piece that ends there comes first.
@@ -74,9 +83,10 @@ type StreamMask struct {
 // unless the part is the last one.
 func (m *StreamMask) Next(secrets SecretPieces, part string, isLast bool) string {
 	text := m.held + part
+	first := secrets.indexByFirstByte()
 	var out strings.Builder
 	for ; text != ""; text = text[1:] {
-		length, isPartial := secrets.match(text)
+		length, isPartial := secrets[first[text[0]]:first[int(text[0])+1]].match(text)
 		isShort := length > 0 && length <= shortSecret
 		if !isLast && (isPartial || (isShort && length == len(text))) {
 			break
