@@ -168,11 +168,23 @@ func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.D
 	}
 
 	members, _, err := c.resolveMembers(ctx, w)
-	if found := sortedNames(g.Members); !slices.Equal(members, found) {
+	if err != nil {
+		return d, err
+	}
+
+	found, err := c.currentMembers(g, members)
+	if err == nil && !slices.Equal(members, found) {
 		d.Add("members", members, found)
 	}
 
 	return d, err
+}
+
+// currentMembers returns the sorted members of a group, including the unwanted ones that only /etc/gshadow lists.
+func (c *Collection) currentMembers(g sys.Group, wanted []string) ([]string, error) {
+	shadowMembers, err := accounts.ShadowMembers(c.sys)
+	unwanted := slices.DeleteFunc(shadowMembers[g.Name], func(name string) bool { return slices.Contains(wanted, name) })
+	return sortedNames(slices.Concat(g.Members, unwanted)), err
 }
 
 // sortedNames returns a sorted copy of names without duplicates. It is not nil.
@@ -210,7 +222,12 @@ func (c *Collection) setMembers(ctx context.Context, id string, members []string
 		return err
 	}
 
-	for _, name := range slices.Concat(sortedNames(g.Members), members) {
+	current, err := c.currentMembers(g, members)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range slices.Concat(current, members) {
 		var argv []string
 		switch isWanted := slices.Contains(members, name); {
 		case isWanted && slices.Contains(g.Members, name):

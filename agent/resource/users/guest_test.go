@@ -268,3 +268,37 @@ func watches(t *testing.T, c *users.Collection) {
 		}
 	}
 }
+
+func TestMembershipOnlyInGshadowIsRevoked(t *testing.T) {
+	if !guest.Inside() {
+		guest.Boot(t, guest.Options{}).RunInside(t)
+		return
+	}
+
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, tc := range []struct {
+		c        resource.Collection
+		id, want string
+	}{
+		{users.New(m, users.Options{}), "daemon", `{"groups":[]}`},
+		{groups.New(m, groups.Options{}), "games", `{"members":[]}`},
+	} {
+		before := snapshot(t)
+		const script = "gpasswd --add daemon games && sed -i '/^games:/s/daemon$//' /etc/group"
+		if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+
+		if d, err := tc.c.Apply(t.Context(), tc.id, json.RawMessage(tc.want)); err != nil || d.Empty() {
+			t.Errorf("%s: Apply = %v, %v", tc.c.Name(), d, err)
+		}
+
+		if snapshot(t) != before {
+			t.Errorf("%s: daemon is still a member of games", tc.c.Name())
+		}
+	}
+}

@@ -348,10 +348,29 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 		return d, o, nil
 	}
 
+	if p.Groups != nil {
+		if o.groups, err = c.addShadowGroups(o.groups, id, p.groups); err != nil {
+			return d, o, err
+		}
+	}
+
 	d = compareAttributes(p, o)
 	current, desired, err := c.planShadow(id, p.Want)
 	compareShadow(&d, current, desired)
 	return d, o, err
+}
+
+// addShadowGroups adds to a user's sorted groups the unwanted ones in which only /etc/gshadow lists the user.
+func (c *Collection) addShadowGroups(groups []string, id string, wanted []string) ([]string, error) {
+	shadowMembers, err := accounts.ShadowMembers(c.sys)
+	for group, members := range shadowMembers {
+		if slices.Contains(members, id) && !slices.Contains(wanted, group) {
+			groups = append(groups, group)
+		}
+	}
+
+	slices.Sort(groups)
+	return slices.Compact(groups), err
 }
 
 // compareAttributes compares the declared attributes of an existing account, except for the ones in /etc/shadow.
