@@ -6,6 +6,8 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -173,5 +175,41 @@ func TestHandlerDoesNotStartDisabledService(t *testing.T) {
 
 	if got := run(); got != "" {
 		t.Errorf("all are disabled: %s", got)
+	}
+}
+
+func TestServiceWithoutStateKeepsAnotherApplicationsState(t *testing.T) {
+	t.Parallel()
+	for _, order := range [][]string{{"owner", "notifier"}, {"notifier", "owner"}} {
+		s := rulestest.NewSite(t, 1)
+		h := s.IDs["h00"]
+		s.App(`{"name": "owner", "services": [{"name": "web", "enabled": true}]}`)
+		s.App(`{"name": "notifier", "format": 2, "services": [{"name": "web"}]}`)
+		for _, name := range order {
+			s.Do(s.Install(h, name))
+			s.Settle()
+		}
+
+		s.ExpectSync("h00", model.InSync)
+		s.Do(func(tx *state.Tx) error {
+			applied, _ := state.Get[model.AppliedRow](tx, h)
+			for source, tasks := range map[string][]model.Task{
+				"installing": plan.AppliedTasks(tx, applied),
+				"reapplying": plan.Rebuild(revision.ViewOf(tx, h), h).Tasks,
+			} {
+				var watched string
+				for _, task := range tasks {
+					if task.Collection == model.TypeServices && task.Monitor != nil {
+						watched = task.Origin.Application + " " + string(task.Want)
+					}
+				}
+
+				if watched != `owner {"enabled":true,"running":true}` {
+					t.Errorf("after %s %v, the agent watches %s", source, order, watched)
+				}
+			}
+
+			return nil
+		})
 	}
 }

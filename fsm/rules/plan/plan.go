@@ -224,13 +224,13 @@ func Rebuild(r revision.View, hostID string) Draft {
 }
 
 // restartShared repeats the task of each service that an earlier application also declares, so that the service also
-// restarts for the current application's files. first has the first declaration of each service by name, and is
-// updated.
+// restarts for the current application's files. first has the first declaration of each service by name, preferring
+// one with a state, and is updated.
 func (p *planner) restartShared(first map[string]*model.Service) {
 	for i := range p.app.Document.Services {
 		own := ServiceOn(p.ctx, &p.app.Document.Services[i])
 		s, shared := first[own.Name]
-		if !shared {
+		if !shared || (s.Runs() == nil && own.Runs() != nil) {
 			first[own.Name] = own
 		} else if len(p.files) > 0 && mayRun(s) && p.app.Document.Services[i].FollowsFiles() {
 			title, want := s.Apply()
@@ -360,6 +360,7 @@ func (p *planner) apply(res model.Resource) {
 
 	title, want := res.Apply()
 	task := p.taskFor(res, VerbApply, title)
+	p.supersedeStateless(res, &task)
 	num, alreadyPlanned := p.done[doneKey(&task)]
 	if !alreadyPlanned {
 		num = len(p.draft.Tasks)
@@ -396,6 +397,7 @@ func (p *planner) apply(res model.Resource) {
 		}
 
 		p.want(task, want)
+		p.keepWatchedState(res, &p.draft.Tasks[num])
 	}
 
 	if p.data != nil {
@@ -504,6 +506,38 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 	}
 
 	return &on
+}
+
+// hasServiceState reports whether a resource is a service that a context declares as running or stopped.
+func hasServiceState(ctx *model.ContextRow, res model.Resource) bool {
+	service, isService := res.(*model.Service)
+	return isService && ServiceOn(ctx, service).Runs() != nil
+}
+
+// supersedeStateless lets the task of a service with a state be added although the draft already has one that leaves
+// the service as it is.
+func (p *planner) supersedeStateless(res model.Resource, task *model.Task) {
+	if !hasServiceState(p.ctx, res) {
+		return
+	}
+
+	if num, ok := p.done[doneKey(task)]; ok && string(p.draft.Tasks[num].Want) == "{}" {
+		delete(p.done, doneKey(task))
+	}
+}
+
+// keepWatchedState stops the task of a service without a state from replacing the state that another application
+// declares. The agent watches only one state for each service.
+func (p *planner) keepWatchedState(res model.Resource, task *model.Task) {
+	if task.Collection != model.TypeServices || hasServiceState(p.ctx, res) {
+		return
+	}
+
+	others, positions := declarations(p.r, p.host.ID, p.ctx.ID)
+	i, shared := positions[sharedKey(task.Collection, task.Resource)]
+	if shared && others[i].Ref().Key == task.Resource && hasServiceState(others[i].ctx, others[i].Resource) {
+		task.Monitor = nil
+	}
 }
 
 // followsFiles reports whether a service of the current application restarts on this host when a file changes.

@@ -60,7 +60,7 @@ type declaration struct {
 
 // declarations returns the resources of a host's applications in the order in which they are applied, and a map from
 // each resource to its index. The context with the ID exceptContext is skipped. If several applications declare a
-// resource, the first takes precedence, as in Rebuild.
+// resource, the first takes precedence, as in Rebuild. For a service, it is the first that gives it a state.
 func declarations(r revision.View, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
@@ -75,9 +75,11 @@ func declarations(r revision.View, hostID, exceptContext string) (all []declarat
 
 		for _, res := range inOrder(&a.Document) {
 			key := sharedKey(res.Ref().Type, res.Ref().Key)
-			if _, ok := at[key]; !ok {
+			if i, ok := at[key]; !ok {
 				at[key] = len(all)
 				all = append(all, declaration{ctx, res})
+			} else if hasServiceState(ctx, res) && !hasServiceState(all[i].ctx, all[i].Resource) {
+				all[i] = declaration{ctx, res}
 			}
 		}
 	}
