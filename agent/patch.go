@@ -105,12 +105,29 @@ func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
+	return ex.verify(ctx, s, r)
+}
+
+// verify runs the step that ends a patch or a reboot. It fails if the machine no longer works, or if the package
+// manager has kept back a security update.
+func (ex *execution) verify(ctx context.Context, s step, r *wire.StepResult) error {
+	args, err := patch.ParseVerify(s.Args)
+	if err != nil {
+		fail(r, err)
+		return nil
+	}
+
 	summary, err := ex.a.patcher.Verify(ctx)
 	if err != nil {
 		return failUnlessStopping(ctx, r, err)
 	}
 
 	r.Output = asJSON(resource.Output{Stdout: summary}, r)
+	if len(args.Blocked) > 0 {
+		fail(r, fmt.Errorf("security updates are kept back (%s): upgrade these packages by hand, or hold them",
+			strings.Join(args.Blocked, ", ")))
+	}
+
 	return nil
 }
 

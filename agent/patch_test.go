@@ -131,6 +131,17 @@ func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 	})
 }
 
+func TestKeptBackSecurityUpdateFailsThePatchAfterTheOtherUpdates(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
+		o := s.order(1, patchStep(patch.VerbUpgrade, `[]`), patchStep(patch.VerbVerify, `{"blocked":["db"]}`))
+		s.send(o)
+		r := s.outcome(o.ID)[1]
+		if r.Status != wire.StatusError || !strings.Contains(r.Error, "kept back (db)") || p.upgrades.Load() != 1 {
+			s.t.Errorf("%+v after %d upgrades", r, p.upgrades.Load())
+		}
+	})
+}
+
 func TestRebootIsRefusedWithoutPermissionOrWholeMachine(t *testing.T) {
 	t.Parallel()
 	for want, allowed := range map[string]allow.List{

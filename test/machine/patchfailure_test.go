@@ -90,8 +90,11 @@ func staysUpWithUnfinishedPackage(f *farm) {
 func namesKeptBackFix(f *farm) {
 	f.security.Add(f.t, guest.Deb{Name: "specified", Version: "2.0", Control: []string{"Conflicts: worker"}})
 	f.publish()
-	f.contains(f.muster("patch", "--yes", "web1", "--security"), "not installed: specified 1.0 -> 2.0 (security, kept back)")
+	f.contains(f.musterFails("patch", "--yes", "web1", "--security"), "security updates are kept back (specified)")
 	f.waitHosts("name:web1 updates:security updates:held", "web1")
+
+	f.webs[0].sh("apt-mark hold specified")
+	f.contains(f.muster("patch", "--yes", "web1", "--security"), "not installed: specified 1.0 -> 2.0 (security, hold)")
 }
 
 func restartsOnlyServices(f *farm) {

@@ -124,10 +124,14 @@ func hasFailedPatch(r state.Reader, hostID string) bool {
 }
 
 // verifyTask returns the task that checks the host after a patch or a reboot. It names the held updates, starting with
-// the security updates.
+// the security updates. It fails if a security update is kept back, because nobody has decided to go without that one.
 func verifyTask(held []patch.Update) model.Task {
-	var security, others []string
+	var security, others, blocked []string
 	for _, update := range held {
+		if update.Security && update.Held == patch.KeptBack && len(blocked) < maxOpenUpdates {
+			blocked = append(blocked, update.Name)
+		}
+
 		if update.Security {
 			security = append(security, fmt.Sprintf("%s (security, %s)", update.Upgrade(), update.Held))
 		} else {
@@ -140,7 +144,7 @@ func verifyTask(held []patch.Update) model.Task {
 		open = append(open[:maxOpenUpdates], fmt.Sprintf("%d more", more))
 	}
 
-	return patchTask("Check services", updatesResource, patch.VerbVerify, patch.Verify{Open: open})
+	return patchTask("Check services", updatesResource, patch.VerbVerify, patch.Verify{Open: open, Blocked: blocked})
 }
 
 func queuePatchTasks(tx *state.Tx, host *model.HostRow, description string, tasks []model.Task) (*model.Change, error) {

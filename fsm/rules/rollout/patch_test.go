@@ -131,6 +131,18 @@ func TestHostWithNothingToInstallIsNotTakenForPatched(t *testing.T) {
 	}
 }
 
+func TestOnlySecurityUpdatesThatNobodyHasHeldBlockAPatch(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	reportUpdates(s, `"packages": [
+		{"name": "db", "installed": "1", "offered": "2", "held": "kept back", "security": true},
+		{"name": "editor", "installed": "1", "offered": "2", "held": "kept back"},
+		{"name": "tls", "installed": "1", "offered": "2", "held": "hold", "security": true}]`)
+	s.Act(waves{}, `"action": "patch"`)
+	s.Lead()
+	s.ExpectJSON(s.Open(s.IDs["h00"])[0].Tasks[0].Args, `"blocked":["db"]`)
+}
+
 func TestHostThatFailedItsCheckIsCheckedAgainByTheNextPatch(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 1)

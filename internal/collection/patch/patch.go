@@ -288,6 +288,8 @@ func (r Restart) Excludes(unit string) bool {
 type Verify struct {
 	// Open describes the requested updates that the patch cannot install. It is only shown.
 	Open []string `json:"open,omitempty"`
+	// Blocked has the packages whose security updates are kept back although nobody has held them. They fail the step.
+	Blocked []string `json:"blocked,omitempty"`
 }
 
 // ParseVerify decodes the arguments of a step that verifies.
