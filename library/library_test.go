@@ -165,6 +165,18 @@ func TestOptionsFollowTheVersionsOfTheSystem(t *testing.T) {
 	}
 }
 
+// A file that stayed after a failed reload would keep the service from starting at the next boot.
+func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
+	for _, name := range []string{"haproxy", "nginx"} {
+		_, doc := get(t, name)
+		for _, file := range doc.Files {
+			if file.Name != "page" && file.Handled().Risky == nil {
+				t.Errorf("the file %s of %s is not risky", file.Name, name)
+			}
+		}
+	}
+}
+
 func TestAcceptedSystemWorksOrNamesTheSettingThatItNeeds(t *testing.T) {
 	debian14 := systems.System{ID: "debian", Family: systems.Debian, Version: "14", Codename: "forky"}
 	suse := systems.System{ID: "sles", Family: systems.SUSE, Version: "15.6"}

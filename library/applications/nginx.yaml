@@ -16,8 +16,8 @@
 # A site without `root`, `proxy` and `redirect` serves `/var/www/NAME`, and gets a start page there if it has none.
 #
 # All sites are in `/etc/nginx/nginx.conf`, which `nginx -t` must accept before it is written. It includes `conf.d/*.conf`, but not
-# Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. nginx cannot reload another `address` for a port that
-# it listens on: restart it with `muster host service restart`.
+# Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. The old files then [return](../applications.md#risky-changes).
+# nginx cannot reload another `address` for a port that it listens on, so stop it before such a change.
 #
 # With SELinux, the application allows the sites' ports and proxies, and labels each `root` below `/srv`. If a `root` is neither below
 # `/srv` nor below `/var/www`, add an [SELinux rule](../resources/selinux.md) with the type `httpd_sys_content_t`.
@@ -169,6 +169,7 @@ files:
     when: "${nginx_certificate != ''}"
     path: /etc/nginx/certificate.pem
     notify: run reload
+    risky: {timeout: 120}
     mode: 600
     validate:
       - sh
@@ -177,7 +178,7 @@ files:
         conf=$(mktemp)
         trap 'rm "$conf"' EXIT
         echo "events {} http { ssl_certificate $1; ssl_certificate_key $1; server { listen unix:$conf.socket ssl; } }" >"$conf"
-        nginx -qt -c "$conf"
+        out=$(nginx -qt -c "$conf" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }
       - sh
       - "%s"
     content: |
@@ -186,7 +187,9 @@ files:
   - name: main
     path: /etc/nginx/nginx.conf
     notify: run reload
-    validate: [nginx, -qt, -c, "%s"]
+    risky: {timeout: 120}
+    # A summary of the error shows the last line, so the closing remark is dropped.
+    validate: [sh, -c, 'out=$(nginx -qt -c "$1" 2>&1) || { echo "$out" | grep -v "test failed$" >&2; exit 1; }', sh, "%s"]
     content: |
       <#macro lines all indent>
       <#list all as line>

@@ -25,4 +25,10 @@ steps:
       curl -s 127.0.0.1:8081 | grep 403
       cmp /run/nginx.pid /root/pid
       test ! -e /var/www/default
+  - run: systemd-run -u squatter systemd-socket-activate -l 8099 true; until ss -Htln | grep :8099; do sleep 0.1; done
+    set: {nginx_extra_http: ["server { listen 8099; }"]}
+    fails: undone
+    check: grep -c 8099 /etc/nginx/nginx.conf | grep -x 0; curl -fsS localhost:8080 | grep -x 'shop on web1'
+  - run: systemctl stop squatter
+    set: {nginx_extra_http: []}
 uninstalled: test ! -e /usr/sbin/nginx -a ! -e /etc/nginx/certificate.pem -a ! -e /var/www/shop
