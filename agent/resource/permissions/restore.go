@@ -66,7 +66,7 @@ func (c *Collection) Restore(_ context.Context, _ string, r resource.Release) (r
 		}
 
 		if (old.IsDir && info.Type.IsDir()) || (!old.IsDir && info.Type.IsRegular()) {
-			all = append(all, change{match{string(old.Path), info}, restored(r, old.Attr, posix.AttrOf(c.sys, info))})
+			all = append(all, change{match{string(old.Path), info}, restored(r, old, posix.AttrOf(c.sys, info))})
 		}
 	}
 
@@ -83,7 +83,7 @@ func (c *Collection) Restore(_ context.Context, _ string, r resource.Release) (r
 }
 
 // restored returns the attributes current with the values of old for the ones that applications have declared.
-func restored(r resource.Release, old, current sys.Attr) sys.Attr {
+func restored(r resource.Release, old original, current sys.Attr) sys.Attr {
 	target := current
 	if r.Declares("owner") {
 		target.UID = old.UID
@@ -97,9 +97,10 @@ func restored(r resource.Release, old, current sys.Attr) sys.Attr {
 		target.Perm = old.Perm
 	}
 
-	// Another user has owned the file in the meantime, and may have rewritten it.
-	if target.UID != current.UID && current.UID != 0 {
-		target.Perm &^= 0o4000
+	// Another user has owned the file in the meantime, and may have rewritten it. It must not run as the restored owner
+	// or group.
+	if target.UID != current.UID && current.UID != 0 && !old.IsDir {
+		target.Perm &^= 0o6000
 	}
 
 	return target
