@@ -177,6 +177,15 @@ func TestConfigurationThatAReloadCanRefuseIsRisky(t *testing.T) {
 	}
 }
 
+func TestAdministratorKeepsGroupsUnlessTheyAreListed(t *testing.T) {
+	admins := map[string]json.RawMessage{"base_admins": json.RawMessage(`[{"name": "ann"}, {"name": "bob", "groups": []}]`)}
+	text, failures := plan(t, "base", systems.Supported()[0], admins)
+	emptied := regexp.MustCompile(`(?m)^users (\w+) .*"groups":\[\]`).FindAllStringSubmatch(text, -1)
+	if len(emptied) != 1 || emptied[0][1] != "bob" {
+		t.Errorf("only bob should lose his groups: %s\n%s", failures, text)
+	}
+}
+
 func TestAcceptedSystemWorksOrNamesTheSettingThatItNeeds(t *testing.T) {
 	debian14 := systems.System{ID: "debian", Family: systems.Debian, Version: "14", Codename: "forky"}
 	suse := systems.System{ID: "sles", Family: systems.SUSE, Version: "15.6"}
