@@ -514,6 +514,25 @@ func TestMachinePausedBeforeItsEnrollmentIsResumed(t *testing.T) {
 	})
 }
 
+func TestRepeatedDestructionStillDeletesTheHost(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		w.ready()
+		destroy := func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) }
+		h.set(func() { h.err = errors.New("it is busy") })
+		w.do(destroy)
+		w.do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.org, w.host) })
+		pass(time.Second)
+
+		w.do(destroy)
+		h.set(func() { h.err = nil })
+		pass(time.Minute)
+		if _, remains := state.Get[model.HostRow](w.db.Local(), w.host); remains || len(h.machines) > 0 {
+			w.t.Errorf("the host remains: %t, and the machines are %v", remains, h.machines)
+		}
+	})
+}
+
 func TestHostKeepsItsMachineAndAgentUntilThePlatformDestroysIt(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {

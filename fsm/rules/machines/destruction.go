@@ -41,6 +41,12 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	}
 
 	work := model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall}
+
+	// The new work replaces any earlier one, which must not undo a deletion of the host that was already accepted.
+	if earlier, ok := state.Get[model.MachineWork](tx, instance.ID); ok && !earlier.Failed {
+		work.DeletesHost = earlier.DeletesHost
+	}
+
 	if instance.Handle == "" {
 		// The platform has never confirmed this machine, so the host is free immediately. The driver is still asked,
 		// because a call to create the machine may be in progress.
