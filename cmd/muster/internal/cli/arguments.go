@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // argumentsOf returns the arguments in a usage line.
@@ -96,6 +98,8 @@ func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 		switch {
 		case path == "muster token create": // in most tools, this creates a named API token
 			advice = "this command enrolls hosts; for the token of a program, run muster api-key create NAME"
+		case path == "muster promote": // each environment already knows which one it is promoted from
+			advice = "name only the target environment, as in muster promote " + model.ShellWord(args[len(args)-1])
 		case hasVisibleFlag(cmd, "host"):
 			advice += "; to name a host, pass --host"
 		default:
