@@ -96,6 +96,8 @@ type execution struct {
 	failures int               // number of steps with an error
 	remarks  int               // number of releases that explained why their resource stays
 
+	startedBy map[string]int // for each service with a handler that this order has started, the number of that step
+
 	mu      sync.Mutex        // lets the progress reporter read the fields below
 	results []wire.StepResult // of the steps that have ended
 	times   []wire.StepTime
@@ -583,7 +585,7 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
-	if ex.runsAbandonedCommand(s) {
+	if ex.runsAbandonedCommand(s) || ex.followsStart(s) {
 		return nil
 	}
 

@@ -50,6 +50,40 @@ func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartD
 	return nil
 }
 
+// isServiceHandler reports whether a step reloads or restarts a service for a handler.
+func isServiceHandler(s step) bool { return s.Collection == servicesCollection && s.Handles != "" }
+
+// hasServiceHandler reports whether a step is about a service that a later handler may reload or restart.
+func (ex *execution) hasServiceHandler(s step) bool {
+	return s.Collection == servicesCollection && slices.ContainsFunc(ex.steps[s.num+1:], func(later step) bool {
+		return isServiceHandler(later) && later.Resource == s.Resource
+	})
+}
+
+// noteStart records that a step has started its service.
+func (ex *execution) noteStart(s step) {
+	if ex.startedBy == nil {
+		ex.startedBy = map[string]int{}
+	}
+
+	ex.startedBy[s.Resource] = s.num
+}
+
+// followsStart reports whether a handler would reload or restart a service that this order started after the changes
+// that concern it. Such a service has read its new files, and may not be ready for a reload yet.
+func (ex *execution) followsStart(handler step) bool {
+	start, isStarted := ex.startedBy[handler.Resource]
+	if !isStarted || !isServiceHandler(handler) {
+		return false
+	}
+
+	return !slices.ContainsFunc(ex.steps[start+1:handler.num], func(s step) bool {
+		// An action, or any step before an unconditional handler, may prepare the reload without notifying it.
+		mayPrepare := s.Collection != servicesCollection && (s.Verb == wire.VerbAct || !handler.IfNotified)
+		return ex.changed(s.num) && (mayPrepare || slices.Contains(s.Notifies, handler.Handles))
+	})
+}
+
 // addCommands fills in the arguments of the steps that run a command resource. They are the command's desired state,
 // from an earlier step of this order or else from the stored expectation.
 func (ex *execution) addCommands() {

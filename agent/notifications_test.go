@@ -56,6 +56,37 @@ func TestAgentKilledBetweenFileAndHandlerReloadsOnce(t *testing.T) {
 	}
 }
 
+func TestServiceThatWasJustStartedIsNotReloaded(t *testing.T) {
+	t.Parallel()
+	file := notifying(apply("files", "/a", "1"))
+	service := apply("services", "s", "1")
+	service.Want = []byte(`{"value":"1","running":true}`)
+	for name, c := range map[string]struct {
+		wasRunning bool
+		steps      []wire.Step
+		reloads    int
+	}{
+		"started after its file":  {false, []wire.Step{file, service, apply("files", "/b", "1"), reloadIfNotified()}, 0},
+		"started before its file": {false, []wire.Step{service, file, reloadIfNotified()}, 1},
+		"already running":         {true, []wire.Step{file, service, reloadIfNotified()}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestAgent(t)
+			s.services.running["s"] = c.wasRunning
+			s.start()
+			s.send(s.order(1, c.steps...))
+			s.outcome("order-1")
+
+			// The notification must not stay due for the next order.
+			s.send(s.order(2, reloadIfNotified()))
+			s.outcome("order-2")
+			if n := s.services.actCount("reload s"); n != c.reloads {
+				t.Errorf("%d reloads, want %d", n, c.reloads)
+			}
+		})
+	}
+}
+
 // withReload makes corrections of /a and /b notify a reload, and restart nothing.
 func withReload(r *wire.Rules) {
 	groups := r.Applications[0]

@@ -21,6 +21,7 @@ import (
 type stepNote struct {
 	Changes    bool `json:"changes,omitempty"`    // the resource differed from what is wanted
 	Running    bool `json:"running,omitempty"`    // the service was running
+	Starts     bool `json:"starts,omitempty"`     // the service was stopped, and is declared as running
 	Restarting bool `json:"restarting,omitempty"` // the restart has started
 }
 
@@ -62,6 +63,10 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		_, oldSecrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
 		fail(r, oldSecrets.MaskError(err))
 		return nil
+	}
+
+	if note.Starts {
+		ex.noteStart(s)
 	}
 
 	// A service that this step has just started has already read the new files.
@@ -106,9 +111,10 @@ func (ex *execution) prepareApply(
 	}
 
 	// Only a service that was already running needs a restart, and after the apply that can no longer be seen.
-	if needsRestart || len(s.Restart) > 0 {
+	if needsRestart || len(s.Restart) > 0 || ex.hasServiceHandler(s) {
 		state, err := call.read(ctx, s.Resource)
 		note.Running = err == nil && state["running"] == true
+		note.Starts = err == nil && state["running"] == false && declaresRunning(s.Want)
 	}
 
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })
@@ -121,6 +127,14 @@ func wantsRunning(want json.RawMessage) bool {
 		Running *bool `json:"running"`
 	}
 	return json.Unmarshal(want, &w) != nil || w.Running == nil || *w.Running
+}
+
+// declaresRunning reports whether a desired state has "running": true.
+func declaresRunning(want json.RawMessage) bool {
+	var w struct {
+		Running bool `json:"running"`
+	}
+	return json.Unmarshal(want, &w) == nil && w.Running
 }
 
 // restart restarts the service of a step, after journaling that it is about to. If the agent died during an earlier

@@ -82,6 +82,15 @@ func (r *run) print(outcome string, s wire.Step, text string) {
 		name = model.ResourceRef{Type: s.Collection, Key: name}.Label()
 	}
 
+	// A file often has several lines, which the label doesn't tell apart.
+	if file, detail, ok := strings.Cut(s.Resource, "#"); ok && s.Collection == "lines" {
+		if pattern, isPattern := strings.CutPrefix(detail, "~"); isPattern {
+			detail = "matching " + pattern
+		}
+
+		name = "line " + detail + " in " + file
+	}
+
 	// An error names its resource.
 	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") {
 		text = rest

@@ -299,6 +299,15 @@ func killGroup(pid int, grace time.Duration) error {
 	return syscall.Kill(-pid, syscall.SIGKILL)
 }
 
+// missingProgramError is the name of a program that is not in SearchPath.
+type missingProgramError string
+
+func (e missingProgramError) Error() string {
+	return "the program " + string(e) + " is not installed on this machine: install the package that provides it"
+}
+
+func (missingProgramError) Unwrap() error { return fs.ErrNotExist }
+
 // program returns the host path of an executable. A name without a slash is searched in SearchPath on the host. Any
 // other name must be an absolute path below the root, and links are followed only within the root. If the program is
 // missing, the error wraps fs.ErrNotExist.
@@ -308,7 +317,7 @@ func (m *Machine) program(name string) (string, error) {
 			return path, err
 		}
 
-		return "", fmt.Errorf("%s is not installed on this machine: %w", name, fs.ErrNotExist)
+		return "", missingProgramError(name)
 	}
 
 	if err := CheckPath(name); err != nil {
