@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/typo"
@@ -206,7 +207,7 @@ func (r *siteReader) addLocatedError(
 ) {
 	if invalid, ok := errors.AsType[*model.Error](err); ok {
 		for _, message := range invalid.Messages {
-			r.Add(find(n, message), "%s: %s", title, message)
+			r.Add(find(n, message), "%s: %s", title, appyaml.AsWritten(n, message))
 		}
 	} else if err != nil {
 		r.Add(n, "%s: %v", title, err)

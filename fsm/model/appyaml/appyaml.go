@@ -161,7 +161,8 @@ func (a *Application) Locate(err error) error {
 
 	located := &model.Error{Code: model.Invalid}
 	for _, message := range invalid.Messages {
-		located.Messages = append(located.Messages, strings.TrimPrefix(a.positionOf(message)+": "+message, ": "))
+		text := a.positionOf(message) + ": " + AsWritten(a.node, message)
+		located.Messages = append(located.Messages, strings.TrimPrefix(text, ": "))
 	}
 
 	return located

@@ -239,7 +239,7 @@ func TestMistakesNameTheUsersLineAndTheRightKey(t *testing.T) {
 		"files:\n- path: /a\n- path: /b\n  mode: 999":                            `a.yaml:7: file "b": mode is "999"`,
 		"services:\n- name: cron\n  drift: never":                                `a.yaml:6: services "cron": drift is`,
 		"timezone: [{zone: UTC}]\ncron:\n- name: a\n  schedule: x\n  command: y": `a.yaml:7: resource "cron/a"`,
-		"timezone: [{zone: UTC}]\nlinks:\n- path: /a\n  target: b\n  when: x":    `a.yaml:8: resources[1].when`,
+		"timezone: [{zone: UTC}]\nlinks:\n- path: /a\n  target: b\n  when: x":    `a.yaml:8: links[0].when`,
 	} {
 		if _, err := read(before + text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngot  %v\nwant %s", text, err, want)

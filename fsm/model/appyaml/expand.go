@@ -201,6 +201,8 @@ func (x *expander) expandSources() {
 			x.fail(source, place, "the file also has content: keep one")
 		case x.ReadSource == nil:
 			x.fail(source, place, "this application is not read from a directory: write the template under content instead")
+		case collection.IsTemplate(name):
+			x.fail(source, place, "a source can't be a template: list each file with its own source, or use a tree")
 		case !fs.ValidPath(name):
 			x.fail(source, place, "%.200q is outside the application's directory: move the file there, and use a relative path",
 				source.Text())
@@ -264,7 +266,9 @@ func (x *expander) expandResourceTypes() {
 // nestAttributes converts a resource with inline attributes to an item of "resources".
 func nestAttributes(inline *yamldoc.Node, resourceType string, shape *yamldoc.Shape) *yamldoc.Node {
 	entry := inline.NewObject()
-	entry.Set("collection", inline.NewScalar(resourceType))
+	implied := inline.NewScalar(resourceType)
+	implied.Blank = true // see AsWritten
+	entry.Set("collection", implied)
 	attributes := inline.NewObject()
 	for _, key := range inline.Keys {
 		if shape.Fields[key] != nil {

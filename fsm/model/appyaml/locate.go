@@ -74,3 +74,39 @@ func MentionedField(resource *yamldoc.Node, message string) *yamldoc.Node {
 
 	return nil
 }
+
+// entryPath matches the start of a message about an item of "resources".
+var entryPath = regexp.MustCompile(`^resources\[(\d+)\](\.attributes)?`)
+
+// AsWritten replaces a path such as resources[4] at the start of a validation message with the one in the user's YAML,
+// such as sudoers[0]. app is the result of Expand.
+func AsWritten(app *yamldoc.Node, message string) string {
+	found := entryPath.FindStringSubmatch(message)
+	if found == nil {
+		return message
+	}
+
+	entries := app.List("resources")
+	index, err := strconv.Atoi(found[1])
+	if err != nil || index >= len(entries) {
+		return message
+	}
+
+	key := writtenKey(entries[index])
+	earlier := slices.DeleteFunc(slices.Clone(entries[:index]), func(e *yamldoc.Node) bool { return writtenKey(e) != key })
+	place := itemPlace(key, len(earlier))
+	if key == "resources" {
+		place += found[2]
+	}
+
+	return place + message[len(found[0]):]
+}
+
+// writtenKey returns the top-level key under which the user wrote an item of "resources".
+func writtenKey(entry *yamldoc.Node) string {
+	if resourceType := entry.Get("collection"); resourceType != nil && resourceType.Blank {
+		return KeyOf(resourceType.Text())
+	}
+
+	return "resources"
+}

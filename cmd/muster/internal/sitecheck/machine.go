@@ -22,31 +22,37 @@ type family struct {
 	manager string
 	tools   *regexp.Regexp // the commands and files of its package manager
 	paths   *regexp.Regexp
-	names   []string // as in "package apache2"
+	names   *regexp.Regexp // as in "package apache2"
 }
 
 var (
-	aptTools    = regexp.MustCompile(`^/etc/apt/|(?m)(?:^|[;&|(])\s*(?:apt|apt-get|apt-key|dpkg|debconf-set-selections)\s`)
+	aptTools = regexp.MustCompile(`^/etc/apt/|(?m)(?:^|[;&|(])\s*(?:apt|apt-get|apt-key|dpkg|debconf-set-selections|` +
+		`add-apt-repository|dpkg-reconfigure)\s`)
 	dnfTools    = regexp.MustCompile(`^/etc/(?:yum\.repos\.d|dnf)/|(?m)(?:^|[;&|(])\s*(?:dnf|yum|rpm)\s`)
-	debianPaths = regexp.MustCompile(`^/etc/(?:apache2|ufw|network|nginx/sites-\w+)/`)
-	redHatPaths = regexp.MustCompile(`^/etc/(?:httpd|sysconfig)/`)
+	debianPaths = regexp.MustCompile(`^/etc/(?:apache2|ufw|network|netplan|nginx/(?:sites|modules)-\w+|postgresql|mysql|` +
+		`chrony|php|ntpsec|bind)/|^/(?:var|usr)/lib/postgresql/`)
+	redHatPaths = regexp.MustCompile(`^/etc/(?:httpd|sysconfig|my\.cnf\.d|php\.d|php-fpm\.d|pki/ca-trust)/|` +
+		`^/var/lib/pgsql/|^/etc/(?:chrony\.conf|php\.ini|named\.conf|redis\.conf)$`)
+
+	debianNames = regexp.MustCompile(`^(?:package (?:apache2(?:-.*)?|libapache2-.*|apt-.*|.*-dev|build-essential|cron|` +
+		`redis-server|unattended-upgrades|software-properties-common|docker\.io|dnsutils|bind9.*|openssh-client|locales|` +
+		`postgresql-(?:\d+|client.*|common)|(?:mariadb|mysql)-client|default-.*|python3-(?:apt|venv)|nfs-common|ntp|` +
+		`nfs-kernel-server|ntpsec|ntpdate|auditd|xz-utils|iproute2|ssl-cert|nginx-(?:full|light|extras))|` +
+		`service (?:apache2|ssh|cron|chrony|redis-server|ntp|ntpd|ntpsec|bind9|unattended-upgrades|php[\d.]+-fpm)|` +
+		`(?:user|group) (?:www-data|syslog|bind|_chrony)|group (?:sudo|nogroup|ssl-cert|staff))$`)
+	redHatNames = regexp.MustCompile(`^(?:package (?:httpd(?:-.*)?|mod_ssl|epel-release|cronie|yum-.*|dnf-automatic|` +
+		`dnf-plugins-core|.*-devel|bind-utils|openssh-clients|postgresql\d*-server|nfs-utils|vim-enhanced|audit|iproute|` +
+		`python3-libselinux|glibc-langpack-.*|device-mapper-persistent-data)|` +
+		`service (?:httpd|crond|php-fpm|postgresql-\d+|dnf-automatic.*)|(?:user|group) apache|group wheel)$`)
 )
 
 // otherFamily returns what the installation's system lacks.
 func (in *installation) otherFamily() family {
 	if in.system.Family == systems.RedHat {
-		return family{pkgname.Apt, aptTools, debianPaths, []string{
-			"package apache2", "package apt-transport-https", "package build-essential", "package cron", "package ufw",
-			"package redis-server", "package unattended-upgrades", "package software-properties-common",
-			"service apache2", "service ssh", "service cron", "service chrony", "service redis-server",
-			"user www-data", "group www-data", "group sudo", "group nogroup",
-		}}
+		return family{pkgname.Apt, aptTools, debianPaths, debianNames}
 	}
 
-	return family{pkgname.Dnf, dnfTools, redHatPaths, []string{
-		"package httpd", "package epel-release", "package cronie", "package yum-utils", "package dnf-automatic",
-		"service httpd", "service crond", "user apache", "group apache", "group wheel",
-	}}
+	return family{pkgname.Dnf, dnfTools, redHatPaths, redHatNames}
 }
 
 // checkTargets warns if an application would be refused on every host of its role, or on every host at all.
@@ -111,7 +117,7 @@ func (in *installation) foreignThing(res model.Resource) string {
 	}
 
 	// Most applications are written for one family without saying so. The rest would only be noise for them.
-	if !in.app.isForSeveralFamilies() {
+	if !in.isForItsFamily() {
 		return ""
 	}
 
@@ -119,9 +125,13 @@ func (in *installation) foreignThing(res model.Resource) string {
 		return dir
 	}
 
-	// A package with other names has them in its key, so it doesn't match.
-	for _, name := range append(accountsOf(res), collection.Noun(res.Ref().Type)+" "+res.Ref().Key) {
-		if slices.Contains(other.names, name) && !in.isDeclared(name) {
+	key := strings.TrimSuffix(res.Ref().Key, ".service")
+	if p, ok := res.(*model.Package); ok {
+		key = in.packageName(p)
+	}
+
+	for _, name := range append(accountsOf(res), collection.Noun(res.Ref().Type)+" "+key) {
+		if other.names.MatchString(name) && !in.isDeclared(name) {
 			return "the " + name
 		}
 	}
@@ -139,6 +149,14 @@ func managerOf(repository *model.Repository) string {
 	}
 
 	return ""
+}
+
+// isForItsFamily reports whether the author has shown that the application is meant for the installation's family of
+// systems, in the application or with a role that selects no other.
+func (in *installation) isForItsFamily() bool {
+	isOther := func(system systems.System) bool { return system.Family != in.system.Family }
+	hasNames := slices.ContainsFunc(in.expanded.Packages, func(p model.Package) bool { return len(p.Names) > 0 })
+	return hasNames || in.app.isForSeveralFamilies() || !slices.ContainsFunc(in.sample.systems(), isOther)
 }
 
 // isForSeveralFamilies reports whether an application lists its systems, or distinguishes between their families.

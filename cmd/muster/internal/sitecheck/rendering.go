@@ -111,6 +111,8 @@ func (c *checker) render(s *sample, system systems.System, factsDigest string) [
 		in.checkTargets()
 		if !in.app.FromLibrary {
 			in.checkOnMachine()
+			in.checkPackageSources(all)
+			in.checkConfiguredPrograms()
 			in.checkOtherBranches(c.addSampleHost(s, factsDigest))
 		}
 	}
@@ -373,7 +375,7 @@ func (in *installation) judge(f failure) {
 	case inTemplate && inner.Phase == freemarker.ParsePhase:
 		return // checkTexts or checkAsServer has reported it
 	case inTemplate:
-		p.message = inner.Message
+		p.message = explainRenderError(inner.Message)
 		p.kind = inner.Kind
 		p.mayBeUnsupported = inner.Kind == freemarker.Missing || inner.Kind == freemarker.Stop
 		level = in.doubtOfFailure(inner, f.templates)

@@ -86,7 +86,7 @@ func (c *checker) checkApplication(app *application) {
 	}
 
 	if err := CheckTemplates(doc, app.contents()); err != nil {
-		c.fail(appyaml.Locate(app.Node, err.Error()), "%s: %v", app.Title(), err)
+		c.fail(appyaml.Locate(app.Node, err.Error()), "%s: %s", app.Title(), appyaml.AsWritten(app.Node, err.Error()))
 	}
 }
 

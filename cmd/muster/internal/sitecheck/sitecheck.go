@@ -44,6 +44,7 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	c.checkTexts()
 	c.checkAsServer()
 	c.checkSamples()
+	c.checkSecrets()
 	if err == nil { // a broken application may not have read its files
 		c.warnings = append(c.warnings, tree.UnusedParts()...)
 	}

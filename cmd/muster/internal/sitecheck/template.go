@@ -159,6 +159,8 @@ func (c *checker) checkText(app *application, t *template) {
 	if !app.FromLibrary {
 		c.checkReferences(app, t)
 		c.checkComparisons(app, t)
+		c.checkGreaterThan(app, t)
+		c.checkTruthiness(app, t)
 	}
 }
 
@@ -238,11 +240,13 @@ func (c *checker) unknownVariableReason(app *application, t *template, ref freem
 	case name == strings.ToUpper(name):
 		return "nothing sets the variable " + name + ": if it is for a shell, write $" + name + ", or put it in <#noparse>"
 	case similar != "":
-		return "nothing sets the variable " + name + ": did you mean " + similar + "?"
+		return "nothing sets the variable " + name + ": did you mean " + similar + "?" +
+			" If the text is meant literally, put it in <#noparse>"
 	}
 
 	return "nothing sets the variable " + name +
-		": add it to defaults, or to parameters if its value is stored outside the site"
+		": add it to defaults, or to parameters if its value is stored outside the site; " +
+		"if the text is meant literally, put it in <#noparse>"
 }
 
 // unknownFactReason says why templates can't read a fact, or returns "" if they can.
@@ -284,6 +288,51 @@ func (c *checker) checkComparisons(app *application, t *template) {
 		value := source[span[4]:span[5]]
 		if meant := factValue(fact, value); meant != value {
 			c.warn(t.AtOffset(span[0]), "%s: the fact %s is never %q: did you mean %q?", app.Title(), fact, value, meant)
+		}
+	}
+}
+
+// greaterThan matches a condition up to a > that was meant as a comparison, and then up to the intended end of the tag.
+var greaterThan = regexp.MustCompile(`(<#(?:else)?if\s[^>]*?)(?:(?:\s>=?|>=)\s*[\w(-][^<>\n]*|>\d+)>`)
+
+// checkGreaterThan reports comparisons with > or >= that end their tag.
+func (c *checker) checkGreaterThan(app *application, t *template) {
+	source := t.source()
+	for _, span := range greaterThan.FindAllStringSubmatchIndex(source, -1) {
+		condition := source[span[2]:span[3]]
+		isEnclosed := strings.Count(condition, "(") > strings.Count(condition, ")") ||
+			strings.Count(condition, `"`)%2 == 1 || strings.Count(condition, "'")%2 == 1
+		isParsed := slices.ContainsFunc(t.references, func(ref freemarker.Reference) bool {
+			return span[2] <= ref.Offset && ref.Offset < span[3]
+		})
+		if isParsed && !isEnclosed {
+			c.fail(t.AtOffset(span[0]), "%s: the first > ends the tag: write gt for > and gte for >=, "+
+				"or put the comparison in parentheses", app.Title())
+		}
+	}
+}
+
+// presenceTest matches the tests that people use for Jinja's truthiness.
+var presenceTest = regexp.MustCompile(`^(\?\?|!?\?has_?[cC]ontent)`)
+
+// checkTruthiness warns about testing a number or a boolean for presence. Unlike in Jinja, 0 and false pass the test.
+func (c *checker) checkTruthiness(app *application, t *template) {
+	source := t.source()
+	for _, ref := range t.references {
+		test := presenceTest.FindString(source[min(ref.Offset+len(ref.Name), len(source)):])
+		mayBeEmpty := slices.ContainsFunc(c.byKey[ref.Name], func(s *setting) bool { return string(s.Value) == `""` })
+		if test == "" || mayBeEmpty || app.row == nil || !slices.Contains(app.keys, ref.Name) {
+			continue
+		}
+
+		value := app.parameterNode(ref.Name).Get("value")
+		switch {
+		case value == nil:
+		case value.Kind == "boolean":
+			c.warn(t.AtOffset(ref.Offset), "%s: %s%s is true even for false: write only %[2]s", app.Title(), ref.Name, test)
+		case value.Kind == "integer" || value.Kind == "number":
+			c.warn(t.AtOffset(ref.Offset), "%s: %s%s is true even for 0: compare the value instead, as in %[2]s?string != '0'",
+				app.Title(), ref.Name, test)
 		}
 	}
 }
