@@ -82,7 +82,7 @@ func TestListPages(t *testing.T) {
 	}
 
 	s.url = here
-	if p := s.part("/flavors/?limit=1000"); p.Count != 7 || p.Cursor != "" {
+	if p := s.part("/flavors/?limit=1000"); p.Count != 9 || p.Cursor != "" {
 		t.Errorf("a list shorter than the limit: %+v", p)
 	}
 }

@@ -110,7 +110,7 @@ func coreTemplatedCases() []exchange {
 		{"GET", p + "P/driver/image_parameters", "", 200, `"items":[]`},
 		{"POST", d + "?flavor=debian", `{"name": "P"}`, 201, `"name":"P"`},
 		{"POST", a, `{"name": "P"}`, 201, `"name":"P"`},
-		{"GET", "/flavors/", "", 200, `{"count":7,`},
+		{"GET", "/flavors/", "", 200, `{"count":9,`},
 		{"GET", "/flavors/debian" + clientFlags, "", 200, `"name":"debian"`},
 	}
 

@@ -114,7 +114,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"GET", inAcme + "/distributions/f/settings/mirror", "", 200, `"value":"mine"`},
 		{"POST", inAcme + "/distributions/?flavor=beos", `{"name": "g"}`, 400,
 			`almalinux, centos, cloud-init, debian, fedora, opensuse, rocky, ubuntu, windows`},
-		{"GET", "/flavors/", "", 200, `{"count":7,"items":[{`},
+		{"GET", "/flavors/", "", 200, `{"count":9,"items":[{`},
 		{"GET", "/flavors/ubuntu" + flags, "", 200, `"name":"ubuntu"`},
 		{"GET", "/flavors/beos", "", 404, ""},
 	})

@@ -252,6 +252,8 @@ func expectedOutcome(m member, r spec.Route, required []string) string {
 		return refused
 	case m.depth > 0 && r.Name == "host.machine.adopt": // the machine may come from any environment
 		return refused
+	case m.depth > 0 && r.Name == "environments.unisolate": // it grants the organization's secrets
+		return refused
 	case m.depth == 2 && strings.HasPrefix(r.Name, "host.facts.review."): // it grants secrets
 		return refused
 	case m.depth > 0 && slices.Contains(required, "secrets") && depth == 2: // the files have the organization's secrets

@@ -23,7 +23,7 @@ func TestPublishedClientFormats(t *testing.T) {
 	}{
 		{"GET", "/account/_verify", "", 200, `{"username":"admin"}` + "\n"},
 		{"GET", "/organizations", "", 200, `...{"count":1,"items":[{`},
-		{"GET", "/flavors/", "", 200, `...{"count":7,"items":[{`},
+		{"GET", "/flavors/", "", 200, `...{"count":9,"items":[{`},
 		{"GET", "/organizations/acme/platforms/", "", 200, `{"count":0,"items":[]}` + "\n"},
 		{"GET", "/organizations/acme/applications/web/rpmmodules/", "", 200, `{"count":0,"items":[]}` + "\n"},
 		{"GET", "/organizations/acme/application_properties/?secret_only=True", "", 200, `{"count":0,"items":[]}` + "\n"},

@@ -82,7 +82,7 @@ func TestTruncatedOutputIsDownloadedInFull(t *testing.T) {
 	p := s.Open("{O}/rollouts/" + rollouts.Items[0].ID)
 	p.See("A part of this output is omitted.")
 	p.Eval(`(URL.createObjectURL = (blob) => (blob.text().then((text) => (window.saved = text)), "#"), HTMLAnchorElement.prototype.click = () => {}, true)`)
-	p.Click("Download full output")
+	p.Click("Download full output of web1")
 	p.Wait(`window.saved?.split("\n").length === 30001`)
 	p.Axe()
 }

@@ -56,27 +56,19 @@ function Live({ text }) {
   return html`<pre class="code" ref=${element} tabindex="0" role="group" aria-label="Live output" onScroll=${scrolled}>${text || "No output yet."}</pre>`;
 }
 
-/** FullOutput offers the output that a host has kept as a download. */
-function FullOutput({ path, step, hosts }) {
-  const [chosen, setChosen] = useState("");
+/** FullOutput offers the output that a host has kept as a download. Each host's own result offers it too. */
+function FullOutput({ path, step, host }) {
   const [isPartial, setPartial] = useState(false);
-  const host = hosts.includes(chosen) ? chosen : hosts[0];
   async function download() {
     const { data } = await send({ path, query: { host, full: step }, reveal: true });
     const group = data.groups.find((group) => group.step === step);
     setPartial(group.truncated);
     saveFile(group.output, `${nameOf(host)}.log`);
   }
-  const choice = html`
-    <select aria-label="Host of the full output" value=${host} onChange=${(event) => setChosen(event.target.value)}>
-      ${hosts.map((name) => html`<option key=${name} value=${name}>${name}</option>`)}
-    </select>
-  `;
   return html`
     <div class="row wrap padded">
       <span class="muted grow">${isPartial ? "The host has kept only the beginning of the output." : "A part of this output is omitted."}</span>
-      ${hosts.length > 1 && choice}
-      <button class="link" onClick=${() => download().catch(showFailure)}>Download full output</button>
+      <button class="link" onClick=${() => download().catch(showFailure)}>Download full output of ${nameOf(host)}</button>
     </div>
   `;
 }
@@ -96,7 +88,7 @@ function Group({ group, namesHosts = true }) {
         ${output && html`<${CopyButton} text=${output} />`}
       </div>
       ${output && html`<pre class="code" tabindex="0" role="group" aria-label="Output">${output}</pre>`}
-      ${truncated && html`<${FullOutput} path=${path} step=${step} hosts=${group.hosts} />`}
+      ${truncated && html`<${FullOutput} path=${path} step=${step} host=${group.hosts[0]} />`}
     </div>
   `;
 }
