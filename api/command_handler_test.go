@@ -46,7 +46,7 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 			if offset == 0 {
 				return api.FilePart{Data: []byte("printed in full: \x1b s3cret-")}, nil
 			} else if offset < 28 {
-				return api.FilePart{Data: []byte("default caf\xc3")}, nil
+				return api.FilePart{Data: []byte("of-host caf\xc3")}, nil
 			}
 
 			return api.FilePart{Data: []byte("\xa9"), End: true}, nil
@@ -59,6 +59,8 @@ func TestCommandsAndFakeLiveOutputNeedTheShellPermission(t *testing.T) {
 	w.join("hugo", model.GroupReadonly, "acme")
 	w.write("POST", "/organizations/", `{"name": "rival"}`)
 	w.user("rita", model.GroupAdmin, "rival")
+	w.write("POST", waveEnv+"/hosts/h00/settings/",
+		`{"key": "token", "value": "s3cret-of-host", "schema": {"type": "string", "secret": true}}`)
 	const onBoth = `{"action": "command", "q": "name:h0*", "argv": ["login", "--key", "s3cret-default"]}`
 	ro := w.write("POST", inAcme+"/rollouts/_start", onBoth)
 	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 hosts: login --key ") ||
