@@ -375,6 +375,6 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 		c.fail("%s executes the file %q, which is absent: remove the action, or use when", label, name)
 	case kind == "service" && a.Service(name) == nil:
 		c.fail("%s names the service %q, which the application does not have: "+
-			"add it to services, without enabled if another application runs it, or correct the name", label, name)
+			"add it to services, with enabled: null if another application runs it, or correct the name", label, name)
 	}
 }

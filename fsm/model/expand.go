@@ -183,6 +183,15 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 		}
 	}
 
+	// A service without a state and an empty list of groups have another meaning in format 2.
+	for i := range doc.Services {
+		doc.Services[i].binding.Expanded = doc.Format == Format2
+	}
+
+	for i := range doc.Users {
+		doc.Users[i].binding.Expanded = doc.Format == Format2
+	}
+
 	for i := range doc.Trees {
 		out.ExpandTree(&doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
 	}

@@ -17,6 +17,7 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"agent/journal/disk.go",                   // keeps the new file open, on a disk that tests make fail
 		"agent/ownership/ledger.go",               // copies are synced in batches
 		"agent/resource/system/dropins.go",        // disables files of the machine
+		"agent/resource/users/removal.go",         // disables the crontab of a removed user
 		"agent/store.go",                          // sets a damaged file aside
 		"agent/upgrade/upgrade.go",                // installs a binary after its trial
 		"cluster/keys.go",                         // sets a damaged file aside

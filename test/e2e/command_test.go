@@ -163,7 +163,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.must(os.Remove(r.dir + "/root-h02/odd"))
 	r.expectMuster(0, 0, "rollout retry "+rolloutIn(out), "3 succeeded, 0 failed")
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
-	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: no-such-program is not installed")
+	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: the program no-such-program is not installed")
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")
 	r.expectMuster(0, 0, "audit", "Run echo on 2 hosts: echo '$HOME'")
 

@@ -214,7 +214,8 @@ func trimToShape(v any, s *yamldoc.Shape) any {
 
 		// An empty value is kept if the field accepts any type or a second form, is a boolean, or is one of the optional
 		// fields for which empty differs from unset.
-		meaningful := fieldShape.Kind == "" || fieldShape.Or != nil || fieldShape.Kind == "boolean" || optionalFields()[key]
+		isOptional := optionalFields()[key] || (fieldShape.Optional && fieldShape.Kind == "array")
+		meaningful := fieldShape.Kind == "" || fieldShape.Or != nil || fieldShape.Kind == "boolean" || isOptional
 
 		// An object with a "collection" is an entry of an application's resources, in which every value counts.
 		if value != nil && (meaningful || !isEmpty(value) || object.Has("collection")) {

@@ -187,7 +187,7 @@ func checkAssignable(key string, given map[string]string) error {
 	case isTrusted(key), slices.Contains([]string{keyName, keyID, keyAddress, keyOS}, key):
 	case !strings.HasPrefix(key, keyFact+".") || key == keyFact+".uptime":
 		return fmt.Errorf("a role that assigns applications or settings cannot select by %s: only name:, env:, label.KEY: "+
-			"and fact.NAME: are allowed", key)
+			`and fact.NAME: are allowed, or "*" for all hosts`, key)
 	}
 
 	return nil

@@ -121,7 +121,7 @@ func explainSyntaxError(message, line string) string {
 	}
 
 	return problem + ": instead of " + word + ", write " + map[string]string{
-		"and": "&&", "or": "||", "not": "!", "~": "+", "is": "VALUE?? to test whether a variable is defined",
+		"and": "&&", "or": "||", "not": "!", "~": "+", "is": "== to compare, or VALUE?? for is defined",
 		"in": "LIST?seq_contains(VALUE)", "if": "CONDITION?then(A, B)", "for": "<#list LIST as ITEM>", "elif": "<#elseif>",
 		"set": "<#assign>", "endif": "</#if>", "endfor": "</#list>",
 	}[word]

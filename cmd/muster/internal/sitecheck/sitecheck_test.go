@@ -111,7 +111,7 @@ func habitsOfAnsibleUsers() []habit {
 		{"not", `files: [{path: /a, content: "<#if not tls>a</#if>"}]`, "",
 			mistake, "web.yaml:2", "instead of not, write !"},
 		{"is defined", `files: [{path: /a, content: "<#if listen is defined>a</#if>"}]`, "",
-			mistake, "web.yaml:2", "write VALUE??"},
+			mistake, "web.yaml:2", "VALUE?? for is defined"},
 		{"for", `files: [{path: /a, content: "<#for s in sites>a</#for>"}]`, "",
 			mistake, "web.yaml:2", "write <#list LIST as ITEM>"},
 		{"an unclosed loop", `files: [{path: /a, content: "<#list sites as s>a"}]`, "",
