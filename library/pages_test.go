@@ -130,11 +130,12 @@ func page(t *testing.T, name string) string {
 		}
 
 		value := ""
-		if p.Generate > 0 {
+		switch {
+		case p.Generate > 0:
 			value = "generated"
-		} else if strings.Contains(string(p.Value), "_facts.os") {
+		case strings.Contains(string(p.Value), "_facts.os"):
 			value = "depends on the system"
-		} else if len(p.Value) > 0 {
+		case len(p.Value) > 0:
 			value = code(p.Value)
 		}
 

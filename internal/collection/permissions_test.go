@@ -27,7 +27,7 @@ func TestSymbolicModesAgreeWithChmod(t *testing.T) {
 				var st syscall.Stat_t
 				err := errors.Join(syscall.Chmod(name, perm), exec.Command("chmod", mode, name).Run(), syscall.Stat(name, &st))
 				got, modeErr := collection.ChangeMode(mode, perm, name == subdir)
-				if err := errors.Join(err, modeErr); err != nil || got != uint32(st.Mode)&0o7777 {
+				if err := errors.Join(err, modeErr); err != nil || got != st.Mode&0o7777 {
 					t.Errorf("%s turns %o of a %s into %o, want %o: %v", mode, perm, filepath.Base(name), got, st.Mode&0o7777, err)
 				}
 			}

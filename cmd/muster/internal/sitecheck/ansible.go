@@ -107,16 +107,19 @@ func explainSyntaxError(message, line string) string {
 		return problem + builtinAdvice(found[1])
 	}
 
-	word := ""
-	if found := jinjaOperator.FindStringSubmatch(message); found != nil {
-		word = found[1]
-	} else if found := jinjaDirective.FindStringSubmatch(message); found != nil {
-		word = found[1]
-	} else if jinjaNegation.MatchString(line) {
+	operator := jinjaOperator.FindStringSubmatch(message)
+	directive := jinjaDirective.FindStringSubmatch(message)
+	var word string
+	switch {
+	case operator != nil:
+		word = operator[1]
+	case directive != nil:
+		word = directive[1]
+	case jinjaNegation.MatchString(line):
 		word = "not"
-	} else if strings.Contains(line, " ~ ") && strings.Contains(message, "~") {
+	case strings.Contains(line, " ~ ") && strings.Contains(message, "~"):
 		word = "~"
-	} else {
+	default:
 		return message
 	}
 
