@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -144,7 +145,12 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 		source.SetValueForKey("hosts", source.Get("q"))
 	}
 
-	doc := trimToShape(source, documentShape(o.Type)).(*ordered.Object)
+	shape := documentShape(o.Type)
+	if o.Type.Name == "application" {
+		appyaml.KeepEmptyMemberships(shape)
+	}
+
+	doc := trimToShape(source, shape).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)

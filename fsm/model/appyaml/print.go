@@ -25,7 +25,7 @@ func Shorten(doc *ordered.Object) *ordered.Object {
 		return inReadingOrder(app)
 	}
 
-	keepEmptyMemberships(shape)
+	KeepEmptyMemberships(shape)
 
 	// Whether "notify" reproduces the handlers depends on their order, and on the order of the services and commands that
 	// it adds. Expanding the result is simpler than predicting that.

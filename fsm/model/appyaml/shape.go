@@ -54,7 +54,7 @@ func Shape() *yamldoc.Shape {
 		s.Fields[list].Item.Set("notify", notifyShape())
 	}
 
-	keepEmptyMemberships(s)
+	KeepEmptyMemberships(s)
 
 	file := s.Fields["files"].Item
 	file.Set("source", &yamldoc.Shape{
@@ -101,9 +101,9 @@ func documentShape() *yamldoc.Shape {
 	return s
 }
 
-// keepEmptyMemberships marks the lists of a format 2 application that remove all memberships if they are empty, and
+// KeepEmptyMemberships marks the lists of a format 2 application that remove all memberships if they are empty, and
 // leave them unchanged if they are missing.
-func keepEmptyMemberships(s *yamldoc.Shape) {
+func KeepEmptyMemberships(s *yamldoc.Shape) {
 	s.Fields["users"].Item.Fields["groups"].Optional = true
 	s.Fields["groups"].Item.Fields["members"].Optional = true
 }
