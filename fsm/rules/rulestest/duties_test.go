@@ -122,7 +122,10 @@ func TestIdleOrganizationsCostDutiesNextToNothing(t *testing.T) {
 
 		// Entries of the change history are counted only if the lookups were not cheaper.
 		grown := laterOfMore[i].Total - laterOfMore[i].Reads["_changes"] - later[i].Total + later[i].Reads["_changes"]
-		if grown > d.perIdle*(more-few) || laterOfMore[i].Commits != later[i].Commits {
+
+		// The division ignores a few reads for the busy organization. Its hosts have random IDs, which decide whether
+		// they share a history log.
+		if grown/(more-few) > d.perIdle || laterOfMore[i].Commits != later[i].Commits {
 			t.Errorf("%s works for idle organizations: %+v with %d, and %+v with %d",
 				d.name, later[i], few, laterOfMore[i], more)
 		}
