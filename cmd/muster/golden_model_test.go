@@ -45,7 +45,7 @@ func goldenWorld() []golden {
 // goldenTemplated returns commands for applications, platforms and distributions, with their files and parameters.
 func goldenTemplated() []golden {
 	out := once([][2]string{
-		{`flavors|list`, "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\nwindows\n"},
+		{`flavors|list`, "almalinux\ncentos\ncloud-init\ndebian\nfedora\nopensuse\nrocky\nubuntu\nwindows\n"},
 		{`flavors|show|debian`, "Key: kickstartName"},
 		{`platforms|add|acme|--default|--test|-j|{"name": "P 2", "driver": {"className": "x"}}`, " Name: P 2\n"},
 		{`platforms|list|acme`, "P 2\ncloud\n"},
