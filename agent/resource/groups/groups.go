@@ -222,6 +222,11 @@ func (c *Collection) setMembers(ctx context.Context, id string, members []string
 		return err
 	}
 
+	isUnwanted := func(group, user string) bool { return group == id && !slices.Contains(members, user) }
+	if err := accounts.RevokeAdministrators(ctx, c.sys, c.sys, isUnwanted); err != nil {
+		return err
+	}
+
 	current, err := c.currentMembers(g, members)
 	if err != nil {
 		return err

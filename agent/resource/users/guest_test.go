@@ -288,7 +288,7 @@ func TestMembershipOnlyInGshadowIsRevoked(t *testing.T) {
 		{groups.New(m, groups.Options{}), "games", `{"members":[]}`},
 	} {
 		before := snapshot(t)
-		const script = "gpasswd --add daemon games && sed -i '/^games:/s/daemon$//' /etc/group"
+		const script = "gpasswd -M daemon -A daemon games && sed -i '/^games:/s/daemon$//' /etc/group"
 		if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -112,6 +112,14 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 		return ok
 	}
 
+	// usermod leaves the user an administrator of the groups that it removes.
+	if differs("groups") {
+		isUnwanted := func(group, user string) bool { return user == id && !slices.Contains(p.groups, group) }
+		if err := accounts.RevokeAdministrators(ctx, c.sys, c.sys, isUnwanted); err != nil {
+			return err
+		}
+	}
+
 	argv := []string{"usermod"}
 	for _, a := range []struct{ key, flag, value string }{
 		{"group", "--gid", strconv.Itoa(p.gid)},
