@@ -376,7 +376,7 @@ func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	row := *seen
-	row.End(tx.Now(), model.SessionKilledBy+c.caller.name)
+	row.Kill(tx.Now(), c.caller.name)
 	return nil, state.Put(tx, &row)
 }
 

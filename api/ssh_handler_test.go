@@ -35,7 +35,7 @@ func dialFakeMachine(context.Context, *model.Agent, wire.SessionParams) (net.Con
 	machine := wire.NewSessionConn(far, func(wire.FrameKind, []byte) error { return io.EOF })
 	go func() {
 		defer far.Close()
-		_ = machine.Send(wire.FrameOutput, []byte("on the screen"))
+		_ = machine.Send(wire.FrameOutput, wire.SessionPart{Data: []byte("on the screen")}.Encode())
 		_, _ = io.Copy(machine, machine)
 	}()
 

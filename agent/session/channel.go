@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -24,7 +23,6 @@ const (
 	maxVariables = 32
 	maxSignals   = 8         // that wait for the program
 	maxCommand   = 100 << 10 // bytes; the kernel takes 128 KiB in one argument
-	maxExcerpt   = 32 << 10  // bytes that are recorded of each input and output without a terminal
 	notStarted   = 255       // exit status
 )
 
@@ -46,6 +44,9 @@ type channel struct {
 	terminal *terminal // nil if the client asked for none
 	started  bool
 	signals  chan syscall.Signal // from the client to the program
+
+	outputWanted context.Context // ends when the client has closed its output
+	refuseOutput context.CancelFunc
 }
 
 // serveProgram serves an SSH channel of type "session", which runs one shell, command or SFTP server. It handles the
@@ -58,6 +59,7 @@ func (s *server) serveProgram(request ssh.NewChannel) {
 
 	// The program runs in the background, so that window changes are still handled.
 	c := &channel{Channel: accepted, s: s, locale: map[string]string{}, signals: make(chan syscall.Signal, maxSignals)}
+	c.outputWanted, c.refuseOutput = context.WithCancel(context.Background())
 	ctx, hangUp := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
 	for r := next(ctx, requests); r != nil; r = next(ctx, requests) {
@@ -94,7 +96,7 @@ type job struct {
 
 // handle processes one SSH request on the channel, and returns an error to refuse it. For a shell, a command or SFTP,
 // it waits until the cluster has added the request to the session's audit recording, and returns the job to start. The
-// job is nil for other requests. Once a program has started, only signals and changes of the window size are accepted.
+// job is nil for other requests. Once a program has started, only requests that control it are accepted.
 func (c *channel) handle(r *ssh.Request) (*job, error) {
 	var text struct{ Value string }
 	switch {
@@ -107,6 +109,9 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 		return nil, c.resize(size.Columns, size.Rows)
 	case r.Type == "signal" && c.started:
 		return nil, c.signal(r.Payload)
+	case r.Type == "eow@openssh.com":
+		c.refuseOutput()
+		return nil, nil
 	case c.started: // refused below
 	case r.Type == "env":
 		return nil, c.setLocale(r.Payload)
@@ -230,8 +235,8 @@ func (c *channel) runInTerminal(ctx context.Context, j *job) (exit, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	wg.Go(func() { c.s.copy(io.MultiWriter(recorder{c.s}, c), &output{t: t}) })
-	result, err := c.wait(ctx, started)
+	wg.Go(func() { c.s.copyRecorded(c, &output{t: t}, wire.FrameOutput, "output") })
+	result, err := started.wait(ctx)
 
 	// Send the output that is already buffered, but don't wait for background jobs.
 	_ = t.master.SetReadDeadline(time.Now())
@@ -240,44 +245,6 @@ func (c *channel) runInTerminal(ctx context.Context, j *job) (exit, error) {
 	}
 
 	return result, err
-}
-
-// recorder sends output to the recording.
-type recorder struct{ s *server }
-
-// Write implements io.Writer.
-func (r recorder) Write(p []byte) (int, error) { return len(p), r.s.conn.Send(wire.FrameOutput, p) }
-
-// excerpt sends the first maxExcerpt bytes of an input or output to the recording, and notes there if more follow.
-type excerpt struct {
-	s     *server
-	kind  wire.FrameKind
-	name  string
-	size  int
-	isCut bool
-}
-
-// Write implements io.Writer. For input, it returns only when the node has recorded it.
-func (e *excerpt) Write(p []byte) (int, error) {
-	send := e.s.conn.Send
-	if e.kind == wire.FrameInput {
-		send = e.s.sendAndConfirm
-	}
-
-	part := p[:min(len(p), maxExcerpt-e.size)]
-	e.size += len(part)
-	if len(part) > 0 {
-		if err := send(e.kind, part); err != nil {
-			return 0, err
-		}
-	}
-
-	if len(part) == len(p) || e.isCut {
-		return len(p), nil
-	}
-
-	e.isCut = true
-	return len(p), e.s.record("the rest of the %s is not recorded", e.name)
 }
 
 // runWithPipes runs a job without a terminal, and copies its input and output between the channel and pipes. It returns
@@ -314,7 +281,7 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (exit, error) {
 		if j.sftp {
 			_ = copySFTP(stdin, activityReader{c, c.s}, c.s.record) // an error ends it like EOF
 		} else {
-			c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FrameInput, name: "input"}, stdin), c)
+			c.s.copyRecorded(stdin, c, wire.FrameInput, "input")
 		}
 	}()
 
@@ -323,15 +290,15 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (exit, error) {
 		if j.sftp {
 			c.s.copy(c, stdout)
 		} else {
-			c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FramePiped, name: "output"}, c), stdout)
+			c.s.copyRecorded(c, stdout, wire.FramePiped, "output")
 		}
 	})
 
-	wg.Go(func() {
-		c.s.copy(io.MultiWriter(&excerpt{s: c.s, kind: wire.FramePiped, name: "error output"}, c.Stderr()), stderr)
-	})
+	wg.Go(func() { c.s.copyRecorded(c.Stderr(), stderr, wire.FramePiped, "error output") })
 
-	result, err := c.wait(ctx, started)
+	// The program gets SIGPIPE if it writes output that the client no longer wants.
+	defer context.AfterFunc(c.outputWanted, func() { _ = stdout.Close() })()
+	result, err := started.wait(ctx)
 
 	// As with sshd, a background job that keeps the output open also keeps the channel open.
 	defer context.AfterFunc(ctx, p.close)()

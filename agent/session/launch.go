@@ -289,21 +289,7 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 		return err
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	served := make(chan error, 1)
-	go func() { served <- serve(ctx, conn, input.Config) }()
-	<-conn.Done()
-	cancel() // a client can keep the server from reading, and so from noticing the end
-
-	// Give the programs time to exit after the hangup, but don't wait forever.
-	select {
-	case err = <-served:
-	case <-time.After(5 * hangupGrace):
-	}
-
-	return err
+	return newServer(ctx, conn, input.Config).supervise(conn.Done())
 }
 
 // admit dials the node if the account may log in. The agent itself doesn't check that, because the check leaves a

@@ -13,19 +13,12 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-const (
-	hangupGrace = 2 * time.Second // how long a program has to end after each signal
-	hangupPoll  = 50 * time.Millisecond
-)
-
 // process is a channel's shell, with the starter and su above it.
 type process struct {
-	root int           // the id of su, or of the starter if there is no su
 	done chan struct{} // closed once exit or err is set
 	exit exit
 	err  error
@@ -59,7 +52,7 @@ func (c *channel) start(ctx context.Context, j *job, files ...*os.File) (*proces
 	cmd.Stdout = &messages
 	cmd.Stderr = &messages
 	cmd.ExtraFiles = append([]*os.File{binary, theirControl, theirReport}, files[1:]...)
-	if err = p.err; err == nil {
+	if err = errors.Join(p.err, ctx.Err()); err == nil {
 		err = onOwnThread(func() error { return c.startAsLogin(cmd) })
 	}
 
@@ -68,7 +61,7 @@ func (c *channel) start(ctx context.Context, j *job, files ...*os.File) (*proces
 		return nil, err
 	}
 
-	started := &process{root: cmd.Process.Pid, done: make(chan struct{})}
+	started := &process{done: make(chan struct{})}
 	go c.control(control, request, started.done)
 	go func() {
 		defer close(started.done)
@@ -137,8 +130,8 @@ func (c *channel) starterCommand() *exec.Cmd {
 
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + sys.SearchPath}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.WaitDelay = hangupGrace // a daemon that PAM has started may keep the output open
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // no Setsid: see the function programs
+	cmd.WaitDelay = hangupGrace                           // a daemon that PAM has started may keep the output open
 	return cmd
 }
 
@@ -168,72 +161,13 @@ func (c *channel) control(to io.Writer, request startRequest, done <-chan struct
 }
 
 // wait waits until the shell or ctx has ended. As with sshd, a shell may outlive its connection, and only loses its
-// terminal or pipes. But if the session was revoked, wait terminates the shell.
-func (c *channel) wait(ctx context.Context, p *process) (exit, error) {
+// terminal or pipes.
+func (p *process) wait(ctx context.Context) (exit, error) {
 	select {
 	case <-p.done:
 		return p.exit, p.err
 	case <-ctx.Done():
-	}
-
-	if errors.Is(context.Cause(c.s.ctx), errRevoked) {
-		p.terminate()
-	}
-
-	return exit{}, errEnded
-}
-
-// terminate sends SIGHUP to the shell and its jobs, and SIGKILL after hangupGrace. It spares su and the starter, so
-// that they can close the PAM session.
-func (p *process) terminate() {
-	sessions := map[int]bool{}
-	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGKILL} {
-		signaled := map[int]bool{}
-		for deadline := time.Now().Add(hangupGrace); time.Now().Before(deadline); time.Sleep(hangupPoll) {
-			jobs := p.jobs(sessions)
-			if len(jobs) == 0 && p.isDone() {
-				return
-			}
-
-			for _, id := range jobs {
-				if !signaled[id] {
-					signaled[id] = true
-					_ = syscall.Kill(id, signal) // it may have ended
-					_ = syscall.Kill(id, syscall.SIGCONT)
-				}
-			}
-		}
-	}
-
-	if !p.isDone() {
-		_ = syscall.Kill(-p.root, syscall.SIGKILL)
-	}
-}
-
-// jobs returns the processes in the Unix sessions of the shell and its descendants. It remembers these in sessions,
-// because a job loses its ancestors when the shell exits.
-func (p *process) jobs(sessions map[int]bool) (ids []int) {
-	if !p.isDone() {
-		for _, descendant := range sys.Descendants(p.root) {
-			sessions[descendant.Session] = descendant.Session != p.root
-		}
-	}
-
-	for _, other := range sys.Processes() {
-		if sessions[other.Session] {
-			ids = append(ids, other.ID)
-		}
-	}
-
-	return ids
-}
-
-func (p *process) isDone() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
+		return exit{}, errEnded
 	}
 }
 

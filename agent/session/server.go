@@ -21,6 +21,10 @@ const (
 	loginTimeout = 2 * time.Minute // a user may have to type the passphrase of a key
 	maxChannels  = 64
 	bufferSize   = 32 << 10
+
+	// OpenSSH's client reports that its output is closed, as in "ssh host yes | head", only to a server whose version
+	// starts with OpenSSH.
+	serverVersion = "SSH-2.0-OpenSSH_compatible Muster"
 )
 
 var (
@@ -30,27 +34,33 @@ var (
 
 // server serves one SSH connection.
 type server struct {
-	cfg  config
-	conn *wire.SessionConn
-	ctx  context.Context // ends with the session
-	end  context.CancelCauseFunc
+	cfg    config
+	stream net.Conn
+	conn   *wire.SessionConn
+	ctx    context.Context // ends with the session
+	end    context.CancelCauseFunc
 
 	active   atomic.Int64 // when a channel last had data, as a duration since began
 	start    time.Time
 	events   sync.Mutex    // one event at a time waits for its confirmation
 	recorded chan struct{} // has the confirmation
+	tracks   atomic.Uint32 // the number of the newest track
 }
 
-// serve runs the SSH server on a stream until the stream or ctx ends. It then closes the stream and hangs up on all
-// programs. At most maxChannels channels are open at a time. It returns an error only if the login fails.
-func serve(ctx context.Context, stream net.Conn, cfg config) error {
-	s := &server{cfg: cfg, start: time.Now(), recorded: make(chan struct{}, 1)}
+func newServer(ctx context.Context, stream net.Conn, cfg config) *server {
+	s := &server{cfg: cfg, stream: stream, start: time.Now(), recorded: make(chan struct{}, 1)}
 	s.ctx, s.end = context.WithCancelCause(ctx)
 	s.conn = wire.NewSessionConn(noCloseConn{stream}, s.onFrame)
+	return s
+}
+
+// serve runs the SSH server until the stream or s.ctx ends. It then closes the stream and hangs up on all
+// programs. At most maxChannels channels are open at a time. It returns an error only if the login fails.
+func (s *server) serve() error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	wg.Go(func() { s.closeAtEnd(stream) })
+	wg.Go(s.closeAtEnd)
 	channels, err := s.login()
 	if err != nil {
 		s.end(err)
@@ -90,7 +100,7 @@ type noCloseConn struct{ net.Conn }
 func (noCloseConn) Close() error { return nil }
 
 // closeAtEnd ends a session that is idle. At the end it sends the reason, and closes the stream.
-func (s *server) closeAtEnd(stream net.Conn) {
+func (s *server) closeAtEnd() {
 	for s.ctx.Err() == nil {
 		left := s.cfg.Idle - (time.Since(s.start) - time.Duration(s.active.Load()))
 		if left <= 0 {
@@ -109,9 +119,9 @@ func (s *server) closeAtEnd(stream net.Conn) {
 	}
 
 	// Errors mean that the node is gone.
-	_ = stream.SetWriteDeadline(time.Now().Add(time.Second))
+	_ = s.stream.SetWriteDeadline(time.Now().Add(time.Second))
 	_ = s.conn.Send(wire.FrameEnd, []byte(reason))
-	_ = stream.Close()
+	_ = s.stream.Close()
 }
 
 // onFrame handles a frame of the node.
@@ -165,7 +175,7 @@ func (s *server) login() (<-chan ssh.NewChannel, error) {
 		return nil, fmt.Errorf("host key: %w", err)
 	}
 
-	cfg := &ssh.ServerConfig{ServerVersion: "SSH-2.0-Muster"}
+	cfg := &ssh.ServerConfig{ServerVersion: serverVersion}
 	cfg.AddHostKey(hostKey)
 	if s.cfg.NeedsKey {
 		cfg.PublicKeyCallback = s.checkKey

@@ -4,14 +4,17 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,7 +41,31 @@ func TestMain(m *testing.M) {
 		return
 	}
 
+	// The process of a session, whose stream is descriptor 3. The stream ends together with the standard input.
+	if slices.Equal(os.Args[1:], []string{Command}) {
+		var cfg config
+		must(0, json.NewDecoder(os.Stdin).Decode(&cfg))
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, _ = io.Copy(io.Discard, os.Stdin)
+		}()
+
+		inherited := os.NewFile(3, "stream")
+		stream := must(net.FileConn(inherited))
+		must(0, inherited.Close())
+		_ = newServer(context.Background(), stream, cfg).supervise(ended)
+		return
+	}
+
 	os.Exit(m.Run())
+}
+
+// Only init is certain to run on the main thread.
+func init() {
+	if slices.Equal(os.Args[1:], []string{"exit-main-thread"}) {
+		_, _, _ = syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
+	}
 }
 
 func must[T any](v T, err error) T {
@@ -62,15 +89,48 @@ type rig struct {
 	served chan struct{}
 
 	mu     sync.Mutex
-	frames strings.Builder // kind and payload of each
-	silent bool            // the node confirms no event
+	frames strings.Builder   // kind and payload of each
+	tracks map[uint32]string // the same for each track
+	silent bool              // the node confirms no event
 }
 
+// start runs a server in this process, where it must not be revoked.
 func start(t *testing.T, change ...func(*config)) *rig {
+	r, stream := newRig(t, change...)
+	go func() {
+		defer close(r.served)
+		_ = newServer(t.Context(), stream, r.cfg).serve()
+	}()
+
+	return r
+}
+
+// startProcess runs a server in a process of its own, as the agent does. endStream tells it that its stream has ended.
+func startProcess(t *testing.T) (r *rig, pid int, endStream func() error) {
+	r, stream := newRig(t)
+	defer stream.Close()
+
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", Command)
+	cmd.ExtraFiles = []*os.File{must(stream.(*net.TCPConn).File())}
+	defer cmd.ExtraFiles[0].Close()
+
+	in := must(cmd.StdinPipe())
+	must(0, errors.Join(cmd.Start(), json.NewEncoder(in).Encode(r.cfg)))
+	go func() {
+		defer close(r.served)
+		_ = cmd.Wait()
+	}()
+
+	return r, cmd.Process.Pid, in.Close
+}
+
+// newRig returns a rig without a server, and the machine's end of its stream.
+func newRig(t *testing.T, change ...func(*config)) (*rig, net.Conn) {
 	t.Parallel()
 	r := &rig{
 		t:      t,
 		served: make(chan struct{}),
+		tracks: map[uint32]string{},
 		cfg:    config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), Shell: "/bin/sh", HostKey: newKey(), Idle: time.Hour},
 	}
 
@@ -86,6 +146,12 @@ func start(t *testing.T, change ...func(*config)) *rig {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 
+		if strings.Contains("oipfc", string(kind)) {
+			part := must(wire.DecodeSessionPart(payload))
+			payload = part.Data
+			r.tracks[part.Track] += fmt.Sprintf("<%c>%s", kind, payload)
+		}
+
 		fmt.Fprintf(&r.frames, "<%c>%s", kind, payload)
 		if (kind == wire.FrameEvent || kind == wire.FrameInput) && !r.silent {
 			return r.node.Send(wire.FrameRecorded, nil)
@@ -94,13 +160,8 @@ func start(t *testing.T, change ...func(*config)) *rig {
 		return nil
 	})
 
-	go func() {
-		defer close(r.served)
-		_ = serve(t.Context(), stream, r.cfg)
-	}()
-
 	t.Cleanup(func() { <-r.served })
-	return r
+	return r, stream
 }
 
 func (r *rig) login(account string, auth ...ssh.AuthMethod) (*ssh.Client, error) {
@@ -237,20 +298,132 @@ func TestInputIsRecordedBeforeItRuns(t *testing.T) {
 	}
 }
 
-func TestRevocationKillsProgramThatIgnoresHangup(t *testing.T) {
+func TestEachInputAndOutputIsATrackOfItsOwn(t *testing.T) {
 	r := start(t)
-	s := must(must(r.login("ann")).NewSession())
-	out := must(s.StdoutPipe())
-	var pid int
-	if err := s.Start("trap '' HUP; echo $$; while :; do sleep 1; done"); err != nil {
-		t.Fatal(err)
+	client := must(r.login("ann"))
+	must(0, must(client.NewSession()).Run("printf out; printf err >&2"))
+	must(0, must(client.NewSession()).Run("head -c 40000 /dev/zero"))
+	r.until("the end of six tracks", func() bool { return strings.Count(r.recorded(), "<f>") == 6 })
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var got []string
+	for _, frames := range r.tracks {
+		got = append(got, strings.NewReplacer("<p>", "", "\x00", "").Replace(frames))
 	}
 
+	slices.Sort(got)
+	if want := []string{"<c><f>", "<f>", "<f>", "<f>", "err<f>", "out<f>"}; !slices.Equal(got, want) {
+		t.Errorf("the tracks are %q, want %q", got, want)
+	}
+}
+
+// stubborn is a script that only SIGKILL ends. It prints its process id.
+const stubborn = `sh -c 'trap "" HUP TERM; echo $$; exec sleep 600 >/dev/null 2>&1'`
+
+// startPrintingID starts a command on a new channel, and returns the process id that it prints.
+func (r *rig) startPrintingID(client *ssh.Client, command string) (s *ssh.Session, pid int) {
+	s = must(client.NewSession())
+	out := must(s.StdoutPipe())
+	must(0, s.Start(command))
 	must(fmt.Fscanln(out, &pid))
-	_ = r.node.Send(wire.FrameRevoke, nil)
+	process := must(os.FindProcess(pid))
+	r.t.Cleanup(func() { _ = process.Kill() })
+	return s, pid
+}
+
+func isRunning(pid int) bool { return syscall.Kill(pid, 0) == nil }
+
+func TestRevocationKillsEverythingThatTheSessionStarted(t *testing.T) {
+	r, _, endStream := startProcess(t)
+	client := must(r.login("ann"))
+	ids := map[string]int{}
+	_, ids["a running command"] = r.startPrintingID(client, stubborn)
+	_, ids["a command that has killed its starter"] = r.startPrintingID(client, "kill -9 $PPID; "+stubborn)
+
+	var s *ssh.Session
+	s, ids["a command whose channel is closed"] = r.startPrintingID(client, stubborn)
+	must(0, s.Close())
+	for name, command := range map[string]string{
+		"a job whose shell has exited": stubborn + " &",
+		"a daemon":                     "setsid " + stubborn + " &",
+		"a process without its main thread": must(os.Executable()) + " exit-main-thread >/dev/null 2>&1 & " +
+			"until grep -q zombie /proc/$!/status; do sleep 0.05; done; echo $!",
+	} {
+		s, ids[name] = r.startPrintingID(client, command)
+		must(0, s.Wait())
+	}
+
+	must(0, errors.Join(r.node.Send(wire.FrameRevoke, nil), endStream()))
 	<-r.served
-	if syscall.Kill(pid, 0) == nil {
+	for name, pid := range ids {
+		if isRunning(pid) {
+			t.Errorf("%s still runs", name)
+		}
+	}
+}
+
+func TestClientCannotHideARevocationByBlockingTheServer(t *testing.T) {
+	r, _, endStream := startProcess(t)
+	client := must(r.login("ann"))
+	_, pid := r.startPrintingID(client, stubborn)
+
+	// While a channel waits for the node, its requests pile up until the server stops reading.
+	r.mu.Lock()
+	r.silent = true
+	r.mu.Unlock()
+	s := must(client.NewSession())
+	for range 100 {
+		must(s.SendRequest("shell", false, nil))
+	}
+
+	must(0, errors.Join(r.node.Send(wire.FrameRevoke, nil), endStream()))
+	<-r.served
+	if isRunning(pid) {
 		t.Error("it still runs")
+	}
+}
+
+func TestDaemonsAreReapedAndOutliveANormalEnd(t *testing.T) {
+	r, _, endStream := startProcess(t)
+	client := must(r.login("ann"))
+	_, daemon := r.startPrintingID(client, "setsid "+stubborn+" &")
+	s, orphan := r.startPrintingID(client, stubborn+" &")
+	must(0, errors.Join(s.Wait(), syscall.Kill(orphan, syscall.SIGKILL)))
+	r.until("the orphan to be reaped", func() bool { return !isRunning(orphan) })
+
+	must(0, errors.Join(r.node.Close(), endStream()))
+	<-r.served
+	if stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", daemon)); !regexp.MustCompile(`\) [RSD] `).Match(stat) {
+		t.Errorf("the daemon has ended: %s", stat)
+	}
+}
+
+func TestProgramsDoNotInheritTheAgentsOOMScore(t *testing.T) {
+	r, pid, _ := startProcess(t)
+	must(0, os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0))
+	if out := must(must(must(r.login("ann")).NewSession()).Output("cat /proc/self/oom_score_adj")); string(out) != "0\n" {
+		t.Errorf("the score is %s", out)
+	}
+}
+
+func TestAbortedForwardingClosesTheTargetsConnection(t *testing.T) {
+	client := must(start(t).login("ann"))
+	ln := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer ln.Close()
+
+	near := must(client.Dial("tcp", ln.Addr().String()))
+	far := must(ln.Accept())
+	defer far.Close()
+
+	must(0, errors.Join(far.SetDeadline(time.Now().Add(time.Minute)), near.Close()))
+	var err error
+	for err == nil {
+		_, err = far.Write(make([]byte, 1000))
+	}
+
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the target still waits to write")
 	}
 }
 
@@ -455,6 +628,20 @@ func TestSFTPRecordsPathsButNoContent(t *testing.T) {
 
 	const want = "<m>sftp<m>sftp: write a<m>sftp: posix-rename a b<m>sftp: link c to b<m>sftp: read c<m>sftp: delete b"
 	if got := r.recorded(); got != want {
+		t.Errorf("recorded %q", got)
+	}
+}
+
+func TestSFTPRecordsChangesThroughAHandle(t *testing.T) {
+	r := start(t)
+	must(0, os.WriteFile(filepath.Join(r.cfg.Home, "a"), nil, 0o600))
+	files := must(sftp.NewClient(must(r.login("ann"))))
+	_, _ = files.Open("missing")
+	must(files.ReadDir("."))
+	f := must(files.Open("a"))
+	must(files.Create("b"))
+	must(0, f.Chmod(0o666))
+	if got := r.recorded(); !strings.HasSuffix(got, "<m>sftp: write b<m>sftp: change attributes of a") {
 		t.Errorf("recorded %q", got)
 	}
 }

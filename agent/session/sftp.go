@@ -2,6 +2,7 @@ package session
 
 import (
 	"io"
+	"strconv"
 	"strings"
 )
 
@@ -19,13 +20,14 @@ const (
 // reads or changes a path before forwarding it. This happens outside the SFTP server, because the session's account
 // controls that process and could suppress the records.
 func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...any) error) error {
+	events := &sftpEvents{paths: map[string]string{}}
 	for {
 		packet, err := readSFTPPacket(from)
 		if err != nil {
 			return err
 		}
 
-		if event := sftpEvent(packet[4:]); event != "" {
+		if event := events.describe(packet[4:]); event != "" {
 			if err := record("sftp: %s", event); err != nil {
 				return err
 			}
@@ -37,12 +39,24 @@ func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...a
 	}
 }
 
-// sftpEvent describes an SFTP request that reads or changes a path, and returns "" for other packets.
-func sftpEvent(packet []byte) string {
+// sftpEvents describes SFTP requests for the recording. It knows the handles without reading the responses, because the
+// server numbers them by counting the requests to open something.
+type sftpEvents struct {
+	opens int
+	paths map[string]string // by handle; each path is also in the recording, whose limit bounds their size
+}
+
+// describe describes an SFTP request that reads or changes a path, and returns "" for other packets.
+func (e *sftpEvents) describe(packet []byte) string {
 	r := &sftpRequest{rest: packet}
 	kind := r.take(1)[0]
 	r.uint32() // the request's id
 	first := r.string()
+	if kind == sftpOpen || kind == sftpOpenDir {
+		e.opens++
+		e.paths[strconv.Itoa(e.opens)] = first
+	}
+
 	switch kind {
 	case sftpOpen:
 		const readOnly = 1
@@ -51,8 +65,12 @@ func sftpEvent(packet []byte) string {
 		}
 
 		return "write " + first
+	case sftpClose:
+		delete(e.paths, first)
 	case sftpSetstat:
 		return "change attributes of " + first
+	case sftpFsetstat:
+		return "change attributes of " + e.paths[first]
 	case sftpOpenDir:
 		return "list " + first
 	case sftpRemove, sftpRmdir:
@@ -64,8 +82,24 @@ func sftpEvent(packet []byte) string {
 	case sftpSymlink: // OpenSSH sends the target first
 		return "link " + r.string() + " to " + first
 	case sftpExtended:
-		return strings.TrimSpace(strings.TrimSuffix(first, "@openssh.com") + " " + r.string() + " " + r.string())
+		return e.describeExtension(first, r)
 	}
 
 	return ""
+}
+
+func (e *sftpEvents) describeExtension(extension string, r *sftpRequest) string {
+	first := r.string()
+	switch extension {
+	case "fsync@openssh.com":
+		return ""
+	case "lsetstat@openssh.com":
+		return "change attributes of " + first
+	case "copy-data":
+		r.offset()
+		r.offset() // the size
+		return "copy " + e.paths[first] + " to " + e.paths[r.string()]
+	}
+
+	return strings.TrimSpace(strings.TrimSuffix(extension, "@openssh.com") + " " + first + " " + r.string())
 }

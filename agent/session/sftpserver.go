@@ -26,7 +26,7 @@ const (
 // OpenSSH's server, because scripts rely on which of them fail.
 type sftpServer struct {
 	files map[string]*openFile // by handle
-	next  int
+	opens int                  // requests to open something, including those that failed; the count is the handle
 }
 
 type openFile struct {
@@ -93,6 +93,10 @@ func withStatus(act func() error) sftpAction {
 func (s *sftpServer) parse(kind byte, r *sftpRequest) sftpAction {
 	// Every request starts with a path, a handle or the name of an extension.
 	name := r.string()
+	if kind == sftpOpen || kind == sftpOpenDir {
+		s.opens++ // sftpEvents counts in the same way
+	}
+
 	switch kind {
 	case sftpOpen:
 		flags := r.uint32()
@@ -228,8 +232,7 @@ func (s *sftpServer) open(path string, flags int, mode uint32) (sftpResponse, er
 		return sftpResponse{}, err
 	}
 
-	s.next++
-	handle := strconv.Itoa(s.next)
+	handle := strconv.Itoa(s.opens)
 	s.files[handle] = &openFile{os.NewFile(uintptr(fd), path), flags&unix.O_APPEND != 0}
 	return sftpResponse{sftpHandle, []any{handle}}, nil
 }

@@ -9,7 +9,10 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
+
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // StartArgument follows Command in the arguments of the process that calls StartShell.
@@ -59,9 +62,13 @@ func StartShell() error {
 		return errors.New("the agent starts this command by itself: to open a session, use muster ssh")
 	}
 
+	sys.ResetOOMScore()
 	cmd := shellCommand(request)
 	if err := os.Chdir(request.Home); err != nil {
-		fmt.Fprintf(cmd.Stderr, "Could not chdir to home directory %s: %s\n", request.Home, errors.Unwrap(err))
+		// This is sshd's message, in which the C library capitalizes the reason.
+		reason := errors.Unwrap(err).Error()
+		reason = strings.ToUpper(reason[:1]) + reason[1:]
+		fmt.Fprintf(cmd.Stderr, "Could not chdir to home directory %s: %s\n", request.Home, reason)
 		_ = os.Chdir("/") // the shell works in any directory
 	}
 

@@ -162,7 +162,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	defer stderr.close()
 
 	if c.OwnsProcess {
-		if err := adoptOrphans(); err != nil {
+		if err := AdoptOrphans(); err != nil {
 			return Result{}, fmt.Errorf("keep track of the processes of %s: %w", c.Argv[0], err)
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"strconv"
 )
 
-// Process is a process that has not exited.
+// Process is a process that has not been reaped.
 type Process struct{ ID, Parent, Session int }
 
-// Processes returns the processes that /proc lists, except for zombies.
+// Processes returns the processes that /proc lists. That includes zombies, because a process whose main thread has
+// exited looks like one while its other threads run.
 func Processes() []Process {
 	entries, _ := os.ReadDir("/proc") // without /proc, no process is known
 	var all []Process
@@ -30,7 +31,7 @@ func Processes() []Process {
 		process := Process{ID: id}
 		var state, group string
 		_, err = fmt.Sscan(fields, &state, &process.Parent, &group, &process.Session)
-		if err == nil && state != "Z" {
+		if err == nil {
 			all = append(all, process)
 		}
 	}
@@ -53,4 +54,10 @@ func Descendants(ancestor int) []Process {
 	}
 
 	return found
+}
+
+// ResetOOMScore gives this process and its future children the normal risk of being killed when memory runs out. If an
+// administrator has protected the agent, that must not extend to the programs that users start through it.
+func ResetOOMScore() {
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0) // a container may forbid it
 }

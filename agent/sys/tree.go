@@ -20,9 +20,9 @@ const (
 // wait for a hung disk.
 var ErrStillRunning = errors.New("it could not be stopped")
 
-// adoptOrphans makes this process the parent of its descendants whose parents exit. No descendant can then get out of
+// AdoptOrphans makes this process the parent of its descendants whose parents exit. No descendant can then get out of
 // sight, neither with a new Unix session nor by moving to another systemd unit, as su does.
-func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
+func AdoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 // waitForTree reaps all children of this process until the program with the given id has exited, and returns its exit
 // status. If ctx ends first, waitForTree stops all descendants, and returns an error once they are gone.
@@ -64,7 +64,7 @@ func waitForTree(ctx context.Context, program int, grace time.Duration) (int, er
 // they start in order to clean up gets no SIGTERM.
 func stopDescendants(grace time.Duration) error {
 	signalDescendants(syscall.SIGTERM, syscall.SIGCONT)
-	for start := time.Now(); hasChildren(); time.Sleep(killPoll) {
+	for start := time.Now(); HasChildren(); time.Sleep(killPoll) {
 		if time.Since(start) < grace {
 			continue
 		}
@@ -90,9 +90,9 @@ func signalDescendants(signals ...syscall.Signal) (ids []int) {
 	return ids
 }
 
-// hasChildren reaps the children that have exited, and reports whether others remain. Unlike a list from /proc, this
+// HasChildren reaps the children that have exited, and reports whether others remain. Unlike a list from /proc, this
 // can't miss a process that keeps forking.
-func hasChildren() bool {
+func HasChildren() bool {
 	for {
 		id, err := syscall.Wait4(-1, nil, syscall.WNOHANG|syscall.WALL, nil)
 		if id <= 0 {

@@ -88,25 +88,26 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 	return lines, nil
 }
 
+// maxTracks limits the tracks that a machine can have open. An agent needs three for each of its 64 channels.
+const maxTracks = 1024
+
 // caster turns frames into lines of asciicast v2.
 type caster struct {
 	start   time.Time
-	partial []byte // the start of a character whose rest is in the next output
-	inLine  bool   // whether the last input has ended in the middle of a line
-
 	secrets plan.SecretPieces
-	masks   map[wire.FrameKind]*plan.StreamMask // a secret may be split between frames of a kind
+	tracks  map[uint32]*track // the open ones, by number
 }
 
 // lines returns the lines for a frame from the machine, with the host's secrets masked.
 func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 	switch kind {
-	case wire.FrameOutput, wire.FrameInput, wire.FramePiped:
-		if c.masks == nil {
-			c.masks = map[wire.FrameKind]*plan.StreamMask{wire.FrameOutput: {}, wire.FrameInput: {}, wire.FramePiped: {}}
+	case wire.FrameOutput, wire.FrameInput, wire.FramePiped, wire.FrameComplete, wire.FrameCut:
+		part, err := wire.DecodeSessionPart(payload)
+		if err != nil {
+			return nil, err
 		}
 
-		return c.output(kind, c.masks[kind].Next(c.secrets, string(payload), false)), nil
+		return c.partLines(kind, part)
 	case wire.FrameEvent: // also as output, since players do not show markers
 		text := printable(new(plan.StreamMask).Next(c.secrets, string(payload), true))
 		return append(c.line("m", text), c.line("o", "["+text+"]\r\n")...), nil
@@ -119,72 +120,61 @@ func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 	return nil, fmt.Errorf("%w: frame %q of a session", wire.ErrMalformed, kind)
 }
 
-// lastLines returns the lines for what was held back because it could have been the start of a secret.
+// partLines returns the lines for a frame that continues or ends a track.
+func (c *caster) partLines(kind wire.FrameKind, part wire.SessionPart) ([]byte, error) {
+	if kind == wire.FrameComplete {
+		return c.complete(part.Track), nil
+	}
+
+	// Drop the text that the track holds back, because it may be the start of a secret whose rest will never arrive.
+	if kind == wire.FrameCut {
+		delete(c.tracks, part.Track)
+		return nil, nil
+	}
+
+	if c.tracks[part.Track] == nil {
+		if len(c.tracks) >= maxTracks {
+			return nil, fmt.Errorf("%w: a session has more than %d open tracks", wire.ErrMalformed, maxTracks)
+		}
+
+		c.tracks[part.Track] = &track{kind: kind}
+	}
+
+	return c.output(c.tracks[part.Track].next(c.secrets, string(part.Data), false)), nil
+}
+
+// complete closes a track, and returns the line for what it has held back.
+func (c *caster) complete(number uint32) []byte {
+	t := c.tracks[number]
+	if t == nil {
+		return nil
+	}
+
+	delete(c.tracks, number)
+	return c.output(t.next(c.secrets, "", true))
+}
+
+// lastLines completes the tracks that are still open at the end of the session.
 func (c *caster) lastLines() (lines []byte) {
-	for _, kind := range slices.Sorted(maps.Keys(c.masks)) {
-		lines = append(lines, c.output(kind, c.masks[kind].Next(c.secrets, "", true))...)
+	for _, number := range slices.Sorted(maps.Keys(c.tracks)) {
+		lines = append(lines, c.complete(number)...)
 	}
 
 	return lines
 }
 
-// output returns the line that shows text. What passes through pipes isn't meant for a terminal, so it is shown without
-// control characters. Input is shown as output, because players ignore input, and each of its lines starts with "< ".
-func (c *caster) output(kind wire.FrameKind, text string) []byte {
+// output returns the line that shows text, or nil if text is empty.
+func (c *caster) output(text string) []byte {
 	if text == "" {
 		return nil
 	}
 
-	if kind == wire.FrameOutput {
-		return c.line("o", c.wholeCharacters([]byte(text)))
-	}
-
-	var shown strings.Builder
-	for _, r := range text {
-		if kind == wire.FrameInput {
-			if !c.inLine {
-				shown.WriteString("< ")
-			}
-
-			c.inLine = r != '\n'
-		}
-
-		switch {
-		case r == '\n':
-			shown.WriteString("\r\n")
-		case r == '\t', unicode.IsPrint(r) && r != utf8.RuneError:
-			shown.WriteRune(r)
-		default:
-			shown.WriteByte('.')
-		}
-	}
-
-	return c.line("o", shown.String())
+	return c.line("o", text)
 }
 
 func (c *caster) line(code, text string) []byte {
 	quoted, _ := json.Marshal(text) // a string cannot fail
 	return fmt.Appendf(nil, "[%.6f, %q, %s]\n", time.Since(c.start).Seconds(), code, quoted)
-}
-
-// wholeCharacters returns output up to its last complete character, and keeps the rest for the next call.
-func (c *caster) wholeCharacters(output []byte) string {
-	all := c.partial
-	all = append(all, output...)
-	end := len(all)
-	for i := end - 1; i >= max(len(all)-utf8.UTFMax, 0); i-- {
-		if utf8.RuneStart(all[i]) {
-			if !utf8.FullRune(all[i:]) {
-				end = i
-			}
-
-			break
-		}
-	}
-
-	text := string(all[:end])
-	c.partial = append([]byte(nil), all[end:]...)
-	return text
 }
 
 // printable escapes control characters and invalid bytes, with which a text could hide its parts on a terminal.

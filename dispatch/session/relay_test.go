@@ -37,6 +37,7 @@ type rig struct {
 	denied, full  atomic.Bool
 	away          atomic.Bool
 	agentsRefusal error
+	lastFrame     atomic.Int32 // the kind of frame that a machine has received last
 
 	members map[string]bool
 	machine *wire.SessionConn // of the newest session
@@ -87,6 +88,7 @@ func (r *rig) dialAgent(_ context.Context, _ *model.Agent, p wire.SessionParams)
 
 	near, far := net.Pipe()
 	r.machine = wire.NewSessionConn(far, func(kind wire.FrameKind, _ []byte) error {
+		r.lastFrame.Store(int32(kind))
 		if kind == wire.FrameEnd || kind == wire.FrameRevoke {
 			return errors.Join(io.EOF, far.Close())
 		}
@@ -124,6 +126,11 @@ func (r *rig) open(id string) Conn {
 	return conn
 }
 
+// send sends a part of a track from the machine.
+func (r *rig) send(kind wire.FrameKind, track uint32, data string) error {
+	return r.machine.Send(kind, wire.SessionPart{Track: track, Data: []byte(data)}.Encode())
+}
+
 func (r *rig) expectEnd(conn Conn, id, reason string) {
 	r.T.Helper()
 	_, _ = io.Copy(io.Discard, conn)
@@ -144,7 +151,7 @@ func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 	conn := r.open("s")
 	r.Must(errors.Join(r.machine.Send(wire.FrameResize, []byte("100x30")),
 		r.machine.Send(wire.FrameEvent, []byte("exec: rm x\r\x1b[Kls")),
-		r.machine.Send(wire.FrameOutput, []byte("caf\xc3")), r.machine.Send(wire.FrameOutput, []byte("\xa9 secret")),
+		r.send(wire.FrameOutput, 1, "caf\xc3"), r.send(wire.FrameOutput, 1, "\xa9 secret"),
 		r.machine.Send(wire.FrameEnd, nil)))
 	r.expectEnd(conn, "s", "closed")
 	cast, err := r.cast("a", "s")
@@ -168,21 +175,21 @@ func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 	}
 }
 
-func TestRecordingShowsPipesAndMasksSecrets(t *testing.T) {
+// shownWithSecret returns what a player shows of a session on a host with the secret hunter2.
+func shownWithSecret(t *testing.T, sendFrames func(r *rig) error) (shown string) {
 	r := newRig(t, 1<<20, "a")
 	r.Set(r.Owner(model.LevelHost, r.host), model.Setting{
 		Key: "password", Value: model.ToJSON("hunter2"), Schema: model.ToJSON(map[string]bool{"secret": true}),
 	})
 
 	conn := r.open("s")
-	r.Must(errors.Join(r.machine.Send(wire.FrameEvent, []byte("exec: A=hunter2 sh")),
-		r.machine.Send(wire.FrameInput, []byte("echo hun")), r.machine.Send(wire.FrameInput, []byte("ter2\n\x1b[2Jid\n")),
-		r.machine.Send(wire.FramePiped, []byte("hunter2\n")),
-		r.machine.Send(wire.FrameOutput, []byte("$ hunt")), r.machine.Send(wire.FrameOutput, []byte("er2 hu")),
-		r.machine.Send(wire.FrameEnd, nil)))
+	r.Must(errors.Join(sendFrames(r), r.machine.Send(wire.FrameEnd, nil)))
 	r.expectEnd(conn, "s", "closed")
 	cast, err := r.cast("a", "s")
-	shown := ""
+	if err != nil || strings.Contains(cast, "hunter") {
+		t.Errorf("%v: the recording is %s", err, cast)
+	}
+
 	for line := range strings.Lines(cast) {
 		var e [3]any
 		if json.Unmarshal([]byte(line), &e) == nil && e[1] == "o" {
@@ -190,26 +197,108 @@ func TestRecordingShowsPipesAndMasksSecrets(t *testing.T) {
 		}
 	}
 
-	const want = "[exec: A=******** sh]\r\n< echo ********\r\n< .[2Jid\r\n********\r\n$ ******** hu"
-	if shown != want || strings.Contains(cast, "hunter") {
-		t.Errorf("%v: it shows %q", err, shown)
+	return shown
+}
+
+func TestRecordingShowsPipesAndMasksSecrets(t *testing.T) {
+	shown := shownWithSecret(t, func(r *rig) error {
+		return errors.Join(r.machine.Send(wire.FrameEvent, []byte("exec: A=hunter2 sh")),
+			r.send(wire.FrameInput, 1, "echo hun"), r.send(wire.FrameInput, 1, "ter2\n\x1b[2Jid\n"),
+			r.send(wire.FramePiped, 2, "hunter2\n"),
+			r.send(wire.FrameOutput, 3, "$ hunt"), r.send(wire.FrameOutput, 3, "er2 hu"))
+	})
+
+	if shown != "[exec: A=******** sh]\r\n< echo ********\r\n< .[2Jid\r\n********\r\n$ ******** hu" {
+		t.Errorf("it shows %q", shown)
 	}
+}
+
+func TestSecretsAreMaskedInInterleavedTracks(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[wire.FrameKind]string{
+		wire.FrameOutput: "a b ********,********.é",
+		wire.FramePiped:  "a b ********,********.é",
+		wire.FrameInput:  "< a < b ********,********.é",
+	} {
+		t.Run(string(kind), func(t *testing.T) {
+			shown := shownWithSecret(t, func(r *rig) error {
+				return errors.Join(r.send(kind, 1, "a hunt"), r.send(kind, 2, "b hun"), r.send(kind, 1, "er2,\xc3"),
+					r.send(kind, 2, "ter2."), r.send(kind, 1, "\xa9"))
+			})
+
+			if shown != want {
+				t.Errorf("it shows %q, want %q", shown, want)
+			}
+		})
+	}
+}
+
+func TestTrackThatIsCutOffShowsNoPartOfASecret(t *testing.T) {
+	shown := shownWithSecret(t, func(r *rig) error {
+		return errors.Join(r.send(wire.FramePiped, 1, "a hunter"), r.send(wire.FrameCut, 1, ""),
+			r.send(wire.FramePiped, 2, "b hun"), r.send(wire.FrameCut, 2, ""), r.send(wire.FrameComplete, 2, ""),
+			r.send(wire.FramePiped, 3, "oh"), r.send(wire.FrameComplete, 3, ""), r.send(wire.FramePiped, 4, "!"))
+	})
+
+	if shown != "a b oh!" {
+		t.Errorf("it shows %q", shown)
+	}
+}
+
+func TestOpenTracksAreLimited(t *testing.T) {
+	r := newRig(t, 1<<20, "a")
+	conn := r.open("s")
+	for track := range uint32(2 * maxTracks) {
+		r.Must(r.send(wire.FramePiped, track, ""))
+		if track < maxTracks {
+			r.Must(r.send(wire.FrameComplete, track, ""))
+		}
+	}
+
+	r.Must(r.send(wire.FramePiped, 0, ""))
+	r.expectEnd(conn, "s", "connection to the machine")
 }
 
 func TestOnlyLosingAccessTerminatesPrograms(t *testing.T) {
 	t.Parallel()
-	for reason, want := range map[error]wire.FrameKind{
-		errNotAllowed:  wire.FrameRevoke,
-		errHostDeleted: wire.FrameRevoke,
-		errors.New(model.SessionKilledBy + "ann"): wire.FrameRevoke,
-		errClientLeft:  wire.FrameEnd,
-		errNoLeader:    wire.FrameEnd,
-		errNodeStopped: wire.FrameEnd,
-	} {
-		if got := endFrame(reason); got != want {
-			t.Errorf("%v: frame %c, want %c", reason, got, want)
+	edit := func(change func(*model.HostSessionRow, time.Time, string), text string) func(*rig) {
+		return func(r *rig) {
+			r.nodes["a"].update(r.T.Context(), "s", func(tx *state.Tx, row *model.HostSessionRow) error {
+				change(row, tx.Now(), text)
+				return state.Put(tx, row)
+			})
 		}
 	}
+
+	for reason, c := range map[string]struct {
+		cause func(*rig)
+		want  wire.FrameKind
+	}{
+		"killed by ann":       {edit((*model.HostSessionRow).Kill, "ann"), wire.FrameRevoke},
+		"killed by a failure": {edit((*model.HostSessionRow).End, "killed by a failure"), wire.FrameEnd},
+		"lost the permission": {func(r *rig) { r.denied.Store(true) }, wire.FrameRevoke},
+		"another machine":     {(*rig).deleteAgent, wire.FrameRevoke},
+		"cluster's leader":    {func(r *rig) { r.away.Store(true) }, wire.FrameEnd},
+		"node stopped":        {func(r *rig) { r.nodes["a"].stop() }, wire.FrameEnd},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			r := newRig(t, 1<<20, "a")
+			conn := r.open("s")
+			c.cause(r)
+			r.expectEnd(conn, "s", reason)
+			if got := wire.FrameKind(r.lastFrame.Load()); got != c.want {
+				t.Errorf("the machine got frame %c, want %c", got, c.want)
+			}
+		})
+	}
+}
+
+func (r *rig) deleteAgent() {
+	r.Do(func(tx *state.Tx) error {
+		a, _ := state.Find[model.Agent](tx, model.AgentOfHost(r.host))
+		state.Delete[model.Agent](tx, a.ID)
+		return nil
+	})
 }
 
 func TestOutputIsRecordedWhenClientLeavesWithoutReading(t *testing.T) {
@@ -218,7 +307,7 @@ func TestOutputIsRecordedWhenClientLeavesWithoutReading(t *testing.T) {
 	r.Must(err)
 	r.Must(rulestest.Err(r.machine.Write([]byte("unread"))))
 	go func() {
-		_ = r.machine.Send(wire.FrameOutput, []byte("evidence"))
+		_ = r.send(wire.FrameOutput, 1, "evidence")
 		_, _ = io.Copy(io.Discard, r.machine)
 	}()
 
@@ -251,13 +340,7 @@ func TestSessionEnds(t *testing.T) {
 			flood(r)
 		},
 		`ended it: \x1b[2J`: func(r *rig) { _ = r.machine.Send(wire.FrameEnd, []byte("\x1b[2J"+strings.Repeat("é", 200))) },
-		"another machine": func(r *rig) {
-			r.Do(func(tx *state.Tx) error {
-				a, _ := state.Find[model.Agent](tx, model.AgentOfHost(r.host))
-				state.Delete[model.Agent](tx, a.ID)
-				return nil
-			})
-		},
+		"another machine":   (*rig).deleteAgent,
 		"lost the node": func(r *rig) {
 			r.members["a"] = false
 			r.nodes["b"].closeAbandoned(t.Context())
@@ -388,7 +471,7 @@ func TestMembersCannotFillTheRecordingSpaceOfOthers(t *testing.T) {
 func TestSessionEndsWhenItsOutputFillsTheShare(t *testing.T) {
 	r := newRig(t, 16*minCharge, "a")
 	conn := r.open("s")
-	for r.machine.Send(wire.FrameOutput, bytes.Repeat([]byte("x"), 8<<10)) == nil {
+	for r.send(wire.FrameOutput, 1, strings.Repeat("x", 8<<10)) == nil {
 	}
 
 	r.expectEnd(conn, "s", "your share")
@@ -399,7 +482,7 @@ func TestSessionEndsWhenItsOutputFillsTheShare(t *testing.T) {
 func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 	r := newRig(t, 1<<20, "a", "b", "c")
 	conn := r.open("s")
-	r.Must(errors.Join(r.machine.Send(wire.FrameOutput, []byte("evidence")), conn.Close()))
+	r.Must(errors.Join(r.send(wire.FrameOutput, 1, "evidence"), conn.Close()))
 	copyAll := func() {
 		for _, relay := range r.nodes {
 			relay.copyMissing(t.Context(), map[string]time.Time{})
@@ -435,7 +518,7 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 func TestRestartedNodeClosesItsSessions(t *testing.T) {
 	r := newRig(t, 1<<20, "a")
 	r.open("s")
-	r.Must(r.machine.Send(wire.FrameOutput, []byte("before the crash")))
+	r.Must(r.send(wire.FrameOutput, 1, "before the crash"))
 	r.Must(poll.Wait(t.Context(), "output", time.Minute, func(context.Context) (bool, error) {
 		return r.nodes["a"].files.size(fileOf(r.row("s"))) > 0, nil
 	}))
@@ -463,11 +546,11 @@ func TestNodeSendsOnlyRecordings(t *testing.T) {
 
 // FuzzFrames records arbitrary frames of a machine. The result must be lines of JSON.
 func FuzzFrames(f *testing.F) {
-	f.Add([]byte("r\x00\x00\x00\x039x9o\x00\x00\x00\x01\xc3s\x00\x00\x00\x01xm\x00\x00\x00\x01\n"))
+	f.Add([]byte("r\x00\x00\x00\x039x9o\x00\x00\x00\x05AAAA\xc3f\x00\x00\x00\x04AAAAs\x00\x00\x00\x01xm\x00\x00\x00\x01\n"))
 	row := &model.HostSessionRow{Secret: make([]byte, 32)}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var stored, cast bytes.Buffer
-		c := caster{start: time.Now()}
+		c := caster{start: time.Now(), tracks: map[uint32]*track{}}
 		sealer, _ := newRecords(row.Secret)
 		_, _ = io.Copy(io.Discard,
 			wire.NewSessionConn(readerConn{from: bytes.NewReader(data)}, func(kind wire.FrameKind, payload []byte) error {

@@ -32,13 +32,18 @@ const (
 var (
 	errClientLeft  = errors.New("closed")
 	errMachineLost = errors.New("the connection to the machine was lost")
-	errHostDeleted = errors.New("the host was deleted, or has another machine")
-	errNotAllowed  = errors.New("the user lost the permission or the login")
+	errHostDeleted = revokedError("the host was deleted, or has another machine")
+	errNotAllowed  = revokedError("the user lost the permission or the login")
 	errTooLong     = fmt.Errorf("it lasted %.0f hours, which is the limit", maxDuration.Hours())
 	errNoLeader    = errors.New("the node lost the cluster's leader, and cannot check permissions")
 	errNodeStopped = errors.New("the node stopped")
 	errNotRecorded = errors.New("the recording cannot be written")
 )
+
+// revokedError is a reason for the end of a session that also terminates its programs.
+type revokedError string
+
+func (e revokedError) Error() string { return string(e) }
 
 // session is an open session. The embedded connection is the client's end of a pipe.
 type session struct {
@@ -69,6 +74,7 @@ func newSession(r *Relay, row model.HostSessionRow, allowed func(state.Reader) e
 		return nil, err
 	}
 
+	s.caster.tracks = map[uint32]*track{}
 	s.Conn, s.client = net.Pipe()
 	s.ctx, s.end = context.WithCancelCause(context.Background())
 	return s, nil
@@ -133,8 +139,7 @@ func (s *session) run(stream net.Conn) {
 // endFrame returns the kind of frame that tells the machine about the end of a session. Programs are only terminated if
 // the user may no longer run them. A failure must not destroy their work.
 func endFrame(reason error) wire.FrameKind {
-	isKilled := strings.HasPrefix(reason.Error(), model.SessionKilledBy)
-	if isKilled || errors.Is(reason, errNotAllowed) || errors.Is(reason, errHostDeleted) {
+	if _, isRevoked := errors.AsType[revokedError](reason); isRevoked {
 		return wire.FrameRevoke
 	}
 
@@ -322,6 +327,8 @@ func (s *session) endReason() (err error) {
 	switch {
 	case !exists || !enrolled || agent.ID != s.agent.ID:
 		return errHostDeleted
+	case row.IsKilled:
+		return revokedError(row.Reason)
 	case !row.Ended.IsZero():
 		return errors.New(row.Reason)
 	case s.allowed(view) != nil:

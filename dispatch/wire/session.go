@@ -23,15 +23,38 @@ type FrameKind byte
 // The kinds of frames. The node cannot read SSH, so the machine sends what is to be recorded in frames of its own.
 const (
 	frameSSH      FrameKind = 's'
-	FrameOutput   FrameKind = 'o' // to the node: output of a terminal
-	FrameInput    FrameKind = 'i' // to the node: input for a program without a terminal
-	FramePiped    FrameKind = 'p' // to the node: output of such a program
+	FrameOutput   FrameKind = 'o' // to the node: a SessionPart with output of a terminal
+	FrameInput    FrameKind = 'i' // to the node: a SessionPart with input for a program without a terminal
+	FramePiped    FrameKind = 'p' // to the node: a SessionPart with output of such a program
+	FrameComplete FrameKind = 'f' // to the node: an empty SessionPart, whose track has ended
+	FrameCut      FrameKind = 'c' // to the node: an empty SessionPart, whose track continues but is no longer recorded
 	FrameResize   FrameKind = 'r' // to the node: COLUMNSxROWS
 	FrameEvent    FrameKind = 'm' // to the node: what the machine is about to do
 	FrameRecorded FrameKind = 'a' // to the machine: an event or input is in the recording
 	FrameEnd      FrameKind = 'e' // to either: why the session ends
 	FrameRevoke   FrameKind = 'k' // to the machine: like FrameEnd, and the session's programs must end too
 )
+
+// SessionPart is the payload of the frames that carry a part of a track, which is one input or output of one program.
+// The parts of different tracks interleave, so the node needs their numbers to recognize a secret that spans parts.
+type SessionPart struct {
+	Track uint32 // unique within the session
+	Data  []byte
+}
+
+// Encode returns the part as the payload of a frame.
+func (p SessionPart) Encode() []byte {
+	return append(binary.BigEndian.AppendUint32(nil, p.Track), p.Data...)
+}
+
+// DecodeSessionPart is the inverse of Encode. Its error wraps ErrMalformed.
+func DecodeSessionPart(payload []byte) (SessionPart, error) {
+	if len(payload) < 4 {
+		return SessionPart{}, fmt.Errorf("%w: a frame of a session has no track number", ErrMalformed)
+	}
+
+	return SessionPart{Track: binary.BigEndian.Uint32(payload), Data: payload[4:]}, nil
+}
 
 // MaxFrame is the largest payload of a frame in bytes. An event with the longest command line fits.
 const MaxFrame = 256 << 10

@@ -36,9 +36,10 @@ type HostSessionRow struct {
 	OrgID    string `json:"orgId"`
 	EnvID    string `json:"envId"`
 	HostID   string `json:"hostId"`
-	CallerID string `json:"callerId"`         // id of the user or key
-	Secret   []byte `json:"secret"`           // AES key of the recording
-	Closed   bool   `json:"closed,omitempty"` // the node writes no more, so Size is final
+	CallerID string `json:"callerId"`           // id of the user or key
+	Secret   []byte `json:"secret"`             // AES key of the recording
+	Closed   bool   `json:"closed,omitempty"`   // the node writes no more, so Size is final
+	IsKilled bool   `json:"isKilled,omitempty"` // a user has ended it, so its programs must end too
 
 	Person    string `json:"person"`              // ID of the person whose share of the recording space it uses
 	IsByAdmin bool   `json:"isByAdmin,omitempty"` // an administrator of the organization has opened it
@@ -97,5 +98,8 @@ func (s *HostSessionRow) End(now time.Time, reason string) {
 	}
 }
 
-// SessionKilledBy starts the reason of a session that a user has killed. The user's name follows.
-const SessionKilledBy = "killed by "
+// Kill marks an open session as killed by a user.
+func (s *HostSessionRow) Kill(now time.Time, user string) {
+	s.End(now, "killed by "+user)
+	s.IsKilled = true
+}

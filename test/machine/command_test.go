@@ -47,6 +47,7 @@ func TestCommandsRunAsAccountsAndAreKilledCompletely(t *testing.T) {
 func TestCommandsHaveDirectoryGroupsAndCannotEscapeThroughSu(t *testing.T) {
 	r := startWithSSHD(t)
 	r.contains(r.muster("run", host, "--as", "dora", "--", "id", "-Gn"), "dora lab")
+	r.contains(r.muster("run", host, "--", "sh", "-c", "echo score=$(cat /proc/self/oom_score_adj)"), "score=0")
 	r.contains(r.musterFails("run", host, "--max-runtime", "3s", "--", "su", "ann", "-c",
 		`trap 'touch ~/cleaned' EXIT TERM; cat /proc/self/cgroup; (trap '' TERM; setsid sleep 303 &); sleep 304; true`),
 		"/session-", "killed")

@@ -93,6 +93,8 @@ sed -E 's/^(PATH|SSH_CLIENT|SSH_CONNECTION|SSH_TTY|XDG_SESSION_[A-Z]*)=.*/\1/'`
 		{"reopened streams", "", "", "echo in | ssh $A 'cat /dev/stdin > /dev/stdout; echo err > /dev/stderr'", "in\n"},
 		{"large input", "", "", "seq 1000000 | ssh $A 'tee w/f' | tail -1", "1000000"},
 		{"unread input", "", "", "yes | ssh $A head -1", "y\n"},
+		{"unread output", "", "", "{ timeout 20 ssh -F $F $A yes; echo ended $? >&2; } | head -1", "ended 255"},
+		{"OOM score", "", "", "ssh $A cat /proc/self/oom_score_adj", "0\n"},
 		{"no input", "", "", "ssh -n $A 'wc -c'", "0\n"},
 		{"background job with the output", "", "", "ssh $A '(sleep 1; echo late) & echo early'", "early\nlate"},
 		{"terminal", "", "", `ssh -tt $A 'stat -c %U:%G:%a $(tty); echo controlling > /dev/tty; exit 3'`, "ann:tty"},
@@ -118,6 +120,8 @@ until test -s out; do sleep 0.1; done; echo > p; wait $!`, "status 9"},
 		{"nohup outlives its terminal", "", "", leave + `leave -tt $A 'trap "" HUP; ` + work + "'" + await, "finished"},
 		{"hangup", "", "", leave + `leave -tt $A 'trap "touch w/done; exit" HUP; echo; while :; do sleep 0.1; done'` + await,
 			"finished"},
+		{"hangup below sudo and su", "", "", leave + `leave -tt $A "sudo su - -c 'echo; exec sleep 4242'"
+ssh $A 'for i in $(seq 50); do pgrep -f "^sleep 4242" >/dev/null || exec echo gone; sleep 0.1; done'`, "gone"},
 		{"gap in the network", "", "nft flush ruleset", `ssh root@$H 'nft "add table inet gap; add chain inet gap in {type filter hook input priority 0; policy drop;}"
 sleep 8; nft delete table inet gap; echo survived'`, "survived"},
 	}
@@ -147,7 +151,7 @@ func transferCases() []sshCase {
 		{"sftp resumes", remote, "", `printf 'a\nmore\n' > a; printf b > b; sftp 'reput a' 'reget b'; ssh $A cat w/a`, "more"},
 		{"sftp copies", remote, "", "sftp 'cp a copy' 'put -f /etc/passwd synced' 'df -i' | wc -l", "./copy f"},
 		{"rsync", "echo 'echo Welcome' > /etc/profile.d/noisy.sh", "rm /etc/profile.d/noisy.sh",
-			local + "rsync -a d $A:w && rm d/l && rsync -ai --delete d $A:w && rsync -a $A:w/d/ back", "deleting"},
+			local + "rsync -a d $A:w && rm d/l && rsync -aiO --delete d $A:w && rsync -a $A:w/d/ back", "deleting"},
 		{"git", "echo 'echo Welcome' > /etc/profile.d/noisy.sh", "rm /etc/profile.d/noisy.sh",
 			"ssh $A git init -q --bare -b main w/r.git; git init -q -b main a; cd a; " + commit +
 				"; git push -q $A:w/r.git main; cd ..; git clone -q $A:w/r.git b; git -C b log --format=%s", "first"},
@@ -163,6 +167,8 @@ func startWithSSHD(t *testing.T) *rig {
 		"openssh-server", "rsync", "git", "libpam-systemd", "libnss-extrausers",
 	}})
 	r.installService(r.manyUseToken())
+	r.write("/etc/systemd/system/muster-agent.service.d/oom.conf", "[Service]\nOOMScoreAdjust=100\n")
+	r.sh("systemctl daemon-reload")
 	r.startService(host)
 
 	out, err := r.asAdministrator("ssh-keygen", "-qt", "ed25519", "-N", "", "-f", "key").CombinedOutput()
@@ -224,6 +230,24 @@ func TestSessionsBehaveLikeOpenSSH(t *testing.T) {
 			})
 		}
 	}
+
+	t.Run("killing a session", func(sub *testing.T) {
+		r.t = sub
+		defer func() { r.t = t }()
+		(&sessionRig{rig: r}).killSessionWithDaemons()
+	})
+}
+
+// killSessionWithDaemons kills a session whose shells have exited. PAM has moved their daemons to other scopes.
+func (r *sessionRig) killSessionWithDaemons() {
+	const ssh = "ssh -F muster -S control ann@" + host + ".muster "
+	r.background("sh", "-c", "exec "+ssh+"-MN")
+	r.client(`until test -e control; do sleep 0.1; done
+`+ssh+`'trap "" HUP TERM; setsid sleep 5001 >/dev/null 2>&1 &'
+`+ssh+`'sudo -b setsid sleep 5002 >/dev/null 2>&1'`, 0)
+	r.waitSh("pgrep -f '^sleep 5001'; pgrep -f '^sleep 5002'")
+	r.muster("session", "kill", r.newestSession().ID)
+	r.waitSh("! pgrep -f '^sleep 500[12]'")
 }
 
 func TestRecordingsHaveInputWithoutATerminalAndNoSecrets(t *testing.T) {
@@ -232,10 +256,11 @@ func TestRecordingsHaveInputWithoutATerminalAndNoSecrets(t *testing.T) {
 		"schema": {"type": "string", "secret": true}}], "files": [{"name": "f", "path": "/f", "mode": "644"}]}`,
 		"f", "password=${password}\n")
 	for client, want := range map[string]string{
-		"echo 'touch /root/x' | muster ssh root@web1 -- -T":       "< touch /root/x",
-		"echo 'echo hunter2hunter2' | muster ssh root@web1 sh":    "< echo ********",
-		"muster ssh root@web1 -- -tt cat /f":                      "password=********",
-		"muster ssh root@web1 -- TOKEN=hunter2hunter2 head -1 /f": "TOKEN=******** head",
+		"echo 'touch /root/x' | muster ssh root@web1 -- -T":                                         "< touch /root/x",
+		"echo 'echo hunter2hunter2' | muster ssh root@web1 sh":                                      "< echo ********",
+		"muster ssh root@web1 -- -tt cat /f":                                                        "password=********",
+		"muster ssh root@web1 -- 'head -c 14 /f; sleep 1; echo other >&2; sleep 1; tail -c +15 /f'": "other\r\n********",
+		"muster ssh root@web1 -- TOKEN=hunter2hunter2 head -1 /f":                                   "TOKEN=******** head",
 	} {
 		r.client(client, 0)
 		if out := r.waitMuster([]string{"session", "play", r.newestSession().ID}, want); strings.Contains(out, "hunter2") {
