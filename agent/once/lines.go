@@ -71,6 +71,16 @@ func (l *lines) Write(p []byte) (int, error) {
 	return n, nil
 }
 
+// resume sends a note about a gap in the output, and skips the rest of the current line, which may be the end of a
+// secret.
+func (l *lines) resume(note string) {
+	_, _ = l.Write([]byte(note)) // never fails
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.midLine = true
+}
+
 func (l *lines) flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -244,8 +244,14 @@ func (r *Runner) work(ctx context.Context, t *task) {
 // carryOut claims an execution and runs it, or waits for one that is running already. hasEnded is false if the claim
 // was denied, or if the execution continues after ctx has ended.
 func (r *Runner) carryOut(ctx context.Context, t *task) (out wire.ExecutionResult, hasEnded bool) {
+	live := newLines(func(text string) bool {
+		// Live output may fill only half of the queue, to leave room for claims and results.
+		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
+	})
+	defer live.close()
+
 	if t.isAdopted {
-		return r.o.Supervisors.adopt(ctx, r.outcomes, t)
+		return r.o.Supervisors.adopt(ctx, r.outcomes, t, live)
 	}
 
 	g, granted := r.claim(ctx, t)
@@ -258,12 +264,6 @@ func (r *Runner) carryOut(ctx context.Context, t *task) (out wire.ExecutionResul
 	}
 
 	r.o.Log.Info("beginning an execution", "id", t.ID, "kind", t.Kind)
-	live := newLines(func(text string) bool {
-		// Live output may fill only half of the queue, to leave room for claims and results.
-		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
-	})
-	defer live.close()
-
 	w := Work{Payload: t.Payload, Content: g.Content, Live: live}
 	if t.Kind == wire.ExecuteCommand && r.o.Supervisors != nil {
 		return r.o.Supervisors.run(ctx, r.o.Dir, t, w)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -83,6 +84,22 @@ func (s outcomes) supervisorOf(id string) int {
 	}
 
 	return int(lock.Pid)
+}
+
+// followOutput opens an execution's output at its current end, and notes the gap in live. If the file can't be opened,
+// it returns a reader without data.
+func (s outcomes) followOutput(id string, live *lines) io.ReadCloser {
+	file, err := os.Open(s.outputPath(id))
+	if err != nil {
+		return io.NopCloser(strings.NewReader(""))
+	}
+
+	// Seeking fails if there is no output yet. The last byte is read again, because it may end the line that is skipped.
+	if _, err := file.Seek(-1, io.SeekEnd); err == nil {
+		live.resume("[the agent was restarted, so lines may be missing here]\n")
+	}
+
+	return file
 }
 
 // ReadOutput returns up to wire.MaxPart bytes of an execution's output, starting at offset. A shorter part is the last

@@ -166,9 +166,17 @@ func (s *supervisor) close() {
 	}
 }
 
-// adopt waits for a supervisor that an earlier agent has started. If ctx ends first, hasEnded is false.
-func (s *Supervisors) adopt(ctx context.Context, stored outcomes, t *task) (out wire.ExecutionResult, hasEnded bool) {
+// adopt waits for a supervisor that an earlier agent has started, and copies its new output to live. If ctx ends first,
+// hasEnded is false.
+func (s *Supervisors) adopt(
+	ctx context.Context, stored outcomes, t *task, live *lines,
+) (out wire.ExecutionResult, hasEnded bool) {
+	// The supervisor's pipe for live output has ended with the earlier agent, so follow its file instead.
+	output := stored.followOutput(t.ID, live)
+	defer output.Close()
+
 	for id := stored.supervisorOf(t.ID); id > 0; id = stored.supervisorOf(t.ID) {
+		_, _ = io.Copy(live, output) // the result has the output too
 		if t.killed.Err() != nil {
 			_ = syscall.Kill(id, killSignal) // it may have ended
 		}
@@ -200,6 +208,7 @@ func Supervise(ctx context.Context, dir, id string, commands Executor) error {
 		return errors.New("the agent starts this command by itself: to run a command, use muster run")
 	}
 
+	sys.ResetOOMScore()
 	syscall.CloseOnExec(fdReports)
 	syscall.CloseOnExec(fdLive)
 	signals := make(chan os.Signal, 1)

@@ -143,6 +143,37 @@ func TestCommandSurvivesRestartsAndReportsItsResult(t *testing.T) {
 	}
 }
 
+func TestLiveOutputResumesWithAWholeLineAfterARestart(t *testing.T) {
+	m := newMachine(t)
+	m.start("printf 'before\nhunt'; "+untilGo+"; printf 'er2\nafter\n'; sleep 600", time.Minute)
+	nextLines := func() string {
+		body, _ := (<-m.Messages()).Body.(wire.Lines)
+		return body.Text
+	}
+
+	nextLines()
+	m.restart()
+	note := nextLines()
+	m.finish()
+	if got := nextLines(); !strings.Contains(note, "the agent was restarted") || got != "after\n" {
+		t.Errorf("the live output is %q and then %q", note, got)
+	}
+
+	m.offer.Kill = true
+	if got := m.result(); got.Output != "before\nhunter2\nafter\n" {
+		t.Errorf("the result is %+v", got)
+	}
+}
+
+func TestCommandWithInvalidUTF8AndABackgroundJobEnds(t *testing.T) {
+	m := newMachine(t)
+	m.start(`printf 'caf\351\n'; sleep 600 & echo $! > job`, time.Minute)
+	defer syscall.Kill(must(strconv.Atoi(m.await("job"))), syscall.SIGKILL)
+	if got := m.result(); got.Failure != "" || got.Output != "caf\uFFFD\n" {
+		t.Errorf("the result is %+v", got)
+	}
+}
+
 func TestKillAfterRestartStopsEveryProcessAndLetsItCleanUp(t *testing.T) {
 	m := newMachine(t)
 	m.start(`trap 'echo cleaned up; exit 0' TERM
