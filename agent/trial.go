@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // recoverTrial deals with a risky change that was still unconfirmed when the agent stopped. If its order can continue,
@@ -114,17 +115,40 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 	return err
 }
 
-// failureReason says why the order is incomplete, or returns "".
+// failureReason says why the order has to be reverted as incomplete, or returns "".
 func (ex *execution) failureReason() string {
 	for _, r := range ex.results {
-		if r.Status == wire.StatusSkipped {
+		switch {
+		case r.Status == wire.StatusOK:
+		case r.Status == wire.StatusSkipped:
 			return risky.CanceledReason
-		} else if r.Status != wire.StatusOK {
+		case r.Status == wire.StatusError && ex.canWaitForRetry(r.Step):
+			return ""
+		default:
 			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
 		}
 	}
 
 	return ""
+}
+
+// canWaitForRetry reports whether the steps before a failed one can stay without it. That is the case for a command
+// with retry that ends its application. Such a command waits for something outside the machine, which may in turn need
+// the earlier steps: a certificate authority has to reach the web server.
+func (ex *execution) canWaitForRetry(num int) bool {
+	if num >= len(ex.steps) {
+		return false
+	}
+
+	failed := ex.steps[num]
+	if failed.Risky != nil || collection.RetryInterval(failed.Collection, failed.Want) == 0 {
+		return false
+	}
+
+	// A skipped reload would leave files behind that no service has tried.
+	return !slices.ContainsFunc(ex.steps[num+1:], func(s step) bool {
+		return s.Origin.Application == failed.Origin.Application && (s.Verb == wire.VerbApply || s.Verb == wire.VerbAct)
+	})
 }
 
 // endTrial keeps or reverts a risky order after its last step. The expectations are updated only if the change is kept.

@@ -86,6 +86,15 @@ func plan(
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}
 
+	// The examples of the servers request certificates.
+	if len(doc.FollowedBy) > 0 {
+		_, follower := get(t, doc.FollowedBy[0].Application)
+		follower.Compatibility = nil
+		w.App(string(model.ToJSON(follower)))
+		w.Do(w.Install(host, follower.Name))
+		w.Finish(host)
+	}
+
 	w.Do(w.Install(host, name))
 	open := w.Open(host)
 	if len(open) == 0 {
@@ -257,7 +266,8 @@ func TestCopyIsNotEditedAfterItIsPrintedAndReadAgain(t *testing.T) {
 			t.Errorf("%s has changed: %v\n%s", name, err, library.Diff(again, doc))
 		}
 
-		if strings.Contains(string(text), "\nhandlers:") {
+		// Only a handler for an event such as _uninstall has no shorter form.
+		if strings.Contains(string(text), "\nhandlers:") && !strings.Contains(string(text), "on: [_uninstall]") {
 			t.Errorf("%s is printed without notify:\n%s", name, text)
 		}
 	}

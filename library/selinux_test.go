@@ -26,6 +26,14 @@ func TestSELinuxRulesFitThePolicyOfEachSystem(t *testing.T) {
 			"rocky", "redhat", "9", "enforcing", "nginx", "nginx_sites", sites,
 			"boolean#httpd_can_network_connect boolean#httpd_setrlimit path#/srv/a port#8181/tcp",
 		},
+		{
+			"rocky", "redhat", "9", "enforcing", "nginx", "nginx_sites", `[{"name": "a", "acme": true, "tls_port": 9443}]`,
+			"boolean#httpd_can_network_connect boolean#httpd_setrlimit path#/var/lib/muster-acme port#9443/tcp",
+		},
+		{
+			"rocky", "redhat", "9", "enforcing", "haproxy", "haproxy_acme_domains", `["a"]`,
+			"boolean#haproxy_connect_any path#/var/lib/muster-acme",
+		},
 	} {
 		w := rulestest.New(t)
 		host := w.Enroll("a1", "h1")
@@ -38,6 +46,7 @@ func TestSELinuxRulesFitThePolicyOfEachSystem(t *testing.T) {
 
 		_, doc := get(t, c.application)
 		doc.Compatibility = nil
+		doc.FollowedBy = nil
 		w.App(string(model.ToJSON(doc)))
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: c.key, Value: json.RawMessage(c.value)})
 		w.Do(w.Install(host, c.application))

@@ -35,6 +35,10 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		{"mariadb", "mariadb_options", `{"port": "1\nskip_grant_tables"}`},
 		{"redis", "redis_options", `{"hz": ["1\nloadmodule /tmp/a.so"]}`},
 		{"redis", "redis_options", `{"appendonly": "yes"}`},
+		{"acme", "acme_reload", `["a'; id; '"]`},
+		{"acme", "acme_group", `"a; id"`},
+		{"acme", "acme_certificates", `[{"name": "../a", "domains": ["a"]}]`},
+		{"acme", "acme_certificates", `[{"name": "a", "domains": ["a b=c"]}]`},
 		{"docker", "docker_users", `["a,b"]`},
 	} {
 		_, doc := get(t, c.app)

@@ -3677,7 +3677,7 @@ func (c *Client) GetRollout(ctx context.Context, org string, rollout string, opt
 	return result[model.RolloutProgress](ctx, c.request("rollouts.show", "", opts, org, rollout))
 }
 
-// CancelChange cancels an open change.
+// CancelChange cancels an open change, or the automatic retry of a failed one.
 // If there is nothing to do, the change is done and has no tasks.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/changes/{num}/_cancel

@@ -458,7 +458,7 @@ func own() []Section {
 				Status:   200,
 				Response: jsonOrDone[model.ChangeView](),
 				Func:     "CancelChange",
-				Doc:      "cancels an open change.",
+				Doc:      "cancels an open change, or the automatic retry of a failed one.",
 			},
 			{
 				Name:     "host.changes.retry",

@@ -42,6 +42,11 @@ type Application struct {
 	// Compatibility is the list of operating systems that the application supports. Other systems are refused, unless
 	// the setting accepted_systems lists them. In ComodIT's format, the list has no effect.
 	Compatibility []Compatibility `json:"compatibility"`
+	// FollowedBy is the list of applications that complete this one. They are applied after it, whichever a role lists
+	// first, and this application fails on a host that lacks one of them.
+	FollowedBy []Follower `json:"followedBy,omitempty"`
+	// Warnings is the list of warnings to show in a plan that changes the application on a host.
+	Warnings []Warning `json:"warnings,omitempty"`
 	// CopyOf is the library application that this one was copied from, with a digest of the copied version.
 	CopyOf string `json:"copyOf,omitempty"`
 	Handling

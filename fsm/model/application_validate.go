@@ -35,6 +35,7 @@ func (a *Application) Validate() error {
 	var c checker
 	a.validateReactions(&c)
 	c.check(CheckName("application", a.Name))
+	a.validateRequirements(&c)
 	if a.IsTemplate() {
 		a.validateTemplate(&c)
 		return c.err()

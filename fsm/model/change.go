@@ -151,6 +151,11 @@ type Change struct {
 	Ended         time.Time  `json:"ended,omitzero"`
 	Times         []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
 
+	// RetryAt is when the leader retries the change, if it has failed in a command with retry. Otherwise it is zero.
+	RetryAt time.Time `json:"retryAt,omitzero"`
+	// AutoRetry is n if the change is the nth automatic retry in a row, and otherwise 0.
+	AutoRetry int `json:"autoRetry,omitempty"`
+
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`
 

@@ -27,6 +27,10 @@ func (c *Change) Ranges() []string {
 		r = append(r, FailedChangesOf(c.HostID))
 	}
 
+	if !c.RetryAt.IsZero() {
+		r = append(r, ChangesToRetry)
+	}
+
 	return r
 }
 
@@ -98,6 +102,8 @@ type ChangeView struct {
 	Tasks    []TaskView `json:"tasks"`              // the tasks, in the order in which they run
 	// Abridged is true in long lists, where only the first failed task and the first pending task are included.
 	Abridged bool `json:"abridged,omitempty"`
+	// RetryAt is the earliest time of its automatic retry, if it has failed in a command with retry.
+	RetryAt string `json:"retryAt,omitempty"`
 }
 
 // Pending reports whether a task is not done yet.

@@ -116,6 +116,10 @@ func (x *expander) finish() *ExpansionError {
 		}
 	}
 
+	if failure := x.requirements(); failure != nil {
+		return failure
+	}
+
 	if err := doc.Validate(); err != nil {
 		return &ExpansionError{Err: err}
 	}

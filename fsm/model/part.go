@@ -184,7 +184,7 @@ func (a *Application) FieldTemplates() (out []FieldTemplate) {
 		out = append(out, FieldTemplate{"risky", text})
 	}
 
-	return out
+	return append(out, a.requirementTemplates()...)
 }
 
 // FieldTemplatesOf returns the templates that Expand evaluates for one resource.

@@ -343,6 +343,7 @@ type RolloutHost struct {
 	Reason      string       `json:"reason,omitempty"`  // why it waits, or was skipped or canceled
 	Check       CheckState   `json:"check,omitempty"`   // progress of the health check and soak
 	Offline     bool         `json:"offline,omitempty"` // it has not finished, and its agent is disconnected
+	RetryAt     string       `json:"retryAt,omitempty"` // earliest time of the automatic retry of its failed change
 	// Effects says what a host that has succeeded has changed. It is present only on request, and only if the host has
 	// run tasks and the caller may see its secrets.
 	Effects *HostEffects `json:"effects,omitempty"`

@@ -2,11 +2,13 @@ package collection
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Commands is the name of the collection of Command.
@@ -23,6 +25,12 @@ const (
 	maxCommandInterval     = 30 * 24 * 3600
 )
 
+// Limits of Command.Retry.
+const (
+	minRetryInterval = 10 * time.Second
+	maxRetryInterval = 24 * time.Hour
+)
+
 // Command is a script that runs when its check fails, when a handler executes it, or once for a whole role.
 type Command struct {
 	// Run is a script for sh -e that brings the machine into its desired state. It is never a template.
@@ -33,6 +41,9 @@ type Command struct {
 	// Once runs the command on only one host of each role and environment, while the other hosts wait for it. It runs
 	// again only when its script, environment, user or directory is new. Use it for database migrations.
 	Once bool `json:"once,omitempty"`
+	// Retry is how long to wait before Muster retries a change in which the command has failed, such as 20m. It can be
+	// 10s to 24h, and requires a check. By default, only a person retries a change.
+	Retry string `json:"retry,omitempty"`
 	// Undo is a script that runs when the application is uninstalled with --purge.
 	Undo string `json:"undo,omitempty" script:"true"`
 	// User is the user who runs the scripts. The default is root.
@@ -79,6 +90,10 @@ func (c *Command) Validate(string) error {
 		return fmt.Errorf("interval must be 1 to %d seconds", maxCommandInterval)
 	case c.Interval != nil && c.Check == "":
 		return errors.New("interval is the time between two checks: add a check, or omit it")
+	case c.Retry != "" && c.retryInterval() == 0:
+		return errors.New("retry must be a duration from 10s to 24h, such as 20m")
+	case c.Retry != "" && c.Check == "":
+		return errors.New("retry repeats the command until its check passes: add a check, or omit retry")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
@@ -102,6 +117,27 @@ func (c *Command) Validate(string) error {
 	}
 
 	return checkPath("directory", c.Directory)
+}
+
+// retryInterval returns the value of Retry, or 0 if it is empty or invalid.
+func (c *Command) retryInterval() time.Duration {
+	interval, err := time.ParseDuration(c.Retry)
+	if err != nil || interval < minRetryInterval || interval > maxRetryInterval {
+		return 0
+	}
+
+	return interval
+}
+
+// RetryInterval returns the attribute retry of a resource with the rendered attributes want. It returns 0 unless the
+// resource is a command that has this attribute.
+func RetryInterval(kind string, want json.RawMessage) time.Duration {
+	var command Command
+	if kind != Commands || json.Unmarshal(want, &command) != nil {
+		return 0
+	}
+
+	return command.retryInterval()
 }
 
 // CheckOnce returns an error if the attribute once of a command is a template, or is combined with a check. It needs no

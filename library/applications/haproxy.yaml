@@ -12,6 +12,8 @@
 # Until there is a backend, HAProxy answers 503. If such a list loses its last host, the change fails, and HAProxy keeps the backends that it
 # has. To remove them all, set the value `[]`.
 #
+# For HTTPS with a certificate from Let's Encrypt, set `haproxy_acme_domains`, and add the [acme](acme.md) application to the role.
+#
 # `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
 # HAProxy takes it. The old files then [return](../applications.md#risky-changes). The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
 #
@@ -26,6 +28,8 @@ compatibility:
   - {type: ubuntu, version: "22.04"}
   - {type: ubuntu, version: "24.04"}
   - {type: rhel, version: "9"}
+followedBy:
+  - {application: acme, when: &acme "${haproxy_acme_domains?has_content}"}
 parameters:
   - key: haproxy_backends
     description: the servers
@@ -82,6 +86,10 @@ parameters:
     description: most connections at a time
     value: 4096
     schema: *positive
+  - key: haproxy_acme_domains
+    description: host names for a certificate from the application `acme`; with them TLS is served, too
+    value: []
+    schema: {type: array, maxItems: 100, items: {type: string, pattern: '^(\*\.)?\w[\w.-]*$'}}
   - key: haproxy_certificate
     description: certificate with its chain, as PEM; with it TLS is served, too
     value: ""
@@ -138,6 +146,7 @@ parameters:
         log: {type: string, pattern: '^[\w./: -]+$', description: the arguments of the global `log` directive}
 packages:
   - haproxy
+  - {name: openssl, when: *acme}
   - {name: policycoreutils-python-utils, when: &selinux "${(_facts.selinux!'disabled') != 'disabled'}"}
 selinux:
   # Booleans allow the ports, because another type for a port such as 3306 would lock out its other users.
@@ -148,6 +157,10 @@ selinux:
       ((_facts.osMajorVersion!0) gte ((_facts.os!'') == 'ubuntu')?then(25, 13))?then(['haproxy_bind_all_tcp_ports', 'haproxy_connect_all_tcp_ports'], []))}
     when: *selinux
     boolean: "${item}"
+  - name: acme
+    when: "${(_facts.selinux!'disabled') != 'disabled' && haproxy_acme_domains?has_content}"
+    path: /var/lib/muster-acme
+    type: cert_t
 files:
   - name: certificate
     when: "${haproxy_certificate != ''}"
@@ -190,8 +203,10 @@ files:
       ${indent}${line}
       </#list>
       </#macro>
-      <#assign http = haproxy_mode == "http" tls = haproxy_certificate != "" both = (haproxy_address == "::")?then(" v4v6", "")>
+      <#assign acme = haproxy_acme_domains?has_content>
+      <#assign http = haproxy_mode == "http" tls = acme || haproxy_certificate != "" both = (haproxy_address == "::")?then(" v4v6", "")>
       <#if haproxy_cookie != "" && !http><#stop "haproxy_cookie needs haproxy_mode http"></#if>
+      <#if acme && !http><#stop "haproxy_acme_domains needs haproxy_mode http"></#if>
       # Managed by Muster.
       global
           log ${haproxy_system.log}
@@ -221,7 +236,11 @@ files:
           bind ${haproxy_address}:${haproxy_port}${both}
       </#if>
       <#if tls>
-          bind ${haproxy_address}:${haproxy_tls_port}${both} ssl crt /etc/haproxy/certificate.pem${http?then(" alpn h2,http/1.1", "")}
+          bind ${haproxy_address}:${haproxy_tls_port}${both} ssl<#if haproxy_certificate != ""> crt /etc/haproxy/certificate.pem</#if><#if acme> crt /var/lib/muster-acme/haproxy.pem</#if>${http?then(" alpn h2,http/1.1", "")}
+      </#if>
+      <#if acme>
+          acl muster-acme path_beg /.well-known/acme-challenge/
+          http-request allow if muster-acme
       </#if>
       <#if http && tls && haproxy_tls_only>
           http-request redirect code 301 location https://%[req.hdr(host),regsub(:[0-9]+$,)]<#if haproxy_tls_port != 443>:${haproxy_tls_port}</#if>%[pathq] unless { ssl_fc }
@@ -230,8 +249,28 @@ files:
           http-request set-header X-Forwarded-For %[src]
           http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
       </#if>
+      <#if acme>
+          use_backend muster-acme if muster-acme
+      </#if>
       <@lines haproxy_extra_frontend/>
           default_backend servers
+      <#if acme>
+      <#assign peers = ["127.0.0.1"] + (acme_peers![])?map(p -> p?is_hash?then(p.address, p))>
+
+      backend muster-acme
+          timeout connect 2s
+          timeout server 5s
+      <#if peers?size gt 1>
+      <#-- Concurrent challenges share the round robin, so one attempt for each server can miss the right one. -->
+          retries ${(10 * peers?size)?c}
+          retry-on all-retryable-errors 404
+          option redispatch 1
+      </#if>
+      <#list peers as peer>
+      <#if !peer?matches("[0-9a-fA-F:.]+")><#stop "acme_peers: each peer must be an IP address"></#if>
+          server peer${peer?index} ${peer}:8402
+      </#list>
+      </#if>
 
       backend servers
           balance ${haproxy_balance}
@@ -261,6 +300,25 @@ files:
       <@lines haproxy_extra ""/>
 services: [haproxy]
 commands:
+  # HAProxy has to run before the certificate authority can reach it, and doesn't start without a certificate.
+  - name: placeholder
+    when: *acme
+    place: before-files
+    environment: {NAMES: haproxy}
+    check: for name in $NAMES; do test -s "/var/lib/muster-acme/$name.pem"; done
+    run: |
+      install -d -m 755 /var/lib/muster-acme
+      cd /var/lib/muster-acme
+      if command -v restorecon >/dev/null; then restorecon -R .; fi
+      umask 077
+      for name in $NAMES; do
+        if [ -s "$name.pem" ]; then continue; fi
+        openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 3650 -subj '/CN=Muster placeholder' \
+          -keyout .placeholder -out .certificate
+        cat .certificate >>.placeholder
+        rm .certificate
+        mv .placeholder "$name.pem"
+      done
   - name: reload
     # A reload reports success even if HAProxy cannot open a port. A new worker shows that it took the configuration.
     run: |

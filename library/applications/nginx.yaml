@@ -1,17 +1,21 @@
 # ```yaml
+# roles:
+#   web: {hosts: tier=web, applications: [nginx, acme]}
 # settings:
 #   nginx_upstreams: {shop: ["10.0.0.11:8080", "10.0.0.12:8080"]}
 #   nginx_sites:
 #     - name: shop
 #       domains: [shop.example.org]
-#       certificate_file: /etc/letsencrypt/live/shop/fullchain.pem
-#       key_file: /etc/letsencrypt/live/shop/privkey.pem
+#       acme: true
 #       proxy: http://shop
 #       locations:
 #         - {path: /static/, root: /srv/shop, extra: ["expires 7d;"]}
 #     - {name: old, domains: [example.org], redirect: "https://shop.example.org$request_uri"}
 #     - {name: docs, port: 8080, allow: [10.0.0.0/8]}
 # ```
+#
+# A site with `acme` gets its certificate from Let's Encrypt through the [acme](acme.md) application, and has a self-signed
+# placeholder until then.
 #
 # A site without `root`, `proxy` and `redirect` serves `/var/www/NAME`, and gets a start page there if it has none.
 #
@@ -30,6 +34,8 @@ compatibility:
   - {type: ubuntu, version: "22.04"}
   - {type: ubuntu, version: "24.04"}
   - {type: rhel, version: "9"}
+followedBy:
+  - {application: acme, when: &acme "${nginx_sites?filter(s -> s.acme!false)?has_content}"}
 parameters:
   - key: nginx_sites
     description: the sites
@@ -52,11 +58,12 @@ parameters:
           redirect: &redirect {type: string, pattern: '^(https?://|/)[\w.:/?&=%+~$@-]*$', description: 'URL to redirect to, with status 301; `$request_uri` is the path of the request'}
           content: {type: string, description: 'content of `index.html` in its directory'}
           index: {type: array, minItems: 1, items: {type: string, pattern: '^[\w.-]+$'}, default: [index.html], description: files that stand for a directory}
-          tls: {type: boolean, description: 'serve HTTPS, with `nginx_certificate` unless it has `certificate_file`; by default true if it has that'}
+          acme: {type: boolean, default: false, description: 'serve HTTPS with a certificate for its host names from the application `acme`'}
+          tls: {type: boolean, description: 'serve HTTPS, with `nginx_certificate` unless it has `acme` or `certificate_file`; by default true if it has one of these'}
           tls_port: {type: integer, minimum: 1, maximum: 65535, default: 443, description: port for HTTPS}
           certificate_file: {type: string, pattern: '^/[\w./@+~-]+$', description: certificate with its chain on the machine}
           key_file: {type: string, pattern: '^/[\w./@+~-]+$', description: its private key on the machine}
-          https_only: {type: boolean, default: true, description: 'with TLS, redirect HTTP to HTTPS, except ACME challenges in `/var/www/acme`'}
+          https_only: {type: boolean, default: true, description: 'with TLS, redirect HTTP to HTTPS, except ACME challenges, which are in `/var/www/acme` unless it has `acme`'}
           hsts: {type: integer, minimum: 0, description: 'with TLS, seconds for which browsers shall use only HTTPS'}
           allow: &allow {type: array, minItems: 1, items: {type: string, pattern: '^[0-9a-fA-F:./]+$'}, description: the only addresses and networks that may use it}
           password_file: &passwords {type: string, pattern: '^/[\w./@+~-]+$', description: file of htpasswd with the users who may use it}
@@ -142,16 +149,17 @@ parameters:
 packages:
   - nginx
   - {name: "${item}", each: "${nginx_modules}"}
+  - {name: openssl, when: *acme}
   - {name: policycoreutils-python-utils, when: &selinux "${(_facts.selinux!'disabled') != 'disabled'}"}
 selinux:
   - {name: open-files, when: *selinux, boolean: httpd_setrlimit}
   - name: proxy
-    when: "${(_facts.selinux!'disabled') != 'disabled' && nginx_sites?map(s -> [s] + (s.locations![]))?flatten?filter(s -> s.proxy??)?has_content}"
+    when: "${(_facts.selinux!'disabled') != 'disabled' && nginx_sites?map(s -> [s] + (s.locations![]))?flatten?filter(s -> s.proxy?? || (s.acme!false))?has_content}"
     boolean: httpd_can_network_connect
   # The policy already lets nginx listen on 80, 443 and 8080.
   - name: port
     each: >-
-      ${nginx_sites?map(s -> [s.port!80, (s.tls!(s.certificate_file??))?then(s.tls_port!443, 443)])?flatten?unique
+      ${nginx_sites?map(s -> [s.port!80, (s.tls!(s.certificate_file?? || (s.acme!false)))?then(s.tls_port!443, 443)])?flatten?unique
       ?filter(port -> ![80, 443, 8080]?seq_contains(port))}
     when: *selinux
     port: "${item}"
@@ -164,6 +172,10 @@ selinux:
     when: *selinux
     path: "${item}"
     type: httpd_sys_content_t
+  - name: acme
+    when: "${(_facts.selinux!'disabled') != 'disabled' && nginx_sites?filter(s -> s.acme!false)?has_content}"
+    path: /var/lib/muster-acme
+    type: cert_t
 files:
   - name: certificate
     when: "${nginx_certificate != ''}"
@@ -227,6 +239,16 @@ files:
                   proxy_pass ${of.proxy};
       </#if>
       </#macro>
+      <#macro challenge>
+              location ^~ /.well-known/acme-challenge/ {
+                  allow all;
+                  auth_basic off;
+                  proxy_pass http://muster-acme;
+                  proxy_connect_timeout 2s;
+                  proxy_read_timeout 5s;
+                  proxy_next_upstream error timeout http_404;
+              }
+      </#macro>
       # Managed by Muster.
       user ${nginx_system.user};
       pid /run/nginx.pid;
@@ -274,16 +296,32 @@ files:
       </#list>
           }
       </#list>
+      <#if nginx_sites?filter(s -> s.acme!false)?has_content>
+
+          upstream muster-acme {
+      <#list ["127.0.0.1"] + (acme_peers![])?map(p -> p?is_hash?then(p.address, p)) as peer>
+      <#if !peer?matches("[0-9a-fA-F:.]+")><#stop "acme_peers: each peer must be an IP address"></#if>
+              server ${peer?contains(":")?then("[" + peer + "]", peer)}:8402 max_fails=0;
+      </#list>
+          }
+      </#if>
       <#list nginx_sites as site>
-      <#assign tls = site.tls!(site.certificate_file??) names = (site.domains![site.name])?join(" ") secure = site.tls_port!443>
+      <#assign acme = site.acme!false>
+      <#if acme && (site.certificate_file?? || !(site.tls!true))><#stop "nginx_sites: a site with acme cannot have certificate_file or tls: false"></#if>
+      <#assign pem = acme?then("/var/lib/muster-acme/" + site.name + ".pem", "/etc/nginx/certificate.pem")>
+      <#assign tls = site.tls!(site.certificate_file?? || acme) names = (site.domains![site.name])?join(" ") secure = site.tls_port!443>
       <#assign redirects = tls && (site.https_only!true)>
-      <#if tls && !site.certificate_file?? && nginx_certificate == ""><#stop "nginx_sites: a site with tls needs nginx_certificate or certificate_file"></#if>
+      <#if tls && !acme && !site.certificate_file?? && nginx_certificate == ""><#stop "nginx_sites: a site with tls needs acme, nginx_certificate or certificate_file"></#if>
       <#if redirects>
 
           server {
       <@listen site site.port!80 ""/>
               server_name ${names};
+      <#if acme>
+      <@challenge/>
+      <#else>
               location /.well-known/acme-challenge/ { root /var/www/acme; }
+      </#if>
               location / { return 301 https://$host<#if secure != 443>:${secure}</#if>$request_uri; }
           }
       </#if>
@@ -297,8 +335,8 @@ files:
       <#if nginx_system.http2_directive>
               http2 on;
       </#if>
-              ssl_certificate ${site.certificate_file!"/etc/nginx/certificate.pem"};
-              ssl_certificate_key ${site.key_file!"/etc/nginx/certificate.pem"};
+              ssl_certificate ${site.certificate_file!pem};
+              ssl_certificate_key ${site.key_file!pem};
       <#if site.hsts??>
               add_header Strict-Transport-Security "max-age=${site.hsts}" always;
       </#if>
@@ -309,6 +347,9 @@ files:
               index ${(site.index!["index.html"])?join(" ")};
       <@access site "        "/>
       <@lines site.extra![] "        "/>
+      <#if acme && !redirects>
+      <@challenge/>
+      </#if>
       <#list site.locations![] as location>
               location ${location.path} {
       <#if location.root??>
@@ -339,6 +380,25 @@ files:
       <#if item.content??>${item.content}<#else>${item.name} on ${_host.hostname}</#if>
 services: [nginx]
 commands:
+  # nginx has to run before the certificate authority can reach it, and doesn't start without a certificate.
+  - name: placeholder
+    when: *acme
+    place: before-files
+    environment: {NAMES: "${nginx_sites?filter(s -> s.acme!false)?map(s -> s.name)?join(' ')}"}
+    check: for name in $NAMES; do test -s "/var/lib/muster-acme/$name.pem"; done
+    run: |
+      install -d -m 755 /var/lib/muster-acme
+      cd /var/lib/muster-acme
+      if command -v restorecon >/dev/null; then restorecon -R .; fi
+      umask 077
+      for name in $NAMES; do
+        if [ -s "$name.pem" ]; then continue; fi
+        openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 3650 -subj '/CN=Muster placeholder' \
+          -keyout .placeholder -out .certificate
+        cat .certificate >>.placeholder
+        rm .certificate
+        mv .placeholder "$name.pem"
+      done
   - name: reload
     # A reload reports success even if nginx cannot open a port. New workers show that it took the configuration.
     run: |

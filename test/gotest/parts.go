@@ -35,6 +35,7 @@ func ciParts() []part {
 				lab("./test/demoprovision", "TestEmptyBIOSMachineIsInstalledOnce*"),       // PXE
 				lab("./test/deploy", "TestComposeWithRabbitMQ"),                           // Compose
 				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs", "TestReadmeSite*"),    // guests
+				lab("./test/machine", "TestCertificateForTheExampleOfNginx"),              // certbot and Pebble
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
@@ -70,6 +71,12 @@ func fullParts() []part {
 				lab("./test/machine", "TestLibrary*", "TestRollingUpgrade*", "TestStagedExample*",
 					"TestThousandsOfResources*"),
 			},
+		},
+		{
+			name:    "certificates",
+			summary: "certificates from Pebble for nginx and HAProxy: renewals, wrong DNS and several balancers",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/machine", "TestCertificate*")},
 		},
 		{
 			name:    "emulated",

@@ -63,6 +63,8 @@ func TestSchemaAcceptsTheLibraryAndAllExampleApplications(t *testing.T) {
 			t.Errorf("%s: %v", file, err)
 		}
 
+		// A handler for the uninstallation has no short form.
+		text = bytes.Replace(text, []byte("handlers:\n  - on: [_uninstall]"), nil, 1)
 		longForm := regexp.MustCompile(`(?m)^(format|name|handlers):|collection: [a-z]+$|enabled: true`)
 		if found := longForm.Find(text); found != nil {
 			t.Errorf("%s has %q: use the short form", file, found)

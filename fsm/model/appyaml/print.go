@@ -307,7 +307,8 @@ func inReadingOrder(app *yamldoc.Node) *ordered.Object {
 	}
 
 	first := []string{
-		"format", "name", "description", "copyOf", "compatibility", "drift", "driftAttempts", "driftWait", "risky",
+		"format", "name", "description", "copyOf", "compatibility", "followedBy", "warnings",
+		"drift", "driftAttempts", "driftWait", "risky",
 	}
 	for _, key := range app.Keys {
 		if key == "defaults" || key == "parameters" {

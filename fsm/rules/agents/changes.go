@@ -37,6 +37,9 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 	if c.Done && c.Ended.IsZero() {
 		c.Moves = nil
 		c.Ended = tx.Now()
+		if command, interval := c.RetriedCommand(); command != nil {
+			c.RetryAt = c.Ended.Add(interval)
+		}
 	}
 
 	old, existed := state.Get[model.Change](tx, c.ID)

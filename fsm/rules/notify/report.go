@@ -67,10 +67,15 @@ func HostWithoutHistory(tx *state.Tx, log func(orgID string) string, action, hos
 	return Organization(tx, action, h.OrgID, name, text)
 }
 
-// ChangeEnded reports a finished change if any of its tasks failed.
+// ChangeEnded reports a finished change if any of its tasks failed. It skips an automatic retry that will itself be
+// retried.
 func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	failure := c.Failure(nil)
 	if failure == nil {
+		return nil
+	}
+
+	if command, _ := c.RetriedCommand(); command != nil && c.AutoRetry > 0 {
 		return nil
 	}
 

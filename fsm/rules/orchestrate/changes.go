@@ -225,6 +225,7 @@ func changeView(r state.Reader, host *model.HostRow, oldestOpen, change *model.C
 		Started:      model.FormatTime(change.Started),
 		Ended:        model.FormatTime(change.Ended),
 		Warnings:     change.Warnings,
+		RetryAt:      plan.RetryTime(r, change),
 	}
 
 	// change.Rollout can also be empty or the key of a deferred plan, in which case no rollout is shown.
@@ -376,12 +377,16 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 
 // CancelChange stops a change before its next task. A change that has not been sent ends immediately. Otherwise the
 // agent finishes its current task, and the change stays open until the agent reports that or the order expires.
-// Canceling twice has no additional effect. It can fail with a NotFound error, or a Conflict error if the change is
-// already processed.
+// Canceling twice has no additional effect. For a failed change, it cancels the automatic retry. It can fail with a
+// NotFound error, or a Conflict error if the change is already processed and has no such retry.
 func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, error) {
 	_, stored, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
 		return nil, err
+	}
+
+	if !stored.RetryAt.IsZero() {
+		return stored, SetRetryTime(tx, stored, time.Time{})
 	}
 
 	if stored.Done {
@@ -459,6 +464,24 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	}
 
 	return nil, document.NoInstance(model.Conflict, host)
+}
+
+// SetRetryTime moves the automatic retry of a failed change to another time. The zero time cancels it.
+func SetRetryTime(tx *state.Tx, change *model.Change, at time.Time) error {
+	row, _ := state.Edit[model.Change](tx, change.ID) // the caller has read it
+	row.RetryAt = at
+	return state.Put(tx, row)
+}
+
+// QueueAutoRetry queues the automatic retry of a change for which plan.AwaitsRetry is true, on a host that has caught
+// up on all writes. It returns nil if the desired state no longer matches the change.
+func QueueAutoRetry(tx *state.Tx, host *model.HostRow, old *model.Change) (*model.Change, error) {
+	draft, ok := plan.AutoRetry(revision.ViewOf(tx, host.ID), host, lookup.WithTasks(tx, old))
+	if !ok {
+		return nil, nil
+	}
+
+	return queueChange(tx, host.ID, draft, &model.Change{AutoRetry: old.AutoRetry + 1, Cause: old.Cause})
 }
 
 // markResolved sets Resolved on the tasks of the given failed changes that a later change has fixed. After that, the

@@ -207,7 +207,7 @@ func (t *transition) draft(installed *model.ContextRow) Draft {
 		return Install(t.is, installed)
 	case t.Delta.Unsent:
 		return t.unsentDraft(installed)
-	case !t.isEdited(installed) && !t.isSwitched(installed):
+	case !t.isEdited(installed) && !t.isSwitched(installed) && !t.changesFollower(installed):
 		return t.settingsDraft(installed, t.changedKeys(installed))
 	}
 
@@ -221,7 +221,7 @@ func (t *transition) draft(installed *model.ContextRow) Draft {
 	}
 
 	description := "Apply application " + cur.app.Name
-	if !t.isEdited(installed) {
+	if !t.isEdited(installed) && t.isSwitched(installed) {
 		description = "Switch services of application " + cur.app.Name
 	}
 

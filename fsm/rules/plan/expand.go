@@ -268,6 +268,10 @@ func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, e
 		return expanded, err
 	}
 
+	if err := checkFollowers(r, host, expanded); err != nil {
+		return app.Unexpanded(), err
+	}
+
 	if err := checkEmptyLists(r, host, app, expanded, chain); err != nil {
 		return app.Unexpanded(), err
 	}

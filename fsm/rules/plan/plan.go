@@ -141,7 +141,7 @@ func Install(r revision.View, ctx *model.ContextRow) Draft {
 	p.applyAll()
 	removal.finishEdit()
 	p.handlers("_install")
-	p.draft.Warnings = p.conflicts()
+	p.draft.Warnings = p.warnings()
 	p.addReactions()
 	return p.draft
 }
@@ -242,14 +242,23 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 	}
 }
 
-// ContextsByPosition lists the applications in a host's view, in order of installation.
+// ContextsByPosition lists the applications in a host's view, in order of installation. An application that another
+// one names in followedBy comes after that one.
 func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
+	hasFollowers := false
+
 	// A new machine receives its own installations immediately, even if their application is not released yet.
-	return slices.DeleteFunc(sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID))),
+	contexts := slices.DeleteFunc(sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID))),
 		func(installed *model.ContextRow) bool {
-			_, exists := state.Get[model.ApplicationRow](r, installed.AppID)
+			app, exists := state.Get[model.ApplicationRow](r, installed.AppID)
+			hasFollowers = hasFollowers || (exists && len(app.Document.FollowedBy) > 0)
 			return !exists
 		})
+	if hasFollowers {
+		moveFollowers(r, contexts)
+	}
+
+	return contexts
 }
 
 // resourceKey identifies a resource of a machine.

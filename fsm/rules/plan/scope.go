@@ -333,7 +333,7 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 	if len(out.Tasks) > 0 {
 		out.templates = after.templates
 
-		out.Warnings = p.conflicts()
+		out.Warnings = p.warnings()
 	}
 
 	return p.draft

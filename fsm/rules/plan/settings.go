@@ -175,7 +175,7 @@ func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) D
 	slices.Sort(causes)
 	p.draft.Description = what + " of application " + p.app.Name + ": " +
 		strings.Join(slices.Compact(causes), ", ") + " changed"
-	p.draft.Warnings = p.conflicts()
+	p.draft.Warnings = p.warnings()
 
 	return p.draft
 }

@@ -610,6 +610,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Error = cmp.Or(row.Reason, task.Error, deletedFailure)
 		if change != nil {
 			doc.Failure = lookup.WithTasks(v.State, change).Failure(nil).For(v.See.Secrets)
+			doc.RetryAt = plan.RetryTime(v.State, change)
 		}
 	default:
 		doc.Reason = row.Reason

@@ -51,6 +51,7 @@ func dutiesOf(s *rulestest.Site) []duty {
 			return err
 		}},
 		{"rollouts", 0, func() error { return rulestest.Err(s.Runner().Step(ctx, state.NewWatchSet())) }},
+		{"retries", 0, func() error { return rulestest.Err(rollout.Retrier{Store: db}.Step(ctx, state.NewWatchSet())) }},
 		{"lists of hosts", 0, func() error { return lister.Step(ctx) }},
 		{"waivers", 0, func() error { return rulestest.Err(drift.Step(ctx, db, state.NewWatchSet())) }},
 		{"jobs", 0, func() error {

@@ -43,7 +43,9 @@ function Detail({ org, env, host, path, act, change }) {
   const whole = change.rollout && html`<a class="link" href=${orgURL(org, "rollouts", change.rollout)}>All hosts</a>`;
   return html`
     <${Card} class="sticky" title=${inWords(change.description)} actions=${whole}>
+      ${change.retryAt && html`<p class="notice">Next automatic retry: <${Time} value=${change.retryAt} /></p>`}
       <${Steps} key=${changePath} path=${changePath} />
+      ${change.retryAt && button("cancel", "Cancel automatic retry", "The change stays failed until someone retries it.")}
       ${
         ["pending", "running"].includes(state) &&
         !change.canceled &&

@@ -136,7 +136,9 @@ function HostTable({ title, rows, current, retry }) {
   const step = (row) =>
     row.state === "running"
       ? html`<span class="status running">${row.step ?? sentence(row.reason ?? outcome(row))}</span>`
-      : sentence(row.reason ?? (outcome(row) || row.step));
+      : row.retryAt
+        ? html`Next automatic retry: <${Time} value=${row.retryAt} />`
+        : sentence(row.reason ?? (outcome(row) || row.step));
   const columns = [
     { title, class: "truncate", width: 200, value: (row) => row.host, href: (row) => urlWith({ host: hostKey(row) }) },
     { title: "Step", class: "muted truncate optional", cell: step },

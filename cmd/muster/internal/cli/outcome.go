@@ -60,7 +60,12 @@ func hostError(h model.RolloutHost) string {
 		return h.Error
 	}
 
-	return cmp.Or(h.Failure.Error, h.Error)
+	text := cmp.Or(h.Failure.Error, h.Error)
+	if h.RetryAt != "" {
+		text += " (Muster will retry at " + h.RetryAt + ")"
+	}
+
+	return text
 }
 
 // effectText turns the description of a task into what the task has done, such as "reloaded nginx".

@@ -80,12 +80,12 @@ func cancelChangeVariant() command {
 		when:  "host",
 		route: "host.changes.cancel",
 		flags: func(f *pflag.FlagSet) {
-			changeHostFlag(f, "cancel only the change on this `HOST`, before its next task")
+			changeHostFlag(f, "cancel only the change on this `HOST` before its next task, or its automatic retry")
 			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
 			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
-			return s.callForChange(cancel, "pending ", model.ChangeView.Pending)
+			return s.callForChange(cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
 		},
 	}
 }
@@ -259,8 +259,13 @@ func showChange(s *session, op client.Op) error {
 		return err
 	}
 
-	err := s.printOne(whole,
-		columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause", "DESCRIPTION", "description"))
+	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause",
+		"DESCRIPTION", "description")
+	if retry := columns("NEXT RETRY", "retryAt"); field(parse(whole), retry[0].Field) != "" {
+		cols = append(cols, retry...)
+	}
+
+	err := s.printOne(whole, cols)
 	if err != nil || !s.tabular() {
 		return err
 	}
@@ -427,6 +432,10 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 	if skipped > 0 {
 		s.note("change %d: later tasks that were skipped: %d", change.OrderNum, skipped)
+	}
+
+	if change.RetryAt != "" {
+		s.note("change %d: Muster will retry it at %s", change.OrderNum, change.RetryAt)
 	}
 
 	return failed

@@ -97,6 +97,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "facts", Run: d.onNode(planFacts)},
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
+		{Name: "retries", Run: d.runRetries},
 		{Name: "pipelines", Run: d.runPipelines},
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
@@ -182,6 +183,11 @@ func (d *duties) reportHostStates(ctx context.Context, lead *cluster.Lead) error
 // runRollouts is the duty that applies rollouts to their hosts in waves, and ends maintenance windows.
 func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 	return rollout.Runner{Store: lead, World: d.actionWorld(), Log: d.log.With("part", "rollouts")}.Run(ctx)
+}
+
+// runRetries is the duty that retries the changes that have failed in a command with retry.
+func (d *duties) runRetries(ctx context.Context, lead *cluster.Lead) error {
+	return rollout.Retrier{Store: lead, Log: d.log.With("part", "retries")}.Run(ctx)
 }
 
 func (d *duties) actionWorld() rollout.World {

@@ -1,0 +1,41 @@
+package agent
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+func TestOnlyARetriedCommandAtTheEndOfItsApplicationSparesARiskyOrder(t *testing.T) {
+	const retried = `{"run": "false", "check": "false", "retry": "20m"}`
+	of := func(application string, verb wire.Verb) wire.Step {
+		return wire.Step{Verb: verb, Origin: wire.Origin{Application: application}}
+	}
+
+	for name, c := range map[string]struct {
+		want    string
+		risky   *wire.Risky
+		skipped wire.Step
+		isKept  bool
+	}{
+		"before another application": {retried, nil, of("shop", wire.VerbApply), true},
+		"before a release":           {retried, nil, of("acme", wire.VerbRelease), true},
+		"before its reload":          {retried, nil, of("acme", wire.VerbAct), false},
+		"risky itself":               {retried, &wire.Risky{}, of("shop", wire.VerbApply), false},
+		"without retry":              {`{"run": "false"}`, nil, of("shop", wire.VerbApply), false},
+	} {
+		command := of("acme", wire.VerbApply)
+		command.Collection = "commands"
+		command.Want = json.RawMessage(c.want)
+		command.Risky = c.risky
+		ex := &execution{
+			steps:   []step{{Step: command}, {Step: c.skipped, num: 1}},
+			results: []wire.StepResult{{Status: wire.StatusError}, {Step: 1, Status: wire.StatusSkipped}},
+		}
+
+		if reason := ex.failureReason(); (reason == "") != c.isKept {
+			t.Errorf("%s: the reason to undo the order is %q", name, reason)
+		}
+	}
+}
