@@ -27,6 +27,7 @@ func (a *Agent) predictApply(
 	if err != nil {
 		return resource.Plan{}
 	}
+
 	defer unlock()
 
 	_, currentSecrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
@@ -35,11 +36,13 @@ func (a *Agent) predictApply(
 	}
 
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
-	switch input := collection.InputFile(s.Collection, s.Want); {
+	inputs := collection.InputFiles(s.Collection, s.Want)
+	inputs = slices.DeleteFunc(inputs, func(file string) bool { return !written[file] })
+	switch {
 	case err != nil:
 		return resource.Plan{Effect: "unknown", Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
-	case d.Empty() && written[input]:
-		return resource.Plan{Effect: "unknown", Detail: "it depends on " + input + ", which an earlier step writes"}
+	case d.Empty() && len(inputs) > 0:
+		return resource.Plan{Effect: "unknown", Detail: "it depends on " + inputs[0] + ", which an earlier step writes"}
 	case d.Empty():
 		return resource.Plan{Effect: "unchanged"}
 	case d.Observed[collection.Differs] != nil: // the check has described the difference in words

@@ -84,6 +84,9 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 	case "services":
 		name := strings.TrimSuffix(id, ".service")
 		return "", []string{name, name + ".service"}
+	case "containers":
+		unit := "muster-container-" + id
+		return "", []string{id, unit, unit + ".service"}
 	case "packages": // the id may list a name per package manager, as in "apache2,dnf=httpd"
 		for name := range strings.SplitSeq(id, ",") {
 			name, _, _ = strings.Cut(name[strings.Index(name, "=")+1:], ":")

@@ -144,7 +144,7 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	switch {
 	case limit == 0:
 		return 0
-	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git"}, s.Collection):
+	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git", "containers"}, s.Collection):
 		return max(limit, minSlowStep)
 	}
 

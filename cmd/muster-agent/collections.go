@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/archives"
 	"github.com/muster-hq/muster/agent/resource/commands"
+	"github.com/muster-hq/muster/agent/resource/containers"
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/entries"
 	"github.com/muster-hq/muster/agent/resource/executables"
@@ -61,6 +62,7 @@ func collections(
 		git.New(m),
 		plugin.New(m),
 		commands.New(m),
+		containers.New(editor, units),
 		selinux.New(m),
 		repos.New(m, repos.Options{Manager: manager.packages}),
 		packages.New(m, packages.Options{Manager: manager.packages}),

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/collection/version"
 	"github.com/muster-hq/muster/internal/systems"
 )
@@ -62,4 +63,15 @@ func (c Compatibility) String() string {
 func (a *Application) Supports(s systems.System) bool {
 	return len(a.Compatibility) == 0 ||
 		slices.ContainsFunc(a.Compatibility, func(c Compatibility) bool { return c.Matches(s) })
+}
+
+// Containers returns the application's containers, except for those that it declares absent.
+func (a *Application) Containers() (all []*Entry) {
+	for i := range a.Entries {
+		if e := &a.Entries[i]; e.Collection == collection.Containers && e.attributes()["ensure"] != Absent {
+			all = append(all, e)
+		}
+	}
+
+	return all
 }

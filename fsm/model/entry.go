@@ -175,7 +175,7 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 
 // IsData reports whether an attribute is not rendered: it is a script, or Expand has evaluated it already.
 func (e *Entry) IsData(attribute string) bool {
-	if !e.binding.Expanded && e.Collection != collection.Commands {
+	if !e.binding.Expanded && e.Collection != collection.Commands && e.Collection != collection.Containers {
 		return false
 	}
 

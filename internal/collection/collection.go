@@ -6,6 +6,7 @@
 // field's comment is its documentation, and a field is required unless its json tag has omitempty. The tag enum lists
 // the allowed values, and id:"true" makes the field part of the resource's id. An attribute tagged secret:"true" must
 // come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template.
+// An attribute tagged exposed:"true" is visible to all users of the machine, so it must not read a secret.
 package collection
 
 import "strings"

@@ -8,19 +8,34 @@ import (
 // PluginDir is the directory of the plugin executables that provide resource types.
 const PluginDir = "/etc/muster-agent/collections"
 
-// InputFile returns the path of the local file that a resource depends on, or "". When that file changes, the resource
+// InputFiles returns the paths of the local files that a resource depends on. When one of them changes, the resource
 // must be applied again.
-func InputFile(collection string, want json.RawMessage) string {
+func InputFiles(collection string, want json.RawMessage) []string {
 	var archive Archive
 	var link Link
 	switch plugin, isPlugin := strings.CutPrefix(collection, PluginPrefix); {
 	case isPlugin:
-		return PluginDir + "/" + plugin
+		return []string{PluginDir + "/" + plugin}
 	case collection == "archives" && json.Unmarshal(want, &archive) == nil && !archive.Remote():
-		return archive.Source
+		return []string{archive.Source}
 	case collection == "links" && json.Unmarshal(want, &link) == nil && link.Hard() && link.Force:
-		return link.Target
+		return []string{link.Target}
+	case collection == Containers:
+		return mountedPaths(want)
 	}
 
-	return ""
+	return nil
+}
+
+// mountedPaths returns the paths that a container mounts. If its attributes are not rendered yet, the result includes
+// the templates that may yield such paths.
+func mountedPaths(want json.RawMessage) (paths []string) {
+	attributes, _ := ParseObject(want)
+	for _, volume := range TextsOf(attributes["volumes"]) {
+		if source, _, _ := strings.Cut(volume, ":"); strings.HasPrefix(source, "/") || IsTemplate(source) {
+			paths = append(paths, source)
+		}
+	}
+
+	return paths
 }

@@ -23,5 +23,6 @@ func List() []Definition {
 		certificates(),
 		selinux(),
 		commands(),
+		containers(),
 	}
 }

@@ -111,6 +111,18 @@ func (d Definition) IsSecret(attribute string) bool {
 	return d.field(attribute).Tag.Get("secret") != ""
 }
 
+// CheckSecrets returns an error if one of the attributes, which have read secrets, would show them on the machine.
+func (d Definition) CheckSecrets(attributes []string) error {
+	for _, name := range attributes {
+		if d.field(name).Tag.Get("exposed") != "" {
+			return fmt.Errorf("attribute %q: it reads a secret, which every user of the host could see: "+
+				"pass the secret in environment, or mount a file with it", name)
+		}
+	}
+
+	return nil
+}
+
 // IsScript reports whether an attribute is code. It is never rendered, so that no setting can become code.
 func (d Definition) IsScript(attribute string) bool {
 	return d.field(attribute).Tag.Get("script") != ""

@@ -36,6 +36,7 @@ func ciParts() []part {
 				lab("./test/deploy", "TestComposeWithRabbitMQ"),                           // Compose
 				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs", "TestReadmeSite*"),    // guests
 				lab("./test/machine", "TestCertificateForTheExampleOfNginx"),              // certbot and Pebble
+				lab("./test/machine", "TestUnhealthyImageIsRolledBack"),                   // Podman
 				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
 				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
 				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
@@ -77,6 +78,12 @@ func fullParts() []part {
 			summary: "certificates from Pebble for nginx and HAProxy: renewals, wrong DNS and several balancers",
 			setup:   []string{setupLab},
 			tests:   []selector{lab("./test/machine", "TestCertificate*")},
+		},
+		{
+			name:    "containers",
+			summary: "Podman containers on guests, and the example site that runs one",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/machine", "TestContainer*", "TestShop*")},
 		},
 		{
 			name:    "emulated",

@@ -37,6 +37,8 @@ type Options struct {
 	Init Init
 	// Packages of Debian are installed in a layer that is built once, and that guests share.
 	Packages []string
+	// Containers configures the guest so that Podman works once it is installed. It requires a Network and Debian13.
+	Containers bool
 }
 
 // Guest is a running machine. Its methods may be called concurrently.
@@ -142,6 +144,14 @@ func (g *Guest) boot(dir, base string, o Options) error {
 
 	if o.Init != Systemd {
 		argv = append(argv, "--hostname="+hostname, "/sbin/init")
+	}
+
+	if o.Containers {
+		if err := g.prepareForPodman(); err != nil {
+			return err
+		}
+
+		argv = append([]string{"env", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1"}, argv...)
 	}
 
 	if err := g.start(dir, argv); err != nil {

@@ -74,6 +74,10 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 
 	var entries, drifts, ids []string
 	for _, d := range collection.List() {
+		if d.Name == collection.Containers { // they need a guest with Podman: see containers_test.go
+			continue
+		}
+
 		sample, ok := sampleEntries()[d.Name]
 		if !ok {
 			t.Fatalf("add a resource of %s to sampleEntries", d.Name)

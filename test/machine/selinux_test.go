@@ -36,6 +36,7 @@ func sampleFiles() map[string]string {
 		"blocks":       "/etc/shop.rules",
 		"certificates": "/usr/local/share/ca-certificates/*sample*",
 		"commands":     "",
+		"containers":   "", // the virtual machine has no Podman
 		"cron":         "/etc/cron.d/*sample*",
 		"firewall":     "/etc/systemd/system/muster-firewall.service",
 		"git":          "/srv/code/page",

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -27,7 +28,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error)
-	go func() { ended <- watchTable(ctx, all) }()
+	go func() { ended <- WatchRules(ctx, all, "muster\x00") }()
 	go func() {
 		ended <- c.sys.Watch(ctx, append(bootJob().Paths(), scriptFile), func(string) { all() })
 	}()
@@ -36,10 +37,10 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	return errors.Join(err, <-ended)
 }
 
-// watchTable subscribes to the kernel's nftables notifications until ctx ends. It calls changed only for notifications
-// that name our table, so that busy tables of other programs cause no checks. It also calls changed if the socket
-// overflows, because notifications were lost.
-func watchTable(ctx context.Context, changed func()) error {
+// WatchRules subscribes to the kernel's nftables notifications until ctx ends. It calls changed only for notifications
+// that contain one of the names, so that busy tables of other programs cause no checks. A complete name ends in NUL. It
+// also calls changed if the socket overflows, because notifications were lost.
+func WatchRules(ctx context.Context, changed func(), names ...string) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return fmt.Errorf("open a netlink socket: %w", err)
@@ -59,10 +60,12 @@ func watchTable(ctx context.Context, changed func()) error {
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	buffer := make([]byte, 64<<10)
 	for {
-		switch n, err := socket.Read(buffer); {
+		n, err := socket.Read(buffer)
+		isMentioned := func(name string) bool { return bytes.Contains(buffer[:n], []byte(name)) }
+		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, unix.ENOBUFS), bytes.Contains(buffer[:n], []byte("muster\x00")):
+		case errors.Is(err, unix.ENOBUFS), slices.ContainsFunc(names, isMentioned):
 			changed()
 		case err != nil:
 			return fmt.Errorf("watch nftables: %w", err)

@@ -65,8 +65,8 @@ func findOverrides(id string) (names []string, err error) {
 	return names, nil
 }
 
-// disableOverrides renames drop-in files so that systemd ignores them. They are not deleted, because people wrote them.
-func disableOverrides(names []string) error {
+// DisableOverrides renames drop-in files so that systemd ignores them. They are not deleted, because people wrote them.
+func DisableOverrides(names []string) error {
 	for _, name := range names {
 		if err := moveAside(name + disabledSuffix); err != nil {
 			return err

@@ -324,7 +324,7 @@ func (k timers) apply(ctx context.Context, id string, a *collection.Timer, overr
 			}
 		}
 
-		return disableOverrides(overrides)
+		return DisableOverrides(overrides)
 	})
 }
 

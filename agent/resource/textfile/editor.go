@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"path"
 	"path/filepath"
 	"strings"
@@ -133,6 +134,7 @@ func (e *Editor) locate(p Part) (loc location, info *sys.Info, err error) {
 	if err != nil {
 		return loc, nil, fmt.Errorf("follow the link: %w", err)
 	}
+
 	defer f.Close()
 
 	// real is a path on the host. Make it relative to the machine's root directory again.
@@ -161,6 +163,7 @@ func (e *Editor) read(p Part) (File, location, error) {
 	if err != nil {
 		return File{}, loc, err
 	}
+
 	defer f.Close()
 
 	// Stat the open file, so that owner and content belong together even if the file was just replaced.
@@ -190,6 +193,21 @@ func (e *Editor) read(p Part) (File, location, error) {
 func (e *Editor) Get(p Part) (File, error) {
 	f, _, err := e.read(p)
 	return f, err
+}
+
+// ListNotes returns the names of the notes in a directory below the notes directory, which need not exist.
+func (e *Editor) ListNotes(dir string) ([]string, error) {
+	entries, err := os.ReadDir(path.Join(e.notes, dir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+
+	var names []string
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+
+	return names, nil
 }
 
 // Put replaces the whole file of a part. The zero File deletes it.

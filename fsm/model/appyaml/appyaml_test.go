@@ -170,7 +170,7 @@ func TestEveryResourceTypeIsAKeyWithItsAttributesInline(t *testing.T) {
 		}
 
 		_, err := read(fmt.Sprintf("%s: [%s]", key, d.Example))
-		isNamedOnMachine := slices.Contains(strings.Fields("blocks certificates cron firewall sudoers timers"), key)
+		isNamedOnMachine := slices.Contains(strings.Fields("blocks certificates containers cron firewall sudoers timers"), key)
 		if isNamedOnMachine != (err != nil) || (err != nil && !strings.Contains(err.Error(), `"name" is missing`)) {
 			t.Errorf("%s without a name: %v", key, err)
 		}

@@ -225,6 +225,7 @@ func topLevelSynonyms() map[string]string {
 		"archives":     "unarchive",
 		"permissions":  "chmod chown modes perms",
 		"commands":     "exec shell script scripts cmd run",
+		"containers":   "container docker_container podman_container quadlets",
 		"cron":         "crontab cronjobs jobs",
 		"sshkeys":      "authorized_key authorized_keys",
 		"resources":    "plugin plugins",

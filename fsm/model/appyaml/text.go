@@ -61,7 +61,7 @@ func Texts(app *yamldoc.Node) []Text {
 // appendTexts appends the strings within t.Node.
 func appendTexts(all []Text, t Text, definition collection.Definition) []Text {
 	if t.Kind == "string" {
-		t.IsScript = definition.Name == collection.Commands && definition.IsScript(t.Field)
+		t.IsScript = definition.IsScript(t.Field)
 		return append(all, t)
 	}
 

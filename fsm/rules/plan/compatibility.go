@@ -9,10 +9,24 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
-// identifiesSystem reports whether checkCompatibility reads a fact.
+// dependsOnSystem reports whether checkCompatibility or checkPodman may refuse an application.
+func dependsOnSystem(app *model.Application) bool {
+	return len(app.Compatibility) > 0 ||
+		slices.ContainsFunc(app.Entries, func(e model.Entry) bool { return e.Collection == collection.Containers })
+}
+
+// systemOf returns the system that facts describe.
+func systemOf(facts variables) systems.System {
+	system := systems.System{ID: textOf(facts["os"]), Version: textOf(facts["osVersion"])}
+	system.Family = cmp.Or(textOf(facts["osFamily"]), systems.Family(system.ID))
+	return system
+}
+
+// identifiesSystem reports whether systemOf reads a fact.
 func identifiesSystem(fact string) bool {
 	return fact == "os" || fact == "osVersion" || fact == "osFamily"
 }
@@ -20,8 +34,7 @@ func identifiesSystem(fact string) bool {
 // checkCompatibility returns an error unless the application supports the system that the facts describe, or the
 // settings in vars accept that system.
 func checkCompatibility(app *model.Application, vars, facts variables) error {
-	system := systems.System{ID: textOf(facts["os"]), Version: textOf(facts["osVersion"])}
-	system.Family = cmp.Or(textOf(facts["osFamily"]), systems.Family(system.ID))
+	system := systemOf(facts)
 	if app.Supports(system) {
 		return nil
 	}
@@ -30,13 +43,8 @@ func checkCompatibility(app *model.Application, vars, facts variables) error {
 		return errors.New("the host has not reported its operating system yet")
 	}
 
-	accepted, err := acceptedSystems(vars[model.AcceptedSystemsKey])
-	if err != nil {
+	if accepted, err := isAccepted(system, vars); accepted || err != nil {
 		return err
-	}
-
-	if slices.ContainsFunc(accepted, func(c model.Compatibility) bool { return c.Matches(system) }) {
-		return nil
 	}
 
 	var names []string
@@ -47,6 +55,30 @@ func checkCompatibility(app *model.Application, vars, facts variables) error {
 	have := strings.TrimSpace(fmt.Sprintf("%.40s %.40s", system.ID, system.Version))
 	return fmt.Errorf("the host has %s, but the application is made for %s. To try it anyway, add %q to the setting %s",
 		have, strings.Join(names, ", "), have, model.AcceptedSystemsKey)
+}
+
+// checkPodman returns an error if an expanded application has containers, and the system that the facts describe comes
+// with a Podman that cannot run them. Users who have installed a newer Podman can accept the system in vars.
+func checkPodman(app *model.Application, vars, facts variables) error {
+	system := systemOf(facts)
+	if !system.HasOldPodman() || len(app.Containers()) == 0 {
+		return nil
+	}
+
+	if accepted, err := isAccepted(system, vars); accepted || err != nil {
+		return err
+	}
+
+	have := fmt.Sprintf("%.40s %.40s", system.ID, system.Version)
+	return fmt.Errorf("the Podman of %s is too old, because containers need version %s or later: use Debian 13, "+
+		"Ubuntu 24.04 or RHEL 9. If you have installed a newer Podman, add %q to the setting %s",
+		have, systems.MinPodman, have, model.AcceptedSystemsKey)
+}
+
+// isAccepted reports whether the setting model.AcceptedSystemsKey in vars includes a system.
+func isAccepted(system systems.System, vars variables) (bool, error) {
+	accepted, err := acceptedSystems(vars[model.AcceptedSystemsKey])
+	return slices.ContainsFunc(accepted, func(c model.Compatibility) bool { return c.Matches(system) }), err
 }
 
 // acceptedSystems decodes the value of the setting model.AcceptedSystemsKey, which is one system or a list of them.

@@ -150,7 +150,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		OrderNum:    c.OrderNum,
 		Description: c.Description,
 		Tasks:       []model.PlanTask{},
-		Warnings:    c.Warnings,
+		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks)),
 		Risk:        describeRisk(c.Tasks),
 	}
 

@@ -244,14 +244,19 @@ func checkRendered(t *model.Task, want map[string]any) error {
 		return fmt.Errorf("the rendered attributes have more than %d bytes", model.MaxAttributeBytes)
 	}
 
-	if d, builtIn := collection.Get(t.Collection); builtIn {
-		return secrets.MaskError(collection.Decode(t.Resource, rendered, d.New()))
+	d, builtIn := collection.Get(t.Collection)
+	if !builtIn {
+		return nil
 	}
 
-	return nil
+	if err := d.CheckSecrets(secrets.Attributes); err != nil {
+		return err
+	}
+
+	return secrets.MaskError(collection.Decode(t.Resource, rendered, d.New()))
 }
 
-// writesInput reports whether the draft writes the input file of the task's entry, in which case the entry must be
+// writesInput reports whether the draft writes an input file of the task's entry, in which case the entry must be
 // applied again. For an entry with secrets it looks at the unrendered attributes, because the plan must not depend on a
 // secret.
 func (p *planner) writesInput(t *model.Task) bool {
@@ -259,13 +264,25 @@ func (p *planner) writesInput(t *model.Task) bool {
 		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
 	}
 
-	return p.writes(collection.InputFile(t.Collection, t.Want))
+	return slices.ContainsFunc(collection.InputFiles(t.Collection, t.Want), p.writes)
 }
 
 // writesInputOf is like writesInput, for a resource that has not been rendered.
 func (p *planner) writesInputOf(res model.Resource) bool {
 	e, ok := res.(*model.Entry)
-	return ok && p.writes(collection.InputFile(e.Collection, e.Attributes))
+	if !ok {
+		return false
+	}
+
+	// A container's templated mount could be any file. Its task restarts it only if one of its files was replaced.
+	inputs := collection.InputFiles(e.Collection, e.Attributes)
+	if e.Collection == collection.Containers && slices.ContainsFunc(inputs, collection.IsTemplate) {
+		return slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool {
+			return t.Collection == model.TypeFiles && t.Verb == VerbApply
+		})
+	}
+
+	return slices.ContainsFunc(inputs, p.writes)
 }
 
 func (p *planner) writes(file string) bool {

@@ -115,7 +115,7 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 
-	if len(app.Document.Compatibility) > 0 {
+	if dependsOnSystem(&app.Document) {
 		c.uses.Names[model.AcceptedSystemsKey] = true
 	}
 
@@ -393,8 +393,9 @@ func (c *compiled) inputs(
 	}
 
 	// Any two hosts differ in some fact, so include only the facts that the templates mention.
+	checksSystem := dependsOnSystem(&app.Document)
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		decidesCompatibility := len(app.Document.Compatibility) > 0 && identifiesSystem(name)
+		decidesCompatibility := checksSystem && identifiesSystem(name)
 		if !c.namesFacts || decidesCompatibility || strings.Contains(c.text, FactsVariable+"."+name) {
 			fmt.Fprintf(digest, "fact %q=%s\n", name, facts[name])
 		}
@@ -460,7 +461,17 @@ func (c *compiled) expand(
 		}
 	}
 
-	return app.Expand(renderer.fieldEvaluator())
+	expanded, err := app.Expand(renderer.fieldEvaluator())
+	if err != nil {
+		return expanded, err
+	}
+
+	// Only now is it known whether the host gets any of the containers.
+	if err := checkPodman(&expanded.Document, vars, facts); err != nil {
+		return nil, &model.ExpansionError{Part: "containers", Err: err}
+	}
+
+	return expanded, nil
 }
 
 // fieldEvaluator returns the function that evaluates the templates in an application's fields.

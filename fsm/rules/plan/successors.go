@@ -311,9 +311,10 @@ func listNeeds(tasks []model.Task) []taskRange {
 	index := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
 
-	// A new service may need the port of one that stops. If packages are replaced, installing one may start it. A
-	// user cannot be removed while a service runs as that user.
-	starting := index.collections[model.TypeServices].with(index.anyAbsentUser)
+	// A new service or container may need the port of one that stops. If packages are replaced, installing one may start
+	// it. A user cannot be removed while a service runs as that user.
+	starting := index.collections[model.TypeServices].with(index.collections[collection.Containers])
+	starting = starting.with(index.anyAbsentUser)
 	releasesPackage := func(task model.Task) bool {
 		return task.Verb == VerbRelease && task.Collection == model.TypePackages
 	}
@@ -336,6 +337,8 @@ func listNeeds(tasks []model.Task) []taskRange {
 		case task.Action == actionStop:
 			needs[i] = starting
 			stop = starting
+		case task.Collection == collection.Containers:
+			needs[i] = starting
 		case stop.found && model.IsEntryType(task.Collection):
 			// This item of the application's "resources" list comes before a service's stop, because it may need the service
 			// running. The stop moves ahead of certain applies, so the item has to move at least as far. The call to until

@@ -151,3 +151,26 @@ func (in *installation) checkConfiguredPrograms() {
 		}
 	}
 }
+
+// checkPodman reports containers on a system whose Podman is too old for them, or that nothing installs Podman for.
+func (in *installation) checkPodman() {
+	containers := in.expanded.Containers()
+	if len(containers) == 0 {
+		return
+	}
+
+	at := in.app.nodeOf(containers[0])
+	if in.isRealSystem && in.system.HasOldPodman() && in.byKey[model.AcceptedSystemsKey] == nil {
+		in.problems = append(in.problems, problem{
+			at:               at,
+			message:          "containers need Podman " + systems.MinPodman + " or later, but the system's Podman is too old",
+			mayBeUnsupported: true,
+		})
+	}
+
+	isPodman := func(p model.Package) bool { return collection.IsTemplate(p.Name) || isRelated("podman", p.Name) }
+	if !slices.ContainsFunc(in.app.row.Document.Packages, isPodman) && !in.isInOtherApplication(in.app, "podman") {
+		in.warnAt(at, "nothing in this site installs Podman: add the packages podman and catatonit, "+
+			"unless the hosts already have them")
+	}
+}

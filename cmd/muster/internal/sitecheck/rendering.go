@@ -113,6 +113,7 @@ func (c *checker) render(s *sample, system systems.System, factsDigest string) [
 			in.checkOnMachine()
 			in.checkPackageSources(all)
 			in.checkConfiguredPrograms()
+			in.checkPodman()
 			in.checkOtherBranches(c.addSampleHost(s, factsDigest))
 		}
 	}

@@ -457,3 +457,22 @@ func FuzzCheck(f *testing.F) {
 	f.Add("format: 1\nfiles: [{name: a, path: /a}]\nresources: [{collection: nothing, name: a}]", "a: !setting {}")
 	f.Fuzz(func(t *testing.T, app, setting string) { checkRole(t, app, setting) })
 }
+
+func TestContainersNeedARecentPodman(t *testing.T) {
+	t.Parallel()
+	const (
+		container = "containers: [{name: shop, image: registry.example.org/shop:1}]\n"
+		complete  = container + "packages: [podman]\n"
+		onlyNew   = "compatibility: [{type: debian, minVersion: '13'}]\n"
+	)
+
+	expect(t, checkRole(t, complete+onlyNew, ""))
+	expect(t, checkRole(t, complete, "accepted_systems: [debian 12]"))
+	expect(t, checkRole(t, complete, ""), warning+" web.yaml:2…Podman is too old (on Debian 12, Ubuntu 22.04)")
+	expect(t, checkRole(t, complete+"compatibility: [{type: debian}]", ""), mistake+" web.yaml:2…too old (on Debian 12)")
+	expect(t, checkRole(t, container+onlyNew, ""), warning+" web.yaml:2…nothing in this site installs Podman")
+
+	const withSecret = "containers: [{name: shop, image: registry.example.org/shop:1, command: [serve, '${token}']}]\n" +
+		"packages: [podman]\nparameters: [{key: token, generate: 32}]\n"
+	expect(t, checkRole(t, withSecret+onlyNew, ""), mistake+" web.yaml:2…every user of the host could see")
+}

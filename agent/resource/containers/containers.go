@@ -1,0 +1,183 @@
+// Package containers implements the collection of Podman containers, which systemd runs from Quadlet files. See
+// DESIGN.md.
+package containers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/firewall"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Units is the part of the services collection that observes systemd.
+type Units interface {
+	resource.Watcher
+	resource.BootObserver
+}
+
+// Collection implements resource.Collection, Watcher, Previewer, Restorer and FileOwner.
+type Collection struct {
+	editor *textfile.Editor
+	units  Units
+	paths  resource.Paths
+}
+
+// New returns the collection. It keeps its records among the notes of the editor.
+func New(editor *textfile.Editor, units Units) *Collection {
+	return &Collection{editor: editor, units: units}
+}
+
+// Name returns "containers".
+func (c *Collection) Name() string { return collection.Containers }
+
+func (c *Collection) checkAvailable() error {
+	if c.editor.Machine.Confined() {
+		return fmt.Errorf("%s: %w", c.Name(), resource.ErrUnavailable)
+	}
+
+	return nil
+}
+
+// open validates the desired attributes of a container, and loads its record.
+func (c *Collection) open(id string, raw json.RawMessage) (*container, *collection.Container, error) {
+	want := new(collection.Container)
+	if err := collection.Decode(id, raw, want); err != nil {
+		return nil, nil, err
+	}
+
+	ct, err := c.load(id)
+	return ct, want, err
+}
+
+// Read implements resource.Collection. It never returns the container's variables.
+func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	ct, err := c.load(id)
+	if err != nil {
+		return nil, err
+	}
+
+	if ct.Current == nil {
+		return resource.State{"present": false, "running": false}, nil
+	}
+
+	live, err := ct.inspect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	state := resource.State{"present": true, "running": live.isRunning(), "image": ct.Current.Attributes.Image}
+	if live.isRunning() {
+		state["imageId"] = live.Image
+	}
+
+	if live.hasHealthCheck() {
+		state["healthy"] = live.isReady()
+	}
+
+	return state, nil
+}
+
+// Check implements resource.Collection. It contacts no registry and runs nothing in the container.
+func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+	ct, want, err := c.open(id, raw)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+
+	mounted, _ := want.Sources()
+	c.paths.Set(id, slices.Concat(watchedPaths(id), mounted))
+
+	found, err := ct.compare(ctx, want)
+	return found.Diff, err
+}
+
+// Preview implements resource.Previewer.
+func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
+	ct, want, err := c.open(id, raw)
+	if err != nil || want.Ensure == resource.Absent {
+		return err
+	}
+
+	// An earlier step may install Podman.
+	if err := ct.checkPodman(ctx); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	return nil
+}
+
+// Apply implements resource.Collection. If a new image or configuration doesn't work, Apply restores the previous one
+// and returns an error.
+func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+	ct, want, err := c.open(id, raw)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+
+	found, err := ct.compare(ctx, want)
+	switch {
+	case err != nil || found.Empty():
+	case want.Ensure == resource.Absent:
+		err = ct.remove(ctx)
+	case found.remedy == reloadNetwork:
+		err = ct.reloadNetwork(ctx)
+	case found.remedy == wait:
+		err = ct.waitUntilReady(ctx, ct.Current)
+	default:
+		err = ct.deploy(ctx, want)
+	}
+
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("container %s: %w", id, err)
+	}
+
+	return found.Diff, nil
+}
+
+// Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules. A
+// container that turns unhealthy is killed, which changes the state of its unit.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	if err := c.checkAvailable(); err != nil {
+		return err
+	}
+
+	byUnit := map[string]string{}
+	for _, id := range ids {
+		byUnit[unitName(id)] = id
+	}
+
+	changedAll := func() {
+		for _, id := range ids {
+			changed(id)
+		}
+	}
+
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error)
+	go func() { ended <- c.paths.Watch(ctx, c.editor.Machine, ids, changed) }()
+	go func() { ended <- firewall.WatchRules(ctx, changedAll, "netavark\x00", "NETAVARK") }()
+	go func() {
+		ended <- c.units.Watch(ctx, slices.Collect(maps.Keys(byUnit)), func(unit string) { changed(byUnit[unit]) })
+	}()
+
+	err := <-ended
+	stop()
+	return errors.Join(err, <-ended, <-ended)
+}
+
+// SELinux implements resource.FileOwner.
+func (c *Collection) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
+
+// Files implements resource.FileOwner.
+func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+	return []string{quadletPath(id), environmentPath(id)}, nil
+}

@@ -1,0 +1,92 @@
+package containers
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Whatever passes validation adds exactly one line for each value, and nothing that systemd would expand.
+func FuzzQuadlet(f *testing.F) {
+	f.Add("a.org/b:1", "1:2", "net", "0.0.0.0:1:2", "/a:/b:ro", "x\nPodmanArgs=--privileged\\", "%n \"$A\"\n[Service]\\")
+	f.Fuzz(func(t *testing.T, name, user, network, port, volume, word, health string) {
+		want := &collection.Container{
+			Image: name, User: user, Network: network, Ports: []string{port}, Volumes: []string{volume},
+			Command: []string{word}, Health: health,
+		}
+		if want.Validate("shop") != nil {
+			return
+		}
+
+		allowed := strings.Fields("Description StartLimitIntervalSec Restart RestartSec WantedBy ContainerName Image Pull " +
+			"RunInit LogDriver EnvironmentFile User Group Network PublishPort Volume Exec HealthCmd HealthInterval " +
+			"HealthStartPeriod HealthOnFailure [Unit] [Service] [Install] [Container]")
+		text := strings.TrimPrefix(quadletFor("shop", want, image{ID: "1"}), header)
+		for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
+			key, _, _ := strings.Cut(line, "=")
+			at := slices.Index(allowed, key)
+			expands := strings.ContainsAny(strings.NewReplacer("%%", "", "$$", "").Replace(line), "%$")
+			if at < 0 || expands || strings.HasSuffix(line, `\`) {
+				t.Fatalf("the line %q is unexpected in:\n%s", line, text)
+			}
+
+			allowed = slices.Delete(allowed, at, at+1)
+		}
+	})
+}
+
+func FuzzLog(f *testing.F) {
+	f.Add(`{"MESSAGE":[27,10]}` + "\n" + `{"MESSAGE":"a","CONTAINER_PARTIAL_MESSAGE":"true"}`)
+	f.Fuzz(func(t *testing.T, journal string) {
+		if text := strings.Join(lastLines(journal), ""); len(text) > shownLines*maxLineBytes {
+			t.Errorf("the quoted log has %d bytes", len(text))
+		}
+	})
+}
+
+// Only a complete secret can be masked.
+func TestQuotedOutputHasNoPartialLines(t *testing.T) {
+	t.Parallel()
+	entries := []string{
+		fmt.Sprintf(`{"MESSAGE":"%064d"}`, 7),
+		`{"MESSAGE":"password: hun","CONTAINER_PARTIAL_MESSAGE":"true"}`, `{"MESSAGE":"ter2\n"}`,
+		`{"MESSAGE":"` + strings.Repeat("x", maxLineBytes) + `hun","CONTAINER_PARTIAL_MESSAGE":"true"}`, `{"MESSAGE":"ter2\n"}`,
+		`{"MESSAGE":[111,107,10]}`,
+	}
+	slices.Reverse(entries)
+	got := lastLines(strings.Join(entries, "\n"))
+	if want := []string{"password: hunter2", "(a long line)", "ok"}; !slices.Equal(got, want) {
+		t.Errorf("the log is quoted as %q, want %q", got, want)
+	}
+
+	var live liveState
+	live.State.Health.Log = []healthResult{{1, "first\n" + strings.Repeat("x", maxHealthOutput-9) + "hun"}}
+	if got := quoteHealth(&live); got != "; its health check exited with status 1: first" {
+		t.Errorf("the health check is quoted as %q", got)
+	}
+}
+
+func TestDifferenceShowsNoVariables(t *testing.T) {
+	t.Parallel()
+	diff := compareAttributes(
+		collection.Container{Image: "a.org/b:2", Environment: map[string]string{"A": "public"}},
+		collection.Container{Image: "a.org/b:1", Environment: map[string]string{"A": "hunter2"}, User: "shop"})
+	got, _ := json.Marshal(diff.Observed)
+	if want := `{"environment":"***","image":"a.org/b:1","user":"shop"}`; string(got) != want {
+		t.Errorf("the observed state is %s, want %s", got, want)
+	}
+}
+
+func TestErrorsShowNoFormerVariables(t *testing.T) {
+	t.Parallel()
+	old := &version{Attributes: collection.Container{Environment: map[string]string{"PW": "hunter2", "HOST": "db1"}}}
+	err := old.maskVariables(errors.New("db1 refuses hunter2"), map[string]string{"PW": "new", "HOST": "db1"})
+	if got := err.Error(); got != "db1 refuses ***" {
+		t.Errorf("the error is %q", got)
+	}
+}

@@ -1,0 +1,219 @@
+package containers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+const (
+	quadletDir = "/etc/containers/systemd/"
+	unitPrefix = "muster-container-"
+	header     = "# Managed by Muster.\n"
+	generator  = "/usr/lib/systemd/system-generators/podman-system-generator"
+
+	healthInterval = 10 * time.Second
+)
+
+func unitName(name string) string        { return unitPrefix + name + ".service" }
+func quadletPath(name string) string     { return quadletDir + unitPrefix + name + ".container" }
+func environmentPath(name string) string { return quadletDir + unitPrefix + name + ".env" }
+
+// newVersion returns the version that runs an image with the attributes want.
+func newVersion(name string, want *collection.Container, img image) *version {
+	return &version{Attributes: configurationOf(want), Image: img, Quadlet: quadletFor(name, want, img)}
+}
+
+// configurationOf returns the attributes whose change requires a restart.
+func configurationOf(want *collection.Container) collection.Container {
+	configuration := *want
+	configuration.Ensure = ""
+	configuration.RegistryLogin = ""
+	return configuration
+}
+
+// quadletFor returns the content of a container's Quadlet file. want must be valid.
+func quadletFor(name string, want *collection.Container, img image) string {
+	lines := []string{
+		header + "[Unit]",
+		"Description=Container " + name + " from " + want.Image,
+		"StartLimitIntervalSec=0", // keep trying, because a database may take long to return
+		"\n[Service]",
+		"Restart=always",
+		"RestartSec=5",
+		"\n[Install]",
+		"WantedBy=multi-user.target",
+		"\n[Container]",
+		"ContainerName=" + name,
+		"Image=" + img.ID,
+		"Pull=never",
+		"RunInit=true", // as process 1, most programs would ignore the signal to stop
+		"LogDriver=journald",
+		"EnvironmentFile=" + environmentPath(name),
+	}
+
+	add := func(key string, values ...string) {
+		for _, value := range values {
+			if value != "" {
+				lines = append(lines, key+"="+value)
+			}
+		}
+	}
+
+	user, group, _ := strings.Cut(want.User, ":")
+	add("User", user)
+	add("Group", group)
+	add("Network", want.Network)
+	add("PublishPort", want.Ports...)
+	add("Volume", want.Volumes...)
+
+	// Quadlet passes these values on to systemd, which would expand specifiers and variables.
+	literal := strings.NewReplacer("%", "%%", "$", "$$").Replace
+	var words []string
+	for _, word := range want.Command {
+		words = append(words, strconv.Quote(literal(word)))
+	}
+
+	add("Exec", strings.Join(words, " "))
+
+	// As JSON, the command is one line that neither ends in a quote nor looks like one of Podman's keywords.
+	if want.Health != "" {
+		command, _ := json.Marshal([]string{"CMD-SHELL", want.Health}) // strings can be encoded
+		add("HealthCmd", literal(string(command)))
+		add("HealthInterval", healthInterval.String())
+	}
+
+	// Podman refuses these keys for a container without a health check.
+	if want.Health != "" || img.HasHealthCheck {
+		add("HealthStartPeriod", want.Timeout().String())
+		add("HealthOnFailure", "kill")
+	}
+
+	return strings.Join(append(lines, want.Quadlet...), "\n") + "\n"
+}
+
+// files returns the files of a version by their paths.
+func (v *version) files(name string) map[string]textfile.File {
+	// Podman reads each value literally, up to the end of its line.
+	var variables strings.Builder
+	for _, key := range slices.Sorted(maps.Keys(v.Attributes.Environment)) {
+		fmt.Fprintf(&variables, "%s=%s\n", key, v.Attributes.Environment[key])
+	}
+
+	return map[string]textfile.File{
+		quadletPath(name):     {Exists: true, Data: []byte(v.Quadlet), Attr: sys.Attr{Perm: 0o644}},
+		environmentPath(name): {Exists: true, Data: []byte(header + variables.String()), Attr: sys.Attr{Perm: 0o600}},
+	}
+}
+
+// verifyQuadlet asks Quadlet whether it accepts a version's additional lines. At a reload it would only skip the file,
+// and the running container would be left without a unit.
+func (ct *container) verifyQuadlet(ctx context.Context, v *version) error {
+	if len(v.Attributes.Quadlet) == 0 {
+		return nil
+	}
+
+	const parent = "/run/muster-quadlet/"
+	candidate := textfile.Part{Path: parent + ct.name + "/" + path.Base(quadletPath(ct.name))}
+	if err := ct.editor.Put(ctx, candidate, textfile.Regular(v.Quadlet, 0o644)); err != nil {
+		return err
+	}
+
+	defer os.RemoveAll(parent + ct.name)
+
+	// The lines may refer to other Quadlet files, such as networks. The first file with a name takes precedence.
+	result, err := ct.editor.Machine.Run(ctx, sys.Command{
+		Argv: []string{generator, "--dryrun"},
+		Env:  []string{"QUADLET_UNIT_DIRS=" + parent + ct.name + ":" + quadletDir},
+	})
+	if err != nil {
+		return err
+	}
+
+	// The exit status also covers other people's files.
+	for line := range strings.Lines(result.Stderr) {
+		if _, reason, ok := strings.Cut(line, "converting "+strconv.Quote(path.Base(candidate.Path))+": "); ok {
+			return fmt.Errorf("quadlet: %s", strings.TrimSpace(reason))
+		}
+	}
+
+	return nil
+}
+
+// overridePlaces returns the files that would replace a container's Quadlet file or unit, and the directories whose
+// drop-in files would change them. Drop-ins for all of a machine's containers or services are its own policy, and are
+// not included.
+func overridePlaces(name string) (files, dropInDirs []string) {
+	// Drop-ins also apply by any prefix that ends in a dash.
+	stem := unitPrefix + name
+	prefixes := []string{stem}
+	for i := len(unitPrefix) - 1; i < len(stem)-1; i++ {
+		if stem[i] == '-' {
+			prefixes = append(prefixes, stem[:i+1])
+		}
+	}
+
+	files = []string{"/run/containers/systemd/" + stem + ".container"}
+	for _, top := range []string{"/etc", "/run"} {
+		files = append(files, top+"/systemd/system/"+unitName(name))
+		for _, prefix := range prefixes {
+			dropInDirs = append(dropInDirs,
+				top+"/containers/systemd/"+prefix+".container.d/",
+				top+"/systemd/system/"+prefix+".service.d/",
+				top+"/systemd/system.control/"+prefix+".service.d/")
+		}
+	}
+
+	return files, dropInDirs
+}
+
+// findOverrides returns the files with which someone has changed, replaced or masked a container's unit.
+func findOverrides(name string) ([]string, error) {
+	candidates, dropInDirs := overridePlaces(name)
+	for _, dir := range dropInDirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+
+		for _, entry := range entries {
+			if strings.HasSuffix(entry.Name(), ".conf") {
+				candidates = append(candidates, dir+entry.Name())
+			}
+		}
+	}
+
+	var found []string
+	for _, file := range candidates {
+		if _, err := os.Lstat(file); err == nil {
+			found = append(found, file)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+
+	return found, nil
+}
+
+// watchedPaths returns the files that configure a container, including those that should not exist.
+func watchedPaths(name string) []string {
+	paths, dropInDirs := overridePlaces(name)
+	for _, dir := range dropInDirs {
+		paths = append(paths, dir+sys.AnyEntry)
+	}
+
+	return append(paths, quadletPath(name), environmentPath(name))
+}
