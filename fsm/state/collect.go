@@ -126,9 +126,9 @@ type garbage struct {
 func isContent(key string) bool { return !strings.Contains(key, "/") }
 
 // collectHeads garbage-collects the contents (stored file data) that the sweep s covers, after s has found their
-// references. Each content has one head row and some chunk rows. collectHeads marks unreferenced contents, or deletes
-// them if their mark is old enough, and then removes the marks that no longer apply. Changes are queued in c and
-// committed whenever a commit is full, so the caller must flush the remainder.
+// references. Each content has one head row, and may have chunk rows. collectHeads marks unreferenced contents, or
+// deletes them if their mark is old enough, and then removes the marks that no longer apply. Changes are queued in c
+// and committed whenever a commit is full, so the caller must flush the remainder.
 func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 	err := c.scan.eachHead(ctx, func(key string, head contentHead) error {
 		// A sweep covers only as many contents as fit in memory. The others are left to another sweep.

@@ -394,7 +394,7 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 		}
 	}
 
-	if want := 2 * (len(kept) + 1); k.rows() != want {
+	if want := len(kept) + 1; k.rows() != want {
 		t.Errorf("%d rows are left, want %d and no mark", k.rows(), want)
 	}
 }

@@ -19,13 +19,19 @@ import (
 )
 
 // Contents are the bytes of files, stored compressed in two tables: one row for the head (size and number of chunks),
-// and the chunks. Rows reference content by its digest, the SHA-256 of its bytes. Head and chunks are encrypted with
-// the key of their domain. Their own keys are derived from the digest with a second key of the domain, so they do not
-// reveal what is stored, or that two domains store the same bytes.
+// and the chunks. Small content is part of its head and has no chunks. Rows reference content by its digest, the
+// SHA-256 of its bytes. Head and chunks are encrypted with the key of their domain. Their own keys are derived from the
+// digest with a second key of the domain, so they do not reveal what is stored, or that two domains store the same
+// bytes.
 const (
 	tableContents = "_contents"
 	tableChunks   = "_chunks"
 	chunkSize     = 128 << 10
+	// maxInHead is the maximum compressed size of content that is stored in its head. Most rendered files, catalogs and
+	// revisions are that small, and a second row would double the cost of writing and reading them.
+	maxInHead = 2 << 10
+	// minCompressed is the size below which compression would save less than it costs.
+	minCompressed = 256
 	// maxInline is the maximum size of the compressed contents in one commit.
 	maxInline = 192 << 10
 	// MaxContent is the largest content in bytes, before compression.
@@ -39,16 +45,18 @@ type contentHead struct {
 	nonce  string // part of the chunks' keys, as two nodes may upload the same content at once and compress it differently
 	digest string
 	list   uint64 // 1 if the content holds digests of other contents, which it keeps alive
+	packed string // the compressed content, if it has no chunks
 }
 
 func (h contentHead) encode() []byte {
 	b := appendText(appendText(binary.AppendUvarint(binary.AppendUvarint(nil, h.size), h.chunks), h.nonce), h.digest)
-	return binary.AppendUvarint(b, h.list)
+	return appendText(binary.AppendUvarint(b, h.list), h.packed)
 }
 
 func decodeHead(b []byte) (contentHead, error) {
 	d := decoder{s: string(b)}
 	h := contentHead{size: d.uvarint(), chunks: d.uvarint(), nonce: d.text(), digest: d.text(), list: d.uvarint()}
+	h.packed = d.text()
 	if err := d.end(); err != nil {
 		return contentHead{}, err
 	}
@@ -191,6 +199,11 @@ func newHead(content []byte, digest string) contentHead {
 
 // putPacked writes the head and the chunks of a compressed content.
 func putPacked(tx *Tx, c newContent) error {
+	if len(c.packed) <= maxInHead {
+		c.head.packed = string(c.packed)
+		return putFor(tx, c.domain, tableContents, c.key, c.head.encode())
+	}
+
 	for part := range slices.Chunk(c.packed, chunkSize) {
 		if err := putFor(tx, c.domain, tableChunks, c.head.chunkKey(c.key, c.head.chunks), part); err != nil {
 			return err
@@ -276,7 +289,7 @@ type Updater interface {
 	Update(ctx context.Context, fn func(tx *Tx) error) error
 }
 
-// StageContent uploads up to MaxContent bytes in several commits, before any row references them, and returns their
+// StageContent uploads up to MaxContent bytes in commits of its own, before any row references them, and returns their
 // digest. domain is the organization whose key encrypts them. The content becomes visible all at once. A row must
 // reference it within the age that is passed to CollectContents, or it is deleted again. Existing content is not
 // uploaded a second time, and new content is refused if the disks have no room for it.
@@ -307,7 +320,7 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 		return digest, err
 	}
 
-	return digest, upload(ctx, u, newContent{domain, key, newHead(content, digest), packed})
+	return digest, storeContents(ctx, u, []newContent{{domain, key, newHead(content, digest), packed}})
 }
 
 // upload stores content (the bytes of a file) that is too large for one commit. It commits each chunk separately and
@@ -458,13 +471,13 @@ func readContent(r Reader, rec *record, digest string) ([]byte, error) {
 		return nil, err
 	}
 
-	return readChunks(r, rec.key, head, digest)
+	return readBytes(r, rec.key, head, digest)
 }
 
-// readChunks decrypts, joins and decompresses the chunks of the content with the given key, and verifies the result
-// against digest.
-func readChunks(r Reader, key string, head contentHead, digest string) ([]byte, error) {
-	var packed []byte
+// readBytes decrypts, joins and decompresses the content with the given key and head, and verifies the result against
+// digest.
+func readBytes(r Reader, key string, head contentHead, digest string) ([]byte, error) {
+	packed := []byte(head.packed)
 	for n := range head.chunks {
 		part := r.peek(tableChunks, head.chunkKey(key, n))
 		if part == nil {
@@ -502,12 +515,13 @@ func pack(s *Store, content []byte) ([]byte, error) {
 		return nil, model.Errorf(model.TooLarge, "content of %d bytes is too large: at most %d", len(content), MaxContent)
 	}
 
-	packed := s.enc.EncodeAll(content, []byte{packedZstd})
-	if len(packed) > len(content) {
-		return append([]byte{packedPlain}, content...), nil
+	if len(content) >= minCompressed {
+		if packed := s.enc.EncodeAll(content, []byte{packedZstd}); len(packed) <= len(content) {
+			return packed, nil
+		}
 	}
 
-	return packed, nil
+	return append([]byte{packedPlain}, content...), nil
 }
 
 // unpack reverses pack. It fails unless the result is exactly size bytes long.

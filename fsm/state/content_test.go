@@ -92,7 +92,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	both := contentRows(t, db.Local())
 	at := db.Local().Index()
 	putContent(t, db, "acme", text)
-	if len(one) != 2 || len(both) != 4 || db.Local().Index() != at {
+	if len(one) != 1 || len(both) != 2 || db.Local().Index() != at {
 		t.Fatalf("%d rows, with another organization %d, index %d then %d", len(one), len(both), at, db.Local().Index())
 	}
 
@@ -246,5 +246,28 @@ func TestTransactionWithManyContents(t *testing.T) {
 	put()
 	if commits != 1 {
 		t.Errorf("%d commits to refer to existing contents", commits)
+	}
+}
+
+func TestSmallContentTakesOneRow(t *testing.T) {
+	// Random bytes don't shrink, and one more byte says that they aren't compressed.
+	for size, wantRows := range map[int]int{0: 1, 255: 1, 256: 1, 2047: 1, 2048: 2} {
+		db, _, _ := sealing(t)
+		content := make([]byte, size)
+		_, _ = rand.Read(content) // never fails
+		digest, err := state.StageContent(t.Context(), db, "acme", content)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		wantContent(t, db.Local(), "acme", digest, string(content))
+		if rows := contentRows(t, db.Local()); len(rows) != wantRows {
+			t.Errorf("%d bytes take %d rows, want %d", size, len(rows), wantRows)
+		}
+
+		collect(t, db)
+		if rows := contentRows(t, db.Local()); len(rows) != 0 {
+			t.Errorf("%d rows of %d unreferenced bytes are left", len(rows), size)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
@@ -41,7 +42,8 @@ func (v *diskView) read(f func() error) error {
 
 // row returns a row from this view of the disk, or nil if there is none. All views of a database share one cache. A
 // cached row is returned directly only if it was last read through this view. Otherwise the row is read again, and the
-// cached record is reused if it is unchanged, which saves decrypting and decoding it.
+// cached record is reused if it is unchanged, which saves decrypting and decoding it. The cache also remembers that a
+// row is missing, because creating a row looks for it three times: to read it, to write it, and to apply the commit.
 func (v *diskView) row(table, key string) (*record, error) {
 	name := rowName{table, key}
 	cached := v.d.cache.get(name)
@@ -64,17 +66,25 @@ func (v *diskView) row(table, key string) (*record, error) {
 		return nil, fmt.Errorf("row %s %q: %w", table, key, err)
 	}
 
-	if rec == nil || table == tableChunks || table == tableLog { // these are large, and not decoded into objects
+	if table == tableChunks || table == tableLog { // these are large, and not decoded into objects
 		return rec, nil
 	}
 
-	if old := cached.rec; old != nil && old.version == rec.version && bytes.Equal(old.value, rec.value) &&
-		slices.Equal(old.ranges, rec.ranges) {
-		rec = old // it has the decoded object
+	if isSameRecord(cached.rec, rec) {
+		rec = cached.rec // it has the decoded object
 	}
 
-	v.d.cache.put(cachedRow{rec, v.number})
+	v.d.cache.put(name, cachedRow{rec, v.number})
 	return rec, nil
+}
+
+// isSameRecord reports whether two rows both exist, and have the same version and contents.
+func isSameRecord(a, b *record) bool {
+	if a == nil || b == nil {
+		return false
+	}
+
+	return a.version == b.version && bytes.Equal(a.value, b.value) && slices.Equal(a.ranges, b.ranges)
 }
 
 func decodeDiskRow(key, value []byte) (*record, error) {
@@ -215,15 +225,24 @@ type rowCache struct {
 }
 
 type cachedRow struct {
-	rec  *record
-	view uint64 // number of the last view that is known to have this row
+	rec  *record // nil if the row doesn't exist
+	view uint64  // number of the last view for which that is known
+}
+
+// cost returns the approximate memory of the entry with a name, in bytes.
+func (r cachedRow) cost(name rowName) int64 {
+	if r.rec == nil {
+		return entryCost + int64(len(name.key))
+	}
+
+	return r.rec.cost()
 }
 
 func newRowCache() *rowCache {
 	c := &rowCache{}
 
 	// fails only for a size below 1
-	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(_ rowName, r cachedRow) { c.bytes -= r.rec.cost() })
+	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(name rowName, r cachedRow) { c.bytes -= r.cost(name) })
 	return c
 }
 
@@ -235,14 +254,16 @@ func (c *rowCache) get(name rowName) cachedRow {
 	return r
 }
 
-func (c *rowCache) put(r cachedRow) {
-	name := rowName{r.rec.table, r.rec.key}
+func (c *rowCache) put(name rowName, r cachedRow) {
+	// The name may be part of the string that holds a whole commit, which the cache must not keep alive.
+	name = rowName{strings.Clone(name.table), strings.Clone(name.key)}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	c.rows.Remove(name)
 	c.rows.Add(name, r)
-	for c.bytes += r.rec.cost(); c.bytes > rowCacheBytes; {
+	for c.bytes += r.cost(name); c.bytes > rowCacheBytes; {
 		c.rows.RemoveOldest()
 	}
 }

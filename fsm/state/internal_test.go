@@ -113,6 +113,7 @@ func TestKeepUnknownFields(t *testing.T) {
 
 func FuzzDecodeHead(f *testing.F) {
 	f.Add(contentHead{size: 5, chunks: 1, nonce: "n"}.encode())
+	f.Add(contentHead{size: 2, nonce: "n", digest: Digest([]byte("ab")), packed: "\x00ab"}.encode())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		h, err := decodeHead(data)
 		if err != nil {

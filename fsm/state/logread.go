@@ -10,6 +10,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
+var errCutRecord = fmt.Errorf("%w: a record of a log is cut", ErrDecode)
+
 // LogRecord is one record of a log.
 type LogRecord struct {
 	Seq   uint64    // number of the record in the log, from 0; it never changes
@@ -45,13 +47,25 @@ func LogEnd(r Reader, log string) uint64 {
 		return 0
 	}
 
-	c := mustChunk(r, rec)
-	return c.first + c.n
+	open := mustChunkHead(rec)
+	open.skipTo(math.MaxUint64)
+	if len(open.body) > 0 {
+		panic(corrupt{fmt.Errorf("row %q of a log: %w", rec.key, errCutRecord)})
+	}
+
+	return open.first
 }
 
 // ReadLog calls each with the selected records of a log, oldest first, until each returns false.
 func ReadLog(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 	open := r.row(tableLog, log)
+
+	// Most readers want only the newest records, and listing the chunks would read the disk.
+	if open != nil && g.From >= mustChunkHead(open).first {
+		readChunk(r, open, g, each)
+		return
+	}
+
 	for _, key := range chunksIn(r, log, g) {
 		if rec := r.row(tableLog, key); rec != nil && !readChunk(r, rec, g, each) {
 			return
@@ -100,14 +114,18 @@ func chunksIn(r Reader, log string, g LogRange) []string {
 
 // readChunk calls each with the selected records of one row. It returns false if each returned false.
 func readChunk(r Reader, rec *record, g LogRange, each func(LogRecord) bool) bool {
-	head, err := decodeChunkHead(rec.value)
-	if err == nil && !head.open && !g.overlaps(head.first, head.first+head.n, head.from, head.to) {
-		return true
+	c := mustChunkHead(rec)
+	if !c.open {
+		if !g.overlaps(c.first, c.first+c.n, c.from, c.to) {
+			return true
+		}
+
+		c = mustChunk(r, rec)
 	}
 
-	c := mustChunk(r, rec)
+	c.skipTo(g.From)
 	more := true
-	err = c.each(func(l LogRecord) bool {
+	err := c.each(func(l LogRecord) bool {
 		if !l.deleted() && g.overlaps(l.Seq, l.Seq+1, l.Time, l.Time) {
 			more = each(l)
 		}
@@ -249,13 +267,27 @@ func (c *chunk) decompress(dec *zstd.Decoder) error {
 	return nil
 }
 
+// skipTo drops the records before a number from an uncompressed chunk, without decoding them. It stops early at a
+// damaged record.
+func (c *chunk) skipTo(seq uint64) {
+	for c.first < seq {
+		size, k := binary.Uvarint(c.body)
+		if k <= 0 || size > uint64(len(c.body)-k) {
+			return
+		}
+
+		c.body = c.body[k+int(size):]
+		c.first++
+	}
+}
+
 // each calls f with the records of an uncompressed chunk until f returns false.
 func (c *chunk) each(f func(LogRecord) bool) error {
 	body := c.body
 	for seq := c.first; len(body) > 0; seq++ {
 		size, k := binary.Uvarint(body)
 		if k <= 0 || size > uint64(len(body)-k) {
-			return fmt.Errorf("%w: a record of a log is cut", ErrDecode)
+			return errCutRecord
 		}
 
 		payload := body[k : k+int(size)]

@@ -97,7 +97,8 @@ func NewStore(o Options) (*Store, error) {
 		o.MaxSchema = Schema
 	}
 
-	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
+	// The encoder keeps twice its window in memory, and the default window is 8 MiB.
+	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 	if err != nil {
 		return nil, fmt.Errorf("create the encoder of contents: %w", err)
 	}

@@ -144,7 +144,7 @@ func (s *sweep) followLists(ctx context.Context) (err error) {
 				return nil
 			}
 
-			value, err := readChunks(v, key, head, head.digest)
+			value, err := readBytes(v, key, head, head.digest)
 			if err != nil {
 				return fmt.Errorf("content %s: %w", key, err)
 			}

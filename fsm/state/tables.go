@@ -188,7 +188,7 @@ func (t *Tables) Names() []string {
 // Secret reports whether the values of a table must be hidden. This includes all unknown tables.
 func (t *Tables) Secret(table string) bool {
 	d := t.defs[table]
-	return table == tableChunks || (d == nil && !strings.HasPrefix(table, "_")) || (d != nil && d.secret)
+	return isContentTable(table) || (d == nil && !strings.HasPrefix(table, "_")) || (d != nil && d.secret)
 }
 
 // of returns the definition of a row's table. It fails if there is none, or if the table has rows of another type.

@@ -2,7 +2,6 @@ package orchestrate
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -522,10 +521,12 @@ func loadMoves(r state.Reader, orgID string, stored []model.Move) (moves []*move
 			m.rows.Merge(state.MustRowSet(r, orgID, digest))
 		}
 
-		content, _ := state.Content(r, orgID, s.Delta)
-		if err := json.Unmarshal(content, &m.delta); err != nil {
+		delta, err := state.DecodedContent[model.Delta](r, orgID, s.Delta)
+		if err != nil {
 			return nil, fmt.Errorf("read how an unsent change was planned: %w", err)
 		}
+
+		m.delta = *delta
 	}
 
 	return moves, nil
