@@ -269,8 +269,15 @@ func (h *RolloutHostRow) stateRanges() []string {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID)}
 	}
 
+	if h.State == RolloutFailed {
+		return []string{ObjectsOf(h.Rollout), FailedHostsOf(h.Rollout)}
+	}
+
 	return []string{ObjectsOf(h.Rollout)}
 }
+
+// FailedHostsOf returns the range of the hosts that have failed in the rollout with a key.
+func FailedHostsOf(rolloutKey string) string { return "failed/" + rolloutKey }
 
 // AwaitedTurnsOf returns the range of a host's rows that wait for a turn and have no change yet. It begins like
 // OpenRolloutHostsOf, which keeps it in memory.

@@ -18,9 +18,6 @@ type operation struct {
 	name string
 	// isPerHost is set if the operation works on every host. The others must cost the same in a fleet of any size.
 	isPerHost bool
-	// rereadsHosts marks a known flaw: the runner reads all hosts of a rollout for each of its commits, so the rows read
-	// for each host grow with the fleet. Only the baseline limits them.
-	rereadsHosts bool
 	// run does the operation, with value as the new value of whatever it changes. It returns the ID of a rollout that
 	// must have succeeded, or "".
 	run func(s *server, value string) (rolloutID string)
@@ -107,9 +104,9 @@ func operationsOnAllHosts() []operation {
 
 	return []operation{
 		{name: "set and deliver a setting of all hosts", isPerHost: true, run: set},
-		{name: "roll out a setting in four waves", isPerHost: true, rereadsHosts: true, run: setInWaves},
+		{name: "roll out a setting in four waves", isPerHost: true, run: setInWaves},
 		{name: "apply a site that changes a template", isPerHost: true, run: apply},
-		{name: "run a command on all hosts", isPerHost: true, rereadsHosts: true, run: runCommand},
+		{name: "run a command on all hosts", isPerHost: true, run: runCommand},
 	}
 }
 
@@ -157,8 +154,7 @@ func TestServerOperationsKeepTheirCosts(t *testing.T) {
 				allowed *= manyHosts / fewHosts
 			}
 
-			isKnownFlaw := op.rereadsHosts && unit == "rows read"
-			if exceeds(count, allowed) && !isKnownFlaw {
+			if exceeds(count, allowed) {
 				t.Errorf("%s: %d %s with %d hosts, but only %d with %d hosts",
 					op.name, count, unit, manyHosts, few[op.name][unit], fewHosts)
 			}

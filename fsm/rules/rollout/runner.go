@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -28,9 +29,12 @@ const (
 
 // Times between two steps.
 const (
-	maxPause   = time.Second // after a step, the loop sleeps as long as the step took, to let requests through
-	errorDelay = time.Second
-	maxIdle    = time.Hour
+	// After a step, the loop sleeps as long as the step took, to let requests through. A step that only finds that there
+	// is nothing to do has still read all hosts, and every result of an agent causes one, so it sleeps longer.
+	idlePauseFactor = 4
+	maxPause        = time.Second
+	errorDelay      = time.Second
+	maxIdle         = time.Hour
 )
 
 // Runner is the leader's background task that advances rollouts and ends expired pauses of hosts. All its progress is
@@ -69,8 +73,13 @@ func repeatSteps(
 			idle = min(idle, errorDelay)
 		}
 
+		pause := time.Since(start)
+		if idle > 0 {
+			pause *= idlePauseFactor
+		}
+
 		select {
-		case <-time.After(min(time.Since(start), maxPause)):
+		case <-time.After(min(pause, maxPause)):
 		case <-ctx.Done():
 		}
 
@@ -81,7 +90,7 @@ func repeatSteps(
 }
 
 // Step ends the expired pauses of hosts and the waits for roles, and then advances the oldest rollout that can continue
-// in each organization by one commit. It returns how long to wait before the next call unless something in ws changes
+// in each organization by one step. It returns how long to wait before the next call unless something in ws changes
 // first.
 //
 // The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
@@ -207,9 +216,55 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		return gate.UntilWindow(view, ro.OrgID, maxIdle), nil
 	}
 
-	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
+	return 0, u.commitStep(ctx, view, next)
+}
+
+// commitStep commits a step that was decided on a view. A step with many hosts takes several commits, because deciding
+// again would read all hosts of the rollout for every few that start. It leaves the remaining hosts to the next
+// decision after commitTime, and as soon as a host fails or somebody else changes the rollout.
+func (u Runner) commitStep(ctx context.Context, decided *state.View, next step) error {
+	start := time.Now()
+	current := decided
+	for {
+		result, err := u.commitBatch(ctx, decided, current, next)
+		next.rows = next.rows[result.hosts:]
+		if err != nil || result.hosts == 0 || len(next.rows) == 0 || time.Since(start) > commitTime {
+			return err
+		}
+
+		if current, err = u.Store.View(ctx); err != nil {
+			return err
+		}
+
+		stored, ok := state.Get[model.RolloutRow](current, next.rollout.Key())
+		isUndisturbed := ok && stored.Halt == next.rollout.Halt &&
+			bytes.Equal(model.ToJSON(stored), model.ToJSON(result.rollout))
+		hasNewFailure := state.RangeChanged[model.RolloutHostRow](current.DifferenceFrom(decided.Position()),
+			model.FailedHostsOf(next.rollout.Key()))
+		if !isUndisturbed || hasNewFailure {
+			return nil
+		}
+
+		next.rollout = stored
+	}
+}
+
+// batchResult is what one commit of a step has done.
+type batchResult struct {
+	hosts   int               // how many of the step's first hosts it has handled
+	rollout *model.RolloutRow // the row that it has stored
+}
+
+// commitBatch commits a step for as many of its hosts as fit into one commit. See step.apply for the views.
+func (u Runner) commitBatch(ctx context.Context, decided, current *state.View, next step) (batchResult, error) {
+	var result batchResult
+	commit := func(tx *state.Tx) (err error) {
+		result, err = next.apply(tx, decided, current)
+		return err
+	}
+
 	maxHosts := commitHosts
-	if actionOf(ro).executes() { // commands render no files, so more hosts fit a commit
+	if actionOf(next.rollout).executes() { // commands render no files, so more hosts fit a commit
 		maxHosts = commitRows
 	}
 
@@ -222,15 +277,16 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		err = u.Store.Update(ctx, commit)
 	}
 
-	if !isOverLimit(err) {
-		return 0, err
+	// Even one host exceeds the limit. Fail it, or the rollout would be stuck on it forever.
+	if isOverLimit(err) {
+		cause := err
+		next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+			return failHost(tx, ro, row, cause)
+		}
+		err = u.Store.Update(ctx, commit)
 	}
 
-	// Even one host exceeds the limit. Fail it, or the rollout would be stuck on it forever.
-	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-		return failHost(tx, ro, row, err)
-	}
-	return 0, u.Store.Update(ctx, commit)
+	return result, err
 }
 
 // finish commits the step that releases a rollout's revisions, unless the rollout turns out to have more hosts or must
@@ -284,24 +340,25 @@ func isOverLimit(err error) bool {
 }
 
 // apply writes a rollout's next step, which was decided on the view decided. It does nothing if the rollout's row has
-// changed after that view, and skips each host whose row has, so no host takes its turn twice. It may stop before the
-// last host, in which case a later step handles the rest.
-func (s step) apply(tx *state.Tx, decided *state.View) error {
+// changed after the view current, and skips each host whose row has changed after the decision, so no host takes its
+// turn twice. It may stop before the last host.
+func (s step) apply(tx *state.Tx, decided, current *state.View) (batchResult, error) {
 	ro := *s.rollout // a copy, because the transaction may run again
-	old, ok := editIfUnchanged[model.RolloutRow](tx, decided, ro.Key())
+	old, ok := editIfUnchanged[model.RolloutRow](tx, current, ro.Key())
 	if !ok {
-		return nil
+		return batchResult{}, nil
 	}
 
 	tx.SetActor(ro.Actor)
-	if err := s.applyToHosts(tx, decided, &ro); err != nil {
-		return err
+	hosts, err := s.applyToHosts(tx, decided, &ro)
+	if err != nil {
+		return batchResult{}, err
 	}
 
 	// Only a step that adds changes or settings can exceed the organization's quota.
 	if len(orchestrate.PlannedChanges(tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
 		if err := orchestrate.CheckQuota(tx); err != nil {
-			return err
+			return batchResult{}, err
 		}
 	}
 
@@ -309,36 +366,37 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 	if (ro.Halt == model.RolloutStopped || ro.Halt == model.RolloutPaused) && old.Halt == "" {
 		message := ro.Title + " has stopped: " + ro.Reason
 		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, message); err != nil {
-			return err
+			return batchResult{}, err
 		}
 	}
 
 	// A reversible rollout is stored even if it is unchanged. That makes a concurrent revert conflict, which would
 	// otherwise miss the hosts of this step.
+	result := batchResult{hosts: hosts, rollout: &ro}
 	if !actionOf(&ro).reversible && reflect.DeepEqual(old, &ro) {
-		return nil
+		return result, nil
 	}
 
-	return state.Put(tx, &ro)
+	return result, state.Put(tx, &ro)
 }
 
 // applyToHosts calls s.each for the step's hosts whose rows are unchanged. It stops early if the commit grows too large
-// or slow.
-func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutRow) error {
+// or slow, and returns how many hosts it has looked at.
+func (s step) applyToHosts(tx *state.Tx, decided *state.View, ro *model.RolloutRow) (int, error) {
 	start := time.Now()
-	for _, found := range s.rows {
+	for i, found := range s.rows {
 		if row, ok := editIfUnchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
 			if err := s.each(tx, ro, row); err != nil {
-				return err
+				return 0, err
 			}
 		}
 
 		if tx.Size() > commitBytes || time.Since(start) > commitTime {
-			break
+			return i + 1, nil
 		}
 	}
 
-	return nil
+	return len(s.rows), nil
 }
 
 // editIfUnchanged returns an editable copy of a row. It returns false if the row was changed or deleted after the

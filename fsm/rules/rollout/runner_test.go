@@ -1,0 +1,62 @@
+package rollout_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// interruptedStore calls interrupt after each of its commits.
+type interruptedStore struct {
+	orchestrate.Store
+	interrupt func()
+}
+
+func (s interruptedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
+	defer s.interrupt()
+	return s.Store.Update(ctx, fn)
+}
+
+func TestLargeWaveStopsStartingHostsWhenItIsInterrupted(t *testing.T) {
+	t.Parallel()
+	const hosts = 60
+	for name, interrupt := range map[string]func(s *rulestest.Site, id string){
+		"a pause": func(s *rulestest.Site, id string) { control(s, id, rollout.VerbPause) },
+		"a failure": func(s *rulestest.Site, _ string) {
+			s.Failing = []string{"h00"}
+			s.Work()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := rulestest.NewSite(t, hosts)
+			id := s.Begin(waves{Batch: "50"}, s.SetPort("81"))
+			pending := func() int { return s.Viewer().Progress(s.Rollout(id)).Counts.Pending }
+
+			pendingAtInterruption := 0
+			runner := s.Runner()
+			runner.Store = interruptedStore{s.DB, func() {
+				if pendingAtInterruption == 0 && pending() < hosts {
+					pendingAtInterruption = pending()
+					interrupt(s, id)
+				}
+			}}
+
+			for range 10 {
+				_, err := runner.Step(t.Context(), state.NewWatchSet())
+				s.Must(err)
+			}
+
+			if pendingAtInterruption <= hosts-50 {
+				t.Fatalf("%d hosts were pending after the first commit, so it didn't split the wave", pendingAtInterruption)
+			}
+
+			if pending() != pendingAtInterruption {
+				t.Errorf("%d more hosts have started", pendingAtInterruption-pending())
+			}
+		})
+	}
+}
