@@ -45,11 +45,24 @@ func KeysOf(r state.Reader, orgID string) (Keys, error) {
 		return Keys{}, model.Errorf(model.NotFound, "the organization has no signing key")
 	}
 
-	return Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}, nil
+	// Deriving the key takes as long as signing with it.
+	type derivation struct {
+		secret     string
+		generation uint64
+	}
+
+	cache := state.NodeCache(r)
+	source := derivation{string(row.Secrets[0]), row.Public.Generation}
+	signing, ok := cache.Get(source).(ed25519.PrivateKey)
+	if !ok {
+		signing = signingKey(row.Secrets[0], row.Public.Generation)
+		cache.Put(source, signing, loadedKeyBytes)
+	}
+
+	return Keys{Signing: signing, Public: row.Public, row: row}, nil
 }
 
-// SealingKeysOf returns the keys that decrypt messages from an organization's agents, newest first. It is separate from
-// KeysOf because loading a key costs a curve multiplication, and a message needs only one kind of key. It returns a
+// SealingKeysOf returns the keys that decrypt messages from an organization's agents, newest first. It returns a
 // NotFound error if the organization has no keys.
 func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
@@ -59,7 +72,7 @@ func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 
 	var keys []*ecdh.PrivateKey
 	for _, raw := range row.SealingKeys {
-		key, err := ecdh.X25519().NewPrivateKey(raw)
+		key, err := loadSealingKey(r, raw)
 		if err != nil {
 			return nil, fmt.Errorf("sealing key of organization %s: %w", orgID, err)
 		}
@@ -339,4 +352,25 @@ func DeleteOldSealingKeys(ctx context.Context, db Updater, view *state.View) err
 	}
 
 	return nil
+}
+
+// loadedKeyBytes is about the memory of a private key in the node's cache.
+const loadedKeyBytes = 256
+
+// loadSealingKey returns the X25519 key with the given bytes. Loading one computes its public key, which takes as long
+// as decrypting a message, so the result is cached.
+func loadSealingKey(r state.Reader, raw []byte) (*ecdh.PrivateKey, error) {
+	type sealingKeyBytes string
+	cache := state.NodeCache(r)
+	if key, ok := cache.Get(sealingKeyBytes(raw)).(*ecdh.PrivateKey); ok {
+		return key, nil
+	}
+
+	key, err := ecdh.X25519().NewPrivateKey(raw)
+	if err != nil {
+		return nil, err
+	}
+
+	cache.Put(sealingKeyBytes(raw), key, loadedKeyBytes)
+	return key, nil
 }
