@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -80,9 +81,9 @@ const (
 	warmInterval = 5 * time.Second
 )
 
-// KeepWarm periodically refreshes the cached host summaries of large organizations until ctx ends, so that no request
-// has to wait for an empty or very old cache to be filled. It also deletes the caches of deleted organizations. local
-// returns the current state of this node.
+// KeepWarm periodically refreshes the cached host summaries and package lists of large organizations until ctx ends, so
+// that no request has to wait for an empty or very old cache to be filled. It also deletes the caches of deleted
+// organizations. local returns the current state of this node.
 func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 	var events state.EventCursor
 	large := map[string]bool{}
@@ -107,12 +108,23 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 			// Get refreshes the cache as a side effect. The dry run only provides Try, and errors are ignored as above.
 			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
 				if ctx.Err() == nil {
-					x.Get(tx, orgID)
+					x.Get(tx, orgID).decodePackages(ctx)
 				}
 
 				return nil
 			})
 		}
+	}
+}
+
+// decodePackages makes sure that the package lists of all hosts are decoded, which takes seconds after a start.
+func (f *Fleet) decodePackages(ctx context.Context) {
+	for _, h := range f.hosts {
+		if ctx.Err() != nil {
+			return
+		}
+
+		inventory.PackagesIn(f.view, h.packages)
 	}
 }
 

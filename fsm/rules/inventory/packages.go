@@ -43,9 +43,10 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 		return errors.New("the packages are not an object")
 	}
 
+	text := string(data)
 	all := make([]installed, 0, len(data)/32)
 	for in.PeekKind() != '}' {
-		pkg, err := readPackage(in)
+		pkg, err := readPackage(in, text)
 		if err != nil {
 			return err
 		}
@@ -64,20 +65,27 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// readPackage reads one member of the packages object: a name and its versions.
-func readPackage(in *jsontext.Decoder) (installed, error) {
+// readPackage reads one member of the packages object: a name and its versions. text is the decoder's whole input.
+func readPackage(in *jsontext.Decoder, text string) (installed, error) {
 	var texts [2]string // name, versions
 	for i := range texts {
-		token, err := in.ReadToken()
+		quoted, err := in.ReadValue()
 		if err != nil {
 			return installed{}, err
 		}
 
-		if token.Kind() != '"' {
+		if quoted.Kind() != '"' {
 			return installed{}, fmt.Errorf("the version of the package %.40q is not a string", texts[0])
 		}
 
-		texts[i] = token.String()
+		// A part of the input needs no allocation. Interning copies the few that are new.
+		end := int(in.InputOffset())
+		texts[i] = text[end-len(quoted)+1 : end-1]
+		if bytes.ContainsRune(quoted, '\\') {
+			unquoted, _ := jsontext.AppendUnquote(nil, quoted) // the decoder has validated it
+			texts[i] = string(unquoted)
+		}
+
 		if !isShortText(texts[i]) {
 			return installed{}, fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
 		}
