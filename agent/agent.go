@@ -62,6 +62,8 @@ type Options struct {
 	// Connected is called when the bus has confirmed the first heartbeat of a connection, and with false when that
 	// connection ends. Nil does nothing.
 	Connected func(up bool)
+	// OrderEnded is called after each order. It must not block. Nil does nothing.
+	OrderEnded func()
 	// Causes finds the likely causes of drift. If it is nil, alerts have none.
 	Causes *cause.Finder
 	// Proxy is the proxy for the bus, as in bus.Config.
@@ -130,12 +132,13 @@ type Agent struct {
 	loginMu   sync.Mutex
 	lastLogin uint64
 
-	stateDir  string
-	proxy     string
-	streams   streams
-	netDial   func(ctx context.Context, network, addr string) (net.Conn, error)
-	connected func(bool)
-	binary    *upgrade.Binary
+	stateDir   string
+	proxy      string
+	streams    streams
+	netDial    func(ctx context.Context, network, addr string) (net.Conn, error)
+	connected  func(bool)
+	orderEnded func()
+	binary     *upgrade.Binary
 	// local is set for the agent inside a Local, which fails on a full disk instead of keeping its user waiting.
 	local bool
 }
@@ -170,6 +173,7 @@ func Open(o Options) (*Agent, error) {
 	a.proxy = o.Proxy
 	a.netDial = o.NetDial
 	a.connected = o.Connected
+	a.orderEnded = o.OrderEnded
 	a.binary = o.Binary
 	a.streams.handlers = o.Streams
 	a.streams.answered = map[string]func() wire.Answer{}

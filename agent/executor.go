@@ -63,6 +63,10 @@ func (a *Agent) runOrders(ctx context.Context, allowChecks func()) error {
 				return err
 			}
 
+			if a.orderEnded != nil {
+				a.orderEnded()
+			}
+
 			continue
 		}
 

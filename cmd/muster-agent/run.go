@@ -34,6 +34,10 @@ import (
 // time collecting garbage.
 const defaultMemory = 96 << 20
 
+// freeMemoryDelay is how long after its start or its last order the agent returns unused memory to the system. The
+// checks that follow an order have finished by then.
+const freeMemoryDelay = 5 * time.Second
+
 // trialRun is how long a new binary keeps running during its upgrade trial after it has reached the bus, so that an
 // early crash is noticed.
 const trialRun = time.Second
@@ -320,6 +324,10 @@ func runAgent(
 
 	defer stopFacts()
 
+	// An order needs several times the memory of an idle agent, and the runtime would keep much of that.
+	freeMemory := time.AfterFunc(freeMemoryDelay, debug.FreeOSMemory)
+	defer freeMemory.Stop()
+
 	id := *state.Identity
 	a, err := agent.Open(agent.Options{
 		Log:           log,
@@ -339,6 +347,7 @@ func runAgent(
 		Causes:        cause.New(system, causeTimeout),
 		Patcher:       patcherOf(system, collections, filepath.Join(state.Dir, "updates.json")),
 		Streams:       f.streams(state, log),
+		OrderEnded:    func() { freeMemory.Reset(freeMemoryDelay) },
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 
