@@ -28,7 +28,8 @@ type machine struct {
 	host string
 	stop func()
 
-	heartbeat time.Duration // interval; 0: the default
+	heartbeat time.Duration         // interval; 0: the default
+	others    []resource.Collection // for the agent, besides the machine itself
 
 	mu       sync.Mutex
 	runCount map[string]int
@@ -175,7 +176,7 @@ func (m *machine) start() {
 		State:       m.dir,
 		Identity:    *st.Identity,
 		Key:         st.Key,
-		Collections: []resource.Collection{m},
+		Collections: append([]resource.Collection{m}, m.others...),
 		Version:     "test",
 		Heartbeat:   m.heartbeat,
 		NetDial:     m.r.dial,
