@@ -97,19 +97,24 @@ bench: build ## compare the server with etcd and bare Raft (12 minutes on an idl
 .PHONY: bench-fleet
 bench-fleet: build ## measure listing 10,000 hosts and running a command on 1,000 agents (3 minutes on an idle machine)
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only fleet -out bench/fleet.json
+	@exec .cache/bench -bin bin -only fleet
 
 .PHONY: bench-scale
 SCALE := files,organizations,history,large,agents
 bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY=SECTION runs one section, KEEP=1 keeps the data
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) -out bench/scale.json
+	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep)
 
 bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 8 minutes on an idle machine)
 	@scripts/setup-bench-agent
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only converge -out bench/agent.json
+	@exec .cache/bench -bin bin -only converge
 	@go test -C test/bench -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m .
+
+.PHONY: bench-publish
+bench-publish: ## put the results of the benchmarks that you have run into docs/develop/benchmarks.md
+	@cp bench/*.json test/report/published/
+	@go generate ./test/report
 
 .PHONY: bench-web web-pictures
 bench-web: build ## measure the web interface with 10,000 hosts (3 minutes); AGED=DIR uses the data kept by bench-scale ONLY=large

@@ -17,17 +17,18 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
 const (
-	rowAgentsConnected = "agents connected to three nodes"
-	rowAgentsIdle      = "idle leader, % of a core for each 1,000 agents"
-	rowAgentsRestart   = "all nodes are killed and started: until all agents are back, s"
-	rowAgentsSetting   = "then a setting: agents that did not get it exactly once"
-	rowAgentsDropped   = "a node dies and the others are starved: connections that these lose"
-	rowAgentsReturn    = "the same: until all agents are back, s"
-	rowAgentsMemory    = "heap and stacks of a node for each connection, KB"
+	rowAgentsConnected = "Connected agents"
+	rowAgentsIdle      = "CPU use of the idle leader for each 1,000 agents, % of a core"
+	rowAgentsRestart   = "Time until all agents are back after all nodes restart, s"
+	rowAgentsSetting   = "Agents that didn't apply the next setting exactly once"
+	rowAgentsDropped   = "Connections that two overloaded nodes lose when the third dies"
+	rowAgentsReturn    = "Time until the dead node's agents are back, s"
+	rowAgentsMemory    = "Heap and stacks for each connection, KB"
 )
 
 const (
@@ -36,8 +37,8 @@ const (
 	// enrollFor is the time after which no more agents enroll, so that a slow machine still has results.
 	enrollFor = 150 * time.Second
 	// stepLimit bounds each wait.
-	stepLimit = 150 * time.Second
-	returnBar = 120 // seconds
+	stepLimit    = 150 * time.Second
+	returnTarget = 120 // seconds
 )
 
 // agentsSection measures three nodes with many connected agents, which run in child processes.
@@ -45,12 +46,16 @@ func agentsSection() section {
 	return section{
 		name:      "agents",
 		onRequest: true,
-		baseline:  "wanted",
+		baseline:  "Wanted",
 		run:       runAgents,
 		rows: []expectedRow{
-			{rowAgentsConnected, AtLeast(1)}, {rowAgentsIdle, None()},
-			{rowAgentsRestart, AtMost(returnBar)}, {rowAgentsSetting, AtMost(0)},
-			{rowAgentsDropped, AtMost(0)}, {rowAgentsReturn, AtMost(returnBar)}, {rowAgentsMemory, None()},
+			{rowAgentsConnected, report.AtLeast(1)},
+			{rowAgentsIdle, report.NoTarget()},
+			{rowAgentsRestart, report.AtMost(returnTarget)},
+			{rowAgentsSetting, report.AtMost(0)},
+			{rowAgentsDropped, report.AtMost(0)},
+			{rowAgentsReturn, report.AtMost(returnTarget)},
+			{rowAgentsMemory, report.NoTarget()},
 		},
 	}
 }
@@ -106,7 +111,7 @@ func runAgents(ctx context.Context, r *run) (err error) {
 }
 
 // result adds a row, and logs it in case the run does not end.
-func (c *crowd) result(row Row, note string, args ...any) {
+func (c *crowd) result(row report.Row, note string, args ...any) {
 	row.Note = fmt.Sprintf(note, args...)
 	c.log("RESULT %s: %.5g (%s)", row.Name, row.Value, row.Note)
 	c.add(row)
@@ -169,7 +174,8 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 		c.log("the nodes are not idle, so the next result is too high: %v", err)
 	}
 
-	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)),
+	enrolled := []float64{float64(c.enrolled)}
+	c.result(report.Compare(rowAgentsConnected, enrolled, []float64{float64(wanted)}, report.AtLeast(1)),
 		"set up in %.0f s", time.Since(start).Seconds())
 	return ctx.Err()
 }
@@ -341,7 +347,7 @@ func (c *crowd) measureIdle(ctx context.Context) error {
 	}
 
 	memory, err := resident(measured[0].Pid())
-	c.result(Against(rowAgentsIdle, percent[0]*1000/float64(c.enrolled), None()),
+	c.result(report.Against(rowAgentsIdle, percent[0]*1000/float64(c.enrolled), report.NoTarget()),
 		"in all: leader %.1f %% and %.0f MB resident, a follower %.1f %%", percent[0], memory, percent[1])
 	return err
 }
@@ -373,7 +379,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 			return c.back(ctx, counts)
 		})
 	if err == nil {
-		c.result(Against(rowAgentsRestart, time.Since(start).Seconds(), AtMost(returnBar)),
+		c.result(report.Against(rowAgentsRestart, time.Since(start).Seconds(), report.AtMost(returnTarget)),
 			"%d attempts to connect", counts.Dials)
 	}
 
@@ -410,7 +416,7 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 
 	counts, err := c.ask(ctx, "count") // now that no order is open
 	if err == nil {
-		c.result(Against(rowAgentsSetting, float64(c.enrolled-counts.Once), AtMost(0)),
+		c.result(report.Against(rowAgentsSetting, float64(c.enrolled-counts.Once), report.AtMost(0)),
 			"after %.0f s; %d got it more often; %d connections were lost",
 			time.Since(start).Seconds(), counts.More, counts.lost())
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -120,10 +121,9 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 		theirs = append(theirs, tookOther)
 	}
 
-	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount),
-		ours[1:], theirs[1:], AtLeast(10))
-	row.Ratio = 1 / row.Ratio
-	row.Holds = row.Bar.holds(row.Ratio)
-	l.must(Print(os.Stdout, "ansible", []Row{row}))
-	l.must(Write("../../bench/ansible.json", []Row{row}))
+	name := fmt.Sprintf("A command on %d guests, ms", *guestCount)
+	results := report.New("ansible", "Ansible")
+	results.Rows = []report.Row{report.Speedup(name, ours[1:], theirs[1:], report.AtLeast(10))}
+	l.must(results.Print(os.Stdout))
+	l.must(results.Save("../../bench"))
 }

@@ -6,22 +6,26 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/test/report"
 )
 
 const (
-	rowCommits64  = "commits/s at 64 clients"
-	rowCommits256 = "commits/s at 256 clients"
-	rowCommitsP50 = "one client's median commit, ms"
+	rowCommits64  = "Commits per second with 64 clients"
+	rowCommits256 = "Commits per second with 256 clients"
+	rowCommitsP50 = "Median commit time with one client, ms"
 )
 
 // commitsSection compares Muster's commits with plain hashicorp/raft, which uses the same log store and settings.
 func commitsSection() section {
 	return section{
 		name:     "commits",
-		baseline: "bare raft",
+		baseline: "hashicorp/raft",
 		run:      runCommits,
 		rows: []expectedRow{
-			{rowCommits64, AtLeast(0.75)}, {rowCommits256, AtLeast(0.75)}, {rowCommitsP50, AtMost(1.25)},
+			{rowCommits64, report.AtLeast(0.75)},
+			{rowCommits256, report.AtLeast(0.75)},
+			{rowCommitsP50, report.AtMost(1.25)},
 		},
 	}
 }
@@ -75,14 +79,14 @@ func runCommits(ctx context.Context, r *run) (err error) {
 		name    string
 		clients int
 		value   func(loadResult) float64
-		bar     Bar
+		target  report.Target
 	}{
-		{rowCommits64, 64, rate, AtLeast(0.75)},
-		{rowCommits256, 256, rate, AtLeast(0.75)},
-		{rowCommitsP50, 1, p50, AtMost(1.25)},
+		{rowCommits64, 64, rate, report.AtLeast(0.75)},
+		{rowCommits256, 256, rate, report.AtLeast(0.75)},
+		{rowCommitsP50, 1, p50, report.AtMost(1.25)},
 	} {
 		s := results[row.clients]
-		r.add(Compare(row.name, each(s.muster, row.value), each(s.baseline, row.value), row.bar))
+		r.add(report.Compare(row.name, each(s.muster, row.value), each(s.baseline, row.value), row.target))
 	}
 
 	return nil

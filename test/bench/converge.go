@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -33,39 +34,41 @@ type comparison struct {
 // comparisons returns the rows about speed. A lower bound says how many times faster the tool has to be, an upper bound
 // how many times slower it may be.
 func comparisons() (out []comparison) {
-	for i, work := range []string{"no change", "10 repaired"} {
-		add := func(name, tool, baseline string, bar Bar) {
-			out = append(out, comparison{expectedRow{work + ", " + name, bar}, tool, baseline, i * damagedFiles})
+	for i, work := range []string{"Check", "Repair 10 of"} {
+		add := func(name, tool, baseline string, target report.Target) {
+			row := expectedRow{work + " " + name + ", ms", target}
+			out = append(out, comparison{row, tool, baseline, i * damagedFiles})
 		}
-		add("1,000 files, agent alone, ms; times faster than puppet apply", toolAlone, toolPuppet, AtLeast(50))
-		add("1,000 files, agent alone, ms; times faster than cf-agent", toolAlone, toolCFEngine, AtLeast(3))
-		add("1,000 files, REST to result, ms; times faster than cf-agent", toolREST, toolCFEngine, AtLeast(1))
-		add("10,000 files, REST to result, ms; times cf-agent with 1,000", toolRESTLarge, toolCFEngine, AtMost(10))
-		add("10,000 files, REST to result, ms; times the same with 1,000", toolRESTLarge, toolREST, AtMost(10))
-		add("10,000 files, agent alone, ms; times the same with 1,000", toolAloneLarge, toolAlone, AtMost(10))
+		add("1,000 files without a server, against Puppet", toolAlone, toolPuppet, report.AtLeast(60))
+		add("1,000 files without a server, against CFEngine", toolAlone, toolCFEngine, report.AtLeast(3))
+		add("1,000 files through the API, against CFEngine", toolREST, toolCFEngine, report.AtLeast(1))
+		add("10,000 files through the API, against CFEngine with 1,000", toolRESTLarge, toolCFEngine, report.AtMost(10))
+		add("10,000 files through the API, against 1,000", toolRESTLarge, toolREST, report.AtMost(10))
+		add("10,000 files without a server, against 1,000", toolAloneLarge, toolAlone, report.AtMost(10))
 	}
 
 	return out
 }
 
 const (
-	rowWatchMemory = "agent idle with 1,000 watched files, resident MB"
-	rowWatchTime   = "agent idle with 1,000 watched files, % of a core"
-	rowInstall     = "first installation of 1,000 files, s"
+	rowWatchMemory = "Resident memory with 1,000 watched files, MB"
+	rowWatchTime   = "CPU use with 1,000 watched files, % of a core"
+	rowInstall     = "First installation of 1,000 files, s"
 
-	watchMemoryBudget = 30  // MB
+	watchMemoryBudget = 25  // MB
 	watchTimeBudget   = 0.1 // % of a core
 )
 
 // convergeSection compares the agent with Puppet and CFEngine.
 func convergeSection() section {
-	s := section{name: "converge", baseline: "compared with", run: runConverge, onRequest: true}
+	s := section{name: "converge", baseline: "Compared with", run: runConverge, onRequest: true}
 	for _, c := range comparisons() {
 		s.rows = append(s.rows, c.expectedRow)
 	}
 
-	s.rows = append(s.rows, expectedRow{rowInstall, None()},
-		expectedRow{rowWatchMemory, AtMost(watchMemoryBudget)}, expectedRow{rowWatchTime, AtMost(watchTimeBudget)})
+	s.rows = append(s.rows, expectedRow{rowInstall, report.NoTarget()},
+		expectedRow{rowWatchMemory, report.AtMost(watchMemoryBudget)},
+		expectedRow{rowWatchTime, report.AtMost(watchTimeBudget)})
 	return s
 }
 
@@ -91,7 +94,7 @@ func runConverge(ctx context.Context, r *run) (err error) {
 		return err
 	}
 
-	r.add(Against(rowInstall, small.installation.Seconds(), None()))
+	r.add(report.Against(rowInstall, small.installation.Seconds(), report.NoTarget()))
 	puppet, err1 := commandTool(r, toolPuppet, count, describeForPuppet)
 	cfengine, err2 := commandTool(r, toolCFEngine, count, describeForCFEngine)
 	alone, err3 := commandTool(r, toolAlone, count, r.describeForAgent)
@@ -111,8 +114,8 @@ func runConverge(ctx context.Context, r *run) (err error) {
 		return err
 	}
 
-	r.add(Against(rowWatchMemory, memory, AtMost(watchMemoryBudget)))
-	r.add(Against(rowWatchTime, processor, AtMost(watchTimeBudget)))
+	r.add(report.Against(rowWatchMemory, memory, report.AtMost(watchMemoryBudget)))
+	r.add(report.Against(rowWatchTime, processor, report.AtMost(watchTimeBudget)))
 	return nil
 }
 
@@ -162,14 +165,11 @@ func (t *tool) measure(ctx context.Context) error {
 }
 
 // row compares the times of two tools.
-func (c comparison) row(measured, baseline *tool) Row {
-	row := Compare(c.name, measured.times[c.damaged], baseline.times[c.damaged], c.bar)
-
-	// A lower bound applies to "times faster", which is the inverse of the ratio of the times.
-	if c.bar.kind == barAtLeast {
-		row.Ratio = 1 / row.Ratio
-		row.Holds = c.bar.holds(row.Ratio)
+func (c comparison) row(measured, baseline *tool) report.Row {
+	// A lower bound says how many times faster the tool has to be.
+	if c.target.Min != nil {
+		return report.Speedup(c.name, measured.times[c.damaged], baseline.times[c.damaged], c.target)
 	}
 
-	return row
+	return report.Compare(c.name, measured.times[c.damaged], baseline.times[c.damaged], c.target)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/muster-hq/muster/test/report"
 )
 
 // loadArgs configures a load.
@@ -48,5 +50,5 @@ func drive(
 		all = append(all, t...)
 	}
 
-	return loadResult{Rate: float64(len(all)) / elapsed.Seconds(), P50: Quantile(all, 0.5)}, errors.Join(errs...)
+	return loadResult{Rate: float64(len(all)) / elapsed.Seconds(), P50: report.Quantile(all, 0.5)}, errors.Join(errs...)
 }

@@ -10,11 +10,13 @@ import (
 	"os/exec"
 	"slices"
 	"time"
+
+	"github.com/muster-hq/muster/test/report"
 )
 
 const (
-	rowFailover = "failover after kill -9, median ms"
-	rowWorst    = "failover after kill -9, our worst against the median, ms"
+	rowFailover = "Median failover, ms"
+	rowWorst    = "Slowest failover against etcd's median, ms"
 )
 
 // failoverSection kills the leaders of both systems in turn. Both use default settings.
@@ -23,7 +25,7 @@ func failoverSection() section {
 		name:     "failover",
 		baseline: "etcd 3.4",
 		run:      runFailover,
-		rows:     []expectedRow{{rowFailover, AtMost(1)}, {rowWorst, AtMost(2)}},
+		rows:     []expectedRow{{rowFailover, report.AtMost(1)}, {rowWorst, report.AtMost(2)}},
 	}
 }
 
@@ -54,8 +56,8 @@ func runFailover(ctx context.Context, r *run) (err error) {
 		r.log("failover %d: %.0f ms, etcd %.0f ms", i+1, musterTimes[i], etcdTimes[i])
 	}
 
-	r.add(Compare(rowFailover, musterTimes, etcdTimes, AtMost(1)))
-	r.add(Compare(rowWorst, []float64{slices.Max(musterTimes)}, etcdTimes, AtMost(2)))
+	r.add(report.Compare(rowFailover, musterTimes, etcdTimes, report.AtMost(1)))
+	r.add(report.Compare(rowWorst, []float64{slices.Max(musterTimes)}, etcdTimes, report.AtMost(2)))
 	return nil
 }
 

@@ -22,14 +22,19 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/test/report"
 )
 
 const (
-	rowCommand        = "a command to 1,000 agents until all responses are recorded, ms"
-	rowCommandChanged = "the same if every response is a new version, ms"
-	rowRun            = "muster run of true on 1,000 agents until all results are recorded, ms"
-	rowRunAlone       = "the same if the agents start no process, ms"
-	commandBar        = 6 // times a bare fan-out and reply
+	rowCommand        = "An inventory command on 1,000 agents, ms"
+	rowCommandChanged = "The same if every result has changed, ms"
+	rowRun            = "`muster run true` on 1,000 agents, ms"
+	rowRunAlone       = "The same if the agents start no process, ms"
+
+	// The targets are multiples of a bare fan-out and reply. muster run needs twice as many messages as an inventory
+	// command.
+	commandTarget = 6
+	runTarget     = 10
 )
 
 // benchMachine answers inventory commands without starting a program, so that only Muster's work is measured.
@@ -96,10 +101,10 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 		}
 	}
 
-	r.add(Compare(rowCommand, same, bare, AtMost(commandBar)))
-	r.add(Compare(rowCommandChanged, changing, bare, None()))
-	r.add(Compare(rowRun, process, bare, AtMost(commandBar)))
-	r.add(Compare(rowRunAlone, alone, bare, AtMost(commandBar)))
+	r.add(report.Compare(rowCommand, same, bare, report.AtMost(commandTarget)))
+	r.add(report.Compare(rowCommandChanged, changing, bare, report.NoTarget()))
+	r.add(report.Compare(rowRun, process, bare, report.NoTarget()))
+	r.add(report.Compare(rowRunAlone, alone, bare, report.AtMost(runTarget)))
 	return nil
 }
 

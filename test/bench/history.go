@@ -23,19 +23,21 @@ import (
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/fleetseed"
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
 const (
-	rowHeap       = "live heap for each of 2,000 hosts on day 90, KB"
-	rowHeapGrowth = "the same, against day 30"
-	rowWritten    = "bytes written for each byte of log"
-	rowWorkload   = "processor time of 90 days of 100 hosts, against a store in memory, s"
+	rowHeap       = "Live heap for each of 2,000 hosts on day 90, KB"
+	rowHeapGrowth = "The same against day 30, KB"
+	rowWritten    = "Bytes written to disk for each byte of the Raft log"
+	rowWorkload   = "CPU time for 90 days of 100 hosts against a store in memory, s"
 
-	rowLargeRestart = "restart with 10,000 hosts on day 90: processor time, s"
-	rowLargeRestore = "most resident memory during their restore, MiB"
-	rowLargeMemory  = "most resident memory during a restart, lists, a backup and the sweeps, MiB"
-	rowLargeDisk    = "data directory for each host, KB"
+	rowLargeRestart  = "CPU time of a restart, s"
+	rowLargeRestore  = "Peak resident memory during a restore, MiB"
+	rowLargeMemory   = "Peak resident memory with a backup and garbage collection, MiB"
+	rowLargePackages = "The first package query after a restart, s"
+	rowLargeDisk     = "Data directory for each host, KB"
 
 	agedDays = 90
 	mebibyte = 1 << 20
@@ -46,10 +48,13 @@ func historySection() section {
 	return section{
 		name:      "history",
 		onRequest: true,
-		baseline:  "before",
+		baseline:  "Compared with",
 		run:       runHistory,
 		rows: []expectedRow{
-			{rowHeap, AtMost(150)}, {rowHeapGrowth, AtMost(1.3)}, {rowWritten, AtMost(10)}, {rowWorkload, AtMost(1.3)},
+			{rowHeap, report.AtMost(150)},
+			{rowHeapGrowth, report.AtMost(1.3)},
+			{rowWritten, report.AtMost(10)},
+			{rowWorkload, report.AtMost(1.3)},
 		},
 	}
 }
@@ -59,16 +64,18 @@ func largeSection() section {
 	s := section{
 		name:      "large",
 		onRequest: true,
-		baseline:  "-",
 		run:       runLarge,
 		rows: []expectedRow{
-			{rowLargeRestore, AtMost(3072)}, {rowLargeRestart, AtMost(10)},
-			{rowLargeMemory, AtMost(3072)}, {rowLargeDisk, None()},
+			{rowLargeRestore, report.AtMost(3072)},
+			{rowLargeRestart, report.AtMost(10)},
+			{rowLargeMemory, report.AtMost(3072)},
+			{rowLargeDisk, report.NoTarget()},
+			{rowLargePackages, report.AtMost(2)},
 		},
 	}
 
 	for _, l := range agedListings() {
-		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
+		s.rows = append(s.rows, expectedRow{l.name, report.AtMost(pageTarget)})
 	}
 
 	return s
@@ -225,7 +232,7 @@ func runHistory(ctx context.Context, r *run) error {
 			}
 		}
 
-		r.add(Compare(rowWorkload, used[1:], used[:1], AtMost(1.3)))
+		r.add(report.Compare(rowWorkload, used[1:], used[:1], report.AtMost(1.3)))
 		return r.measureHeap(ctx, l)
 	})
 }
@@ -266,9 +273,10 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 			heap, failed := l.heapInUse(ctx)
 			heaps = append(heaps, (heap-empty)/1000/float64(hosts))
 			if day == days {
-				r.add(Against(rowHeap, heaps[1], AtMost(150)))
-				r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
-				r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
+				r.add(report.Against(rowHeap, heaps[1], report.AtMost(150)))
+				r.add(report.Compare(rowHeapGrowth, heaps[1:], heaps[:1], report.AtMost(1.3)))
+				amplification := 1 + (before-others)/float64(store.LogBytes()) // 1 is the log itself
+				r.add(report.Against(rowWritten, amplification, report.AtMost(10)))
 			}
 
 			others += after - before // the snapshot for the restore is not a write of the store
@@ -305,9 +313,9 @@ func agedListings() (all []listing) {
 		all = append(all, l)
 	}
 
-	return append(all, listing{name: "the rollouts", route: "rollouts.list"},
+	return append(all, listing{name: "A page of rollouts, ms", route: "rollouts.list"},
 		listing{
-			name:   "the changes of a host",
+			name:   "A page of a host's changes, ms",
 			route:  "host.changes.list",
 			params: []string{"env", "prod", "host", fleetseed.Name(0)},
 			query:  url.Values{"show_processed": {"true"}},
@@ -357,7 +365,7 @@ func runLarge(ctx context.Context, r *run) error {
 			return err
 		}
 
-		r.add(Against(rowLargeRestart, elapsed.Seconds(), AtMost(10)))
+		r.add(report.Against(rowLargeRestart, elapsed.Seconds(), report.AtMost(10)))
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
 		if err != nil {
 			return err
@@ -371,7 +379,7 @@ func (r *run) addPeak(row string, l lone) error {
 	peak, err := peakResident(l.node.Pid())
 	if err == nil {
 		r.log("%s: %.0f", row, peak)
-		r.add(Against(row, peak, AtMost(3072)))
+		r.add(report.Against(row, peak, report.AtMost(3072)))
 	}
 
 	return err
@@ -381,6 +389,10 @@ func (r *run) addPeak(row string, l lone) error {
 // collection runs, waits for that to finish, and then times each list. It also reports disk use and peak memory. logged
 // is the size of the node's log after the restart, so that an earlier collection is ignored.
 func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
+	if err := r.measureFirstPackageQuery(ctx, l); err != nil {
+		return err
+	}
+
 	r.log("saving a backup")
 	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
 		return fmt.Errorf("save a backup: %w", err)
@@ -404,14 +416,27 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 			continue
 		}
 
-		row := Against(page.name, Median(samples), AtMost(pageBar))
+		row := report.Against(page.name, report.Median(samples), report.AtMost(pageTarget))
 		row.Note = fmt.Sprintf("first %.0f", samples[0])
 		r.add(row)
 	}
 
 	size, err := diskUse(l.node.Dir)
-	r.add(Against(rowLargeDisk, size/1000/float64(hosts), None()))
+	r.add(report.Against(rowLargeDisk, size/1000/float64(hosts), report.NoTarget()))
 	return errors.Join(err, r.addPeak(rowLargeMemory, l))
+}
+
+// measureFirstPackageQuery reports how long a node that has just started takes to select hosts by a package. That
+// includes summarizing all hosts, which any other list would have to do too.
+func (r *run) measureFirstPackageQuery(ctx context.Context, l lone) error {
+	start := time.Now()
+	query := client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"package.openssl<3.0.10"}}}
+	if err := l.admin.Call(ctx, query, nil); err != nil {
+		return fmt.Errorf("select hosts by a package: %w", err)
+	}
+
+	r.add(report.Against(rowLargePackages, time.Since(start).Seconds(), report.AtMost(2)))
+	return nil
 }
 
 // diskUse returns the bytes of the files below a directory. Hard links count once.

@@ -14,13 +14,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/fleetseed"
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
 const (
-	rowListLarge  = "the first page after a setting that touches 7,200 hosts, with the planning meanwhile, ms"
-	rowListMemory = "resident memory of the server per host, KB"
-	pageBar       = 50 // milliseconds of processor time
+	rowListLarge  = "A page while a setting is planned for 7,200 hosts, ms"
+	rowListMemory = "Resident memory for each host, KB"
+	pageTarget    = 50 // milliseconds of processor time
 )
 
 // listing is a page whose processor time is measured.
@@ -41,31 +42,31 @@ func listings() []listing {
 	}
 
 	return []listing{
-		{name: "a page of 10,000 hosts with counts: processor time of the server, ms", route: hosts},
+		{name: "A page of all hosts with counts, ms", route: hosts},
 		{
-			name:  "filtered by application, environment and state",
+			name:  "Filtered by application, environment and state, ms",
 			route: hosts,
 			query: url.Values{"q": {"app:web env:prod -state:ready"}},
 		},
-		{name: "filtered by bare words", route: hosts, query: url.Values{"q": {"web fra"}}},
+		{name: "Filtered by bare words, ms", route: hosts, query: url.Values{"q": {"web fra"}}},
 		{
-			name:  "filtered by setting, fact and label",
+			name:  "Filtered by setting, fact and label, ms",
 			route: hosts,
 			query: url.Values{"q": {"setting.port:80 fact.os:debian label.tier:web"}},
 		},
-		{name: "filtered by the version of a package", route: hosts, query: url.Values{"q": {"package.openssl<3.0.10"}}},
-		{name: "filtered by an expression", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
-		{name: "grouped by a label", route: hosts, query: url.Values{"group": {"label.tier"}}},
-		{name: "sorted by address", route: hosts, query: url.Values{"sort": {"-address"}}},
-		{name: "drift grouped by resource", route: "fleet.drift.list"},
-		{name: "search", route: "fleet.search", query: url.Values{"q": {"web"}}},
+		{name: "Filtered by the version of a package, ms", route: hosts, query: url.Values{"q": {"package.openssl<3.0.10"}}},
+		{name: "Filtered by an expression, ms", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
+		{name: "Grouped by a label, ms", route: hosts, query: url.Values{"group": {"label.tier"}}},
+		{name: "Sorted by address, ms", route: hosts, query: url.Values{"sort": {"-address"}}},
+		{name: "Drift grouped by resource, ms", route: "fleet.drift.list"},
+		{name: "A search, ms", route: "fleet.search", query: url.Values{"q": {"web"}}},
 		{
-			name:  "the first page after a write to a host, with the write",
+			name:  "A write to a host and the next page, ms",
 			route: hosts,
 			write: describe("hosts.update", "env", "prod", "host", fleetseed.Name(0)),
 		},
 		{
-			name:  "the first page after a write to an environment, with the write",
+			name:  "A write to an environment and the next page, ms",
 			route: hosts,
 			write: describe("environments.update", "env", "prod"),
 		},
@@ -74,14 +75,15 @@ func listings() []listing {
 
 // listsSection measures one server with 10,000 hosts. The agents of 1,000 of them run in this process.
 func listsSection() section {
-	s := section{name: "fleet", onRequest: true, baseline: "bare", run: runLists}
+	s := section{name: "fleet", onRequest: true, baseline: "Bare AMQP", run: runLists}
 	for _, l := range listings() {
-		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
+		s.rows = append(s.rows, expectedRow{l.name, report.AtMost(pageTarget)})
 	}
 
-	s.rows = append(s.rows, expectedRow{rowCommand, AtMost(commandBar)}, expectedRow{rowCommandChanged, None()})
-	s.rows = append(s.rows, expectedRow{rowRun, AtMost(commandBar)}, expectedRow{rowRunAlone, AtMost(commandBar)})
-	s.rows = append(s.rows, expectedRow{rowListLarge, None()}, expectedRow{rowListMemory, None()})
+	s.rows = append(s.rows, expectedRow{rowCommand, report.AtMost(commandTarget)})
+	s.rows = append(s.rows, expectedRow{rowCommandChanged, report.NoTarget()})
+	s.rows = append(s.rows, expectedRow{rowRun, report.NoTarget()}, expectedRow{rowRunAlone, report.AtMost(runTarget)})
+	s.rows = append(s.rows, expectedRow{rowListLarge, report.NoTarget()}, expectedRow{rowListMemory, report.NoTarget()})
 	return s
 }
 
@@ -121,7 +123,7 @@ func runLists(ctx context.Context, r *run) (err error) {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 
-		row := Against(l.name, Median(samples), AtMost(pageBar))
+		row := report.Against(l.name, report.Median(samples), report.AtMost(pageTarget))
 		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[0], slices.Max(samples))
 		r.add(row)
 	}
@@ -135,7 +137,7 @@ func runLists(ctx context.Context, r *run) (err error) {
 		return err
 	}
 
-	r.add(Against(rowListMemory, memory*1000/float64(hosts), None()))
+	r.add(report.Against(rowListMemory, memory*1000/float64(hosts), report.NoTarget()))
 	return measureLargeWrite(ctx, r, admin, pid) // last, since it keeps the server busy
 }
 
@@ -219,7 +221,7 @@ func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid in
 
 	samples, err := listings()[0].measure(ctx, admin, pid, 1)
 	if err == nil {
-		r.add(Against(rowListLarge, samples[0], None()))
+		r.add(report.Against(rowListLarge, samples[0], report.NoTarget()))
 	}
 
 	return err

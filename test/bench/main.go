@@ -1,5 +1,5 @@
 // Command bench measures Muster's speed and memory use, and compares them with targets and with other systems such as
-// etcd. It prints a table, and writes the results to a file as JSON lines. DESIGN.md describes its sections.
+// etcd. It prints a table, and saves the results as JSON. DESIGN.md describes its sections.
 package main
 
 import (
@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-hq/muster/test/report"
 )
 
 // runLimit bounds the whole run.
@@ -29,7 +31,7 @@ func main() {
 	only := flag.String("only", "",
 		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
-	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
+	flag.StringVar(&o.out, "out", "bench", "directory for the results, with one JSON file for each section")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
 	flag.BoolVar(&o.keep, "keep", false, "keep the directories of the nodes, to examine them or to start them again")
@@ -87,17 +89,17 @@ func (o *options) choose(only string) error {
 type section struct {
 	name      string
 	onRequest bool   // it runs only if it is named, since it needs other programs or has a target of its own
-	baseline  string // column heading of the baseline
+	baseline  string // column heading of the baseline, or "" if no row has one
 	// rows are the results that the section has to add, in order. A missing result counts as one that misses
-	// its bar.
+	// its target.
 	rows []expectedRow
 	run  func(ctx context.Context, r *run) error
 }
 
 // expectedRow is a result that a section has to add.
 type expectedRow struct {
-	name string
-	bar  Bar
+	name   string
+	target report.Target
 }
 
 func sections() []section {
@@ -130,13 +132,13 @@ func names(list []section) (out []string) {
 type run struct {
 	options
 	dir  string // temporary directory of the section
-	rows []Row
+	rows []report.Row
 }
 
 // log reports progress on standard error.
 func (r *run) log(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
 
-func (r *run) add(row Row) { r.rows = append(r.rows, row) }
+func (r *run) add(row report.Row) { r.rows = append(r.rows, row) }
 
 // pick returns full in a measurement, quick in a quick run.
 func pick[T any](r *run, full, quick T) T {
@@ -147,8 +149,8 @@ func pick[T any](r *run, full, quick T) T {
 	return full
 }
 
-// benchmark runs the selected sections, each in a temporary directory, prints a table for each, and writes all rows to
-// o.out. A section that fails does not stop the others, and its missing rows are shown as not measured.
+// benchmark runs the selected sections, each in a temporary directory, prints a table for each, and saves its results
+// in o.out. A section that fails does not stop the others, and its missing rows are shown as not measured.
 func benchmark(ctx context.Context, o options) (err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
@@ -165,11 +167,11 @@ func benchmark(ctx context.Context, o options) (err error) {
 
 	defer func() { err = errors.Join(err, remove(dir)) }()
 
-	var all []Row
 	var errs []error
 	for _, s := range o.sections {
 		r := &run{options: o, dir: filepath.Join(dir, s.name)}
-		r.log("== %s: %s", s.name, Machine())
+		results := report.New(s.name, s.baseline)
+		r.log("== %s: %s, load %s", s.name, results.Machine, loadAverage())
 		err := os.Mkdir(r.dir, 0o700)
 		if err == nil {
 			err = s.run(ctx, r)
@@ -180,25 +182,29 @@ func benchmark(ctx context.Context, o options) (err error) {
 		}
 
 		errs = append(errs, remove(r.dir))
-		rows := complete(s, r.rows)
-		if err := Print(os.Stdout, s.baseline, rows); err != nil {
+		results.Rows = complete(s, r.rows)
+		if err := results.Print(os.Stdout); err != nil {
 			return err
 		}
 
-		all = append(all, rows...)
+		// The results of a quick run must never be published.
+		if !o.quick {
+			errs = append(errs, results.Save(o.out))
+		}
 	}
 
 	if o.quick {
 		fmt.Println("QUICK: few and short rounds, the results mean nothing")
 	}
 
-	return errors.Join(append(errs, Write(o.out, all))...)
+	return errors.Join(errs...)
 }
 
-// complete returns the section's rows in their declared order. A row that was not measured is shown as missing its bar.
-func complete(s section, given []Row) (out []Row) {
+// complete returns the section's rows in their declared order. A row that was not measured is shown as missing its
+// target.
+func complete(s section, given []report.Row) (out []report.Row) {
 	for _, w := range s.rows {
-		row := Row{Name: w.name, Bar: w.bar, Note: "not measured"}
+		row := report.Row{Name: w.name, Target: w.target, Note: report.NotMeasured}
 		for _, g := range given {
 			if g.Name == w.name {
 				row = g

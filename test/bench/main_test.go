@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/test/report"
 )
 
 // TestMain lets the test program also run as a child process.
@@ -47,38 +48,26 @@ func TestChooseSections(t *testing.T) {
 	}
 }
 
-// results runs the benchmark and returns the lines of the results file.
-func results(t *testing.T, o options) ([]string, error) {
-	t.Helper()
-	o.out = filepath.Join(t.TempDir(), "results.json")
-	runErr := benchmark(t.Context(), o)
-	text, err := os.ReadFile(o.out)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return strings.Split(strings.TrimSpace(string(text)), "\n"), runErr
-}
-
 func TestMissingRowDoesNotHold(t *testing.T) {
 	broken := errors.New("broken")
 	s := section{
 		name:     "s",
 		baseline: "peer",
-		rows:     []expectedRow{{"a", AtLeast(1)}, {"b", AtLeast(1)}},
+		rows:     []expectedRow{{"a", report.AtLeast(1)}, {"b", report.AtLeast(1)}},
 		run: func(_ context.Context, r *run) error {
-			r.add(Compare("b", []float64{2}, []float64{1}, AtLeast(1)))
+			r.add(report.Compare("b", []float64{2}, []float64{1}, report.AtLeast(1)))
 			return broken
 		},
 	}
 
-	lines, err := results(t, options{sections: []section{s}})
-	if !errors.Is(err, broken) {
+	dir := t.TempDir()
+	if err := benchmark(t.Context(), options{sections: []section{s}, out: dir}); !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
 
-	if len(lines) != 2 || !strings.Contains(lines[0], `"holds":false`) || !strings.Contains(lines[1], `"holds":true`) {
-		t.Errorf("got %s", lines)
+	saved, err := report.Load(dir, "s")
+	if err != nil || len(saved.Rows) != 2 || saved.Rows[0].Holds || !saved.Rows[1].Holds {
+		t.Errorf("got %+v, %v", saved, err)
 	}
 }
 

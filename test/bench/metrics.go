@@ -11,13 +11,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
 const (
-	rowMetricsIdle    = "processor time of an idle node with metrics, ms/s"
-	rowMetricsPut     = "REST PUT/s at 64 clients with metrics"
-	rowMetricsPutTime = "processor time of a PUT with metrics, us"
+	rowMetricsIdle    = "CPU time of an idle node, ms per second"
+	rowMetricsPut     = "Writes per second with 64 clients"
+	rowMetricsPutTime = "CPU time of a write, µs"
 )
 
 // metricsSection compares a cluster whose nodes are scraped with one that has no --admin-listen.
@@ -25,10 +26,12 @@ func metricsSection() section {
 	return section{
 		name:      "metrics",
 		onRequest: true,
-		baseline:  "no metrics",
+		baseline:  "Without metrics",
 		run:       runMetrics,
 		rows: []expectedRow{
-			{rowMetricsIdle, AtMost(1.05)}, {rowMetricsPut, AtLeast(0.95)}, {rowMetricsPutTime, AtMost(1.05)},
+			{rowMetricsIdle, report.AtMost(1.05)},
+			{rowMetricsPut, report.AtLeast(0.95)},
+			{rowMetricsPutTime, report.AtMost(1.05)},
 		},
 	}
 }
@@ -59,8 +62,8 @@ func runMetrics(ctx context.Context, r *run) error {
 
 	rate := func(l LoadReport) float64 { return l.Rate }
 	cpu := func(l LoadReport) float64 { return l.CPU }
-	r.add(Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), AtLeast(0.95)))
-	r.add(Compare(rowMetricsPutTime, each(loads[1], cpu), each(loads[0], cpu), AtMost(1.05)))
+	r.add(report.Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), report.AtLeast(0.95)))
+	r.add(report.Compare(rowMetricsPutTime, each(loads[1], cpu), each(loads[0], cpu), report.AtMost(1.05)))
 	return nil
 }
 
@@ -182,7 +185,7 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 		return err
 	}
 
-	r.add(Compare(rowMetricsIdle, used[1:], used[:1], AtMost(1.05)))
+	r.add(report.Compare(rowMetricsIdle, used[1:], used[:1], report.AtMost(1.05)))
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -54,10 +55,10 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 
 	counts, failed := c.waitUntil(ctx, "all agents are back after the overload", c.back)
 	moved := counts.Lost[victim.BusAddr]
-	c.result(Against(rowAgentsDropped, float64(counts.lost()-moved), AtMost(0)),
+	c.result(report.Against(rowAgentsDropped, float64(counts.lost()-moved), report.AtMost(0)),
 		"%d agents had to move; %d of %d were connected when the starvation ended", moved, starved.Connected, c.enrolled)
 	if failed == nil {
-		c.result(Against(rowAgentsReturn, time.Since(start).Seconds(), AtMost(returnBar)),
+		c.result(report.Against(rowAgentsReturn, time.Since(start).Seconds(), report.AtMost(returnTarget)),
 			"with %s of starvation, nodes on one core; %d attempts to connect",
 			pick(c.run, starveFor, time.Second), counts.Dials)
 	}
@@ -125,7 +126,7 @@ func (c *crowd) measureMemory(ctx context.Context) error {
 
 	without, err := c.liveMemory(ctx)
 	if err == nil && counts.Connected > 0 {
-		c.result(Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), None()),
+		c.result(report.Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), report.NoTarget()),
 			"the running nodes have %.0f MB with their connections", with/megabyte)
 	}
 

@@ -16,15 +16,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
 const (
-	rowFleetAnswer = "a setting that touches 10,000 hosts, each with a handler and a file: answered after, ms"
-	rowFleetCPU    = "the same: processor time of the leader until all is planned, s"
-	rowFleetOthers = "the same: p99 of other requests meanwhile against before, ms"
-	rowFleetHeld   = "the same while another rollout is open for all hosts: processor time of the leader, s"
-	rowFleetMemory = "the same: live memory of the leader against that without the open rollout, MB"
+	rowFleetAnswer = "Time to the response, ms"
+	rowFleetCPU    = "The leader's CPU time until all hosts are planned, s"
+	rowFleetOthers = "99th percentile of other requests during planning, ms"
+	rowFleetHeld   = "The leader's CPU time while another rollout is open, s"
+	rowFleetMemory = "The leader's live memory while another rollout is open, MB"
 )
 
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
@@ -32,11 +33,14 @@ const (
 func planningSection() section {
 	return section{
 		name:     "planning",
-		baseline: "before",
+		baseline: "Before",
 		run:      runPlanning,
 		rows: []expectedRow{
-			{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(6)}, {rowFleetOthers, AtMost(2)},
-			{rowFleetHeld, AtMost(6)}, {rowFleetMemory, AtMost(1.1)},
+			{rowFleetAnswer, report.AtMost(50)},
+			{rowFleetCPU, report.AtMost(3)},
+			{rowFleetOthers, report.AtMost(2)},
+			{rowFleetHeld, report.AtMost(6)},
+			{rowFleetMemory, report.AtMost(1.1)},
 		},
 	}
 }
@@ -101,9 +105,9 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		memory = append(memory, m.memory)
 	}
 
-	r.add(Against(rowFleetAnswer, Median(answers), AtMost(100)))
-	r.add(Against(rowFleetCPU, Median(cpus), AtMost(6)))
-	r.add(Compare(rowFleetOthers, during, before, AtMost(2)))
+	r.add(report.Against(rowFleetAnswer, report.Median(answers), report.AtMost(50)))
+	r.add(report.Against(rowFleetCPU, report.Median(cpus), report.AtMost(3)))
+	r.add(report.Compare(rowFleetOthers, during, before, report.AtMost(2)))
 	return f.measureWithOpenRollout(ctx, r, memory)
 }
 
@@ -133,8 +137,8 @@ func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, baseline []f
 		memory = append(memory, m.memory)
 	}
 
-	r.add(Against(rowFleetHeld, Median(cpus), AtMost(6)))
-	r.add(Compare(rowFleetMemory, memory, baseline, AtMost(1.1)))
+	r.add(report.Against(rowFleetHeld, report.Median(cpus), report.AtMost(6)))
+	r.add(report.Compare(rowFleetMemory, memory, baseline, report.AtMost(1.1)))
 	return f.listed(ctx)
 }
 
@@ -488,5 +492,5 @@ func (o *backgroundLoad) end(start, set, end time.Time) (before, during float64,
 		}
 	}
 
-	return Quantile(a, 0.99), Quantile(b, 0.99), o.err
+	return report.Quantile(a, 0.99), report.Quantile(b, 0.99), o.err
 }

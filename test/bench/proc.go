@@ -59,3 +59,14 @@ func processorTime(pid int) (time.Duration, error) {
 
 	return time.Duration(ts.Nano()), nil
 }
+
+// loadAverage returns the machine's load over the last minute, which shows whether other work disturbs a measurement.
+func loadAverage() string {
+	text, err := os.ReadFile("/proc/loadavg")
+	if err != nil {
+		return "unknown"
+	}
+
+	load, _, _ := strings.Cut(string(text), " ")
+	return load
+}

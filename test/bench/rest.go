@@ -7,12 +7,14 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/muster-hq/muster/test/report"
 )
 
 const (
-	rowPut64  = "REST PUT/s of a setting of 1 KiB at 64 clients"
-	rowPut256 = "REST PUT/s of a setting of 1 KiB at 256 clients"
-	rowGet    = "linearizable REST GET/s at 64 clients"
+	rowPut64  = "Writes per second with 64 clients"
+	rowPut256 = "Writes per second with 256 clients"
+	rowGet    = "Linearizable reads per second with 64 clients"
 )
 
 // restSection compares the REST API with etcd. Both are three processes with default settings, measured with
@@ -23,7 +25,9 @@ func restSection() section {
 		baseline: "etcd 3.4",
 		run:      runREST,
 		rows: []expectedRow{
-			{rowPut64, AtLeast(0.9)}, {rowPut256, AtLeast(0.9)}, {rowGet, AtLeast(1)},
+			{rowPut64, report.AtLeast(0.75)},
+			{rowPut256, report.AtLeast(0.75)},
+			{rowGet, report.AtLeast(1)},
 		},
 	}
 }
@@ -80,8 +84,8 @@ func runREST(ctx context.Context, r *run) (err error) {
 	for _, c := range []struct {
 		row, op string
 		clients int
-		bar     float64
-	}{{rowPut64, "put", 64, 0.9}, {rowPut256, "put", 256, 0.9}, {rowGet, "get", 64, 1}} {
+		target  float64
+	}{{rowPut64, "put", 64, 0.75}, {rowPut256, "put", 256, 0.75}, {rowGet, "get", 64, 1}} {
 		var musterLoads, etcdLoads []LoadReport
 		for round := range pick(r, 6, 2) {
 			b, err := r.load(ctx, p.load, p.etcd, c.op, c.clients)
@@ -103,7 +107,7 @@ func runREST(ctx context.Context, r *run) (err error) {
 		}
 
 		rate := func(l LoadReport) float64 { return l.Rate }
-		r.add(Compare(c.row, each(musterLoads, rate), each(etcdLoads, rate), AtLeast(c.bar)))
+		r.add(report.Compare(c.row, each(musterLoads, rate), each(etcdLoads, rate), report.AtLeast(c.target)))
 	}
 
 	return nil

@@ -66,7 +66,7 @@ func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 
 // startBare starts three nodes of plain Raft as child processes, and bootstraps a cluster with all of them as voters.
 func startBare(ctx context.Context, r *run) (_ *system, err error) {
-	s := &system{name: "bare raft"}
+	s := &system{name: "hashicorp/raft"}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.stop())

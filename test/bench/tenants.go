@@ -12,25 +12,25 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/test/fleetseed"
+	"github.com/muster-hq/muster/test/report"
 )
 
 const (
-	rowFilesHeap   = "growth of the live heap for 1 GiB of files, at its most, MiB"
-	rowFilesMemory = "growth of resident memory at its peak, with garbage, MiB"
+	rowFilesHeap   = "Largest growth of the live heap, MiB"
+	rowFilesMemory = "Growth of the peak resident memory, MiB"
 
-	rowOrganizations     = "GET /organizations/ by the creator of 2,000: processor time of the server, ms"
-	rowAccount           = "GET /account by the same user, ms"
-	rowIdleOrganizations = "processor time of the idle node, ms/s"
-	rowOrganizationHeap  = "live heap for each organization of 5 hosts, KB"
+	rowOrganizations     = "CPU time of `GET /organizations/`, ms"
+	rowAccount           = "CPU time of `GET /account`, ms"
+	rowIdleOrganizations = "CPU time of the idle node, ms per second"
+	rowOrganizationHeap  = "Live heap for each organization of 5 hosts, KB"
 )
 
 // filesSection uploads files that cannot be compressed.
 func filesSection() section {
-	rows := []expectedRow{{rowFilesHeap, AtMost(256)}, {rowFilesMemory, AtMost(256)}}
+	rows := []expectedRow{{rowFilesHeap, report.AtMost(256)}, {rowFilesMemory, report.AtMost(256)}}
 	return section{
 		name:      "files",
 		onRequest: true,
-		baseline:  "-",
 		rows:      rows,
 		run: func(ctx context.Context, r *run) error {
 			return r.withLone(ctx, func(l lone) error { return r.uploadFiles(ctx, l) })
@@ -72,8 +72,8 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 
 	after, gone := peakResident(l.node.Pid())
 	if err = errors.Join(err, gone); err == nil {
-		r.add(Against(rowFilesHeap, (most-empty)/mebibyte, AtMost(256)))
-		row := Against(rowFilesMemory, after-before, AtMost(256))
+		r.add(report.Against(rowFilesHeap, (most-empty)/mebibyte, report.AtMost(256)))
+		row := report.Against(rowFilesMemory, after-before, report.AtMost(256))
 		row.Note = fmt.Sprintf("%.0f MiB before", before)
 		r.add(row)
 	}
@@ -84,16 +84,16 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 // organizationsSection measures a node with 2,000 small organizations that one user has created.
 func organizationsSection() section {
 	rows := []expectedRow{
-		{rowOrganizations, AtMost(200)},
-		{rowAccount, AtMost(200)},
-		{rowIdleOrganizations, None()},
-		{rowOrganizationHeap, None()},
+		{rowOrganizations, report.AtMost(200)},
+		{rowAccount, report.AtMost(200)},
+		{rowIdleOrganizations, report.NoTarget()},
+		{rowOrganizationHeap, report.NoTarget()},
 	}
 
 	return section{
 		name:      "organizations",
 		onRequest: true,
-		baseline:  "empty",
+		baseline:  "Empty node",
 		rows:      rows,
 		run: func(ctx context.Context, r *run) error {
 			return r.withLone(ctx, func(l lone) error { return r.measureOrganizations(ctx, l) })
@@ -125,8 +125,8 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 		return err
 	}
 
-	r.add(Compare(rowIdleOrganizations, []float64{1000 * load}, []float64{1000 * emptyLoad}, None()))
-	r.add(Against(rowOrganizationHeap, (heap-emptyHeap)/1000/float64(count), None()))
+	r.add(report.Compare(rowIdleOrganizations, []float64{1000 * load}, []float64{1000 * emptyLoad}, report.NoTarget()))
+	r.add(report.Against(rowOrganizationHeap, (heap-emptyHeap)/1000/float64(count), report.NoTarget()))
 
 	requests := map[string]func() (int, error){
 		rowOrganizations: func() (int, error) {
@@ -145,7 +145,7 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 			return fmt.Errorf("%s: %w", row, err)
 		}
 
-		r.add(Against(row, median, AtMost(200)))
+		r.add(report.Against(row, median, report.AtMost(200)))
 	}
 
 	return nil
@@ -194,5 +194,5 @@ func (l lone) measureRequest(request func() (int, error), want int) (float64, er
 		samples = append(samples, (after-before).Seconds()*1000)
 	}
 
-	return Median(samples), nil
+	return report.Median(samples), nil
 }

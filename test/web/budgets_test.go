@@ -19,6 +19,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
+	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -38,20 +39,27 @@ func BenchmarkBudgets(b *testing.B) {
 	p := s.Open("/account")
 	_, err := chromedp.Call(p.Ctx, performance.Enable, performance.EnableParams{TimeDomain: "threadTicks"})
 	must(b, err)
-	fmt.Printf("%-56s %9s %9s\n", "", "measured", "budget")
+	results := report.New("web", "")
 	p.Go("{O}/hosts")
 	painted(p, `document.querySelector('[aria-rowcount="10001"] td')`)
-	withinBudget(b, "until 10,000 rows are usable", 1000*pageMetric(p, "TaskDuration"), 400, "ms")
-	withinBudget(b, "layout and host list, gzip", decodeAs[float64](b, p.Eval(loadedKB)), 60, "KB")
-	measureInteractions(p)
-	measureCommitToPixel(p)
+	addResult(&results, "Loading until the rows are usable, ms", 1000*pageMetric(p, "TaskDuration"), 400)
+	addResult(&results, "Layout and host list after compression, KB", decodeAs[float64](b, p.Eval(loadedKB)), 60)
+	measureInteractions(p, &results)
+	measureCommitToPixel(p, &results)
 
 	p.Requests()
 	p.Eval("new Promise((resolve) => setTimeout(resolve, 20000))")
 	idle := p.Requests()
-	withinBudget(b, "requests of a tab that is idle for 20 s "+strings.Join(idle, " "), float64(len(idle)), 0, "")
-	measureScreens(p)
-	measureMemory(p)
+	b.Log("requests of the idle tab:", idle)
+	addResult(&results, "Requests of a tab that is idle for 20 s", float64(len(idle)), 0)
+	measureScreens(p, &results)
+	measureMemory(p, &results)
+
+	must(b, results.Print(os.Stdout))
+	must(b, results.Save("../../bench"))
+	if slices.ContainsFunc(results.Rows, func(row report.Row) bool { return !row.Holds }) {
+		b.Error("the interface exceeds a budget")
+	}
 }
 
 // startAgedFleet starts the node that make bench-scale ONLY=large KEEP=1 has left in dir. The benchmark adds hosts, so
@@ -63,11 +71,8 @@ func startAgedFleet(t testing.TB, dir string) *Server {
 	return s
 }
 
-func withinBudget(t testing.TB, what string, value, budget float64, unit string) {
-	fmt.Printf("%-56s %6.1f %-2s %6.0f %s\n", what, value, unit, budget, unit)
-	if value > budget {
-		t.Errorf("%s: over budget", what)
-	}
+func addResult(results *report.Report, name string, value, budget float64) {
+	results.Rows = append(results.Rows, report.Against(name, value, report.AtMost(budget)))
 }
 
 func pageMetric(p *Page, name string) float64 {
@@ -88,7 +93,7 @@ func painted(p *Page, condition string) {
 	})`)
 }
 
-func measureInteractions(p *Page) {
+func measureInteractions(p *Page, results *report.Report) {
 	const rounds = 28
 	measure := func(what string, act func(i int)) {
 		var times []float64
@@ -100,23 +105,23 @@ func measureInteractions(p *Page) {
 		}
 
 		slices.Sort(times)
-		withinBudget(p.t, what+", median", times[rounds/2], 50, "ms")
-		withinBudget(p.t, what+", slowest 5 %", times[rounds*95/100], 80, "ms")
+		addResult(results, what+", median, ms", times[rounds/2], 50)
+		addResult(results, what+", 95th percentile, ms", times[rounds*95/100], 80)
 	}
 
 	keys := strings.Split("web fra"+strings.Repeat(kb.Backspace, 7), "")
 	typeKeys(p, "f")
-	measure("type a letter of a filter", func(i int) { p.Press(keys[i%len(keys)]) })
-	measure("sort", func(int) { p.Eval(`document.querySelector("th.host-name button").click()`) })
-	measure("select all", func(int) { p.Eval(`document.querySelector("th input").click()`) })
-	measure("scroll by 300 rows", func(i int) {
+	measure("Typing a letter of a filter", func(i int) { p.Press(keys[i%len(keys)]) })
+	measure("Sorting", func(int) { p.Eval(`document.querySelector("th.host-name button").click()`) })
+	measure("Selecting all hosts", func(int) { p.Eval(`document.querySelector("th input").click()`) })
+	measure("Scrolling by 300 rows", func(i int) {
 		p.Eval(fmt.Sprintf("scrollTo(0, %d * 32)", (i+1)*300))
 		painted(p, fmt.Sprintf(`document.querySelector('[aria-rowindex="%d"]')`, (i+1)*300+10))
 	})
 }
 
 // measureCommitToPixel starts the clock before the write is sent, so the result includes the commit.
-func measureCommitToPixel(p *Page) {
+func measureCommitToPixel(p *Page, results *report.Report) {
 	p.Visit("{O}/hosts?sort=name")
 	var times []float64
 	for i := range 15 {
@@ -129,11 +134,11 @@ func measureCommitToPixel(p *Page) {
 	}
 
 	slices.Sort(times)
-	withinBudget(p.t, "commit to pixel, median of elapsed time", times[len(times)/2], 300, "ms")
+	addResult(results, "Elapsed time until a write is on the screen, ms", times[len(times)/2], 300)
 }
 
 // measureScreens opens each screen of the navigation, and a host, from a newly loaded host list.
-func measureScreens(p *Page) {
+func measureScreens(p *Page, results *report.Report) {
 	links := p.Eval(`[...document.querySelectorAll('.sidebar a, [aria-rowindex="20"] a')].map((a) => a.pathname)`)
 	largest := 0.0
 	name := ""
@@ -148,12 +153,12 @@ func measureScreens(p *Page) {
 		}
 	}
 
-	withinBudget(p.t, "largest further screen ("+name+"), gzip", largest, 30, "KB")
+	addResult(results, "Largest other screen ("+name+") after compression, KB", largest, 30)
 }
 
 // measureMemory writes settings and labels, which outdate the list, and goes on as soon as the page shows the labels.
 // Without a shared worker the page reads the stream itself, so its heap includes that.
-func measureMemory(p *Page) {
+func measureMemory(p *Page, results *report.Report) {
 	_, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{
 		Source: "delete window.SharedWorker",
 	})
@@ -179,8 +184,7 @@ func measureMemory(p *Page) {
 
 	_, err = chromedp.Call(p.Ctx, heapprofiler.CollectGarbage, struct{}{})
 	must(p.t, err)
-	what := fmt.Sprintf("heap after %d events, with %.0f DOM nodes", events.Load(), pageMetric(p, "Nodes"))
-	withinBudget(p.t, what, pageMetric(p, "JSHeapTotalSize")/(1<<20), 50, "MB")
+	addResult(results, "JavaScript heap after 100,000 events, MB", pageMetric(p, "JSHeapTotalSize")/(1<<20), 50)
 }
 
 func countEvents(s *Server) *atomic.Int64 {

@@ -1,0 +1,67 @@
+package report
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+//go:generate go test -count=1 -run TestPageIsInSync . -update
+
+var update = flag.Bool("update", false, "rewrite the tables of the benchmark page")
+
+const (
+	pagePath     = "../../docs/develop/benchmarks.md"
+	publishedDir = "published"
+)
+
+func TestPageIsInSync(t *testing.T) {
+	page, err := os.ReadFile(pagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	isShown := map[string]bool{}
+	table := regexp.MustCompile(`(?s)<!-- results: (\w+) -->\n.*?<!-- end of results -->`)
+	want := table.ReplaceAllStringFunc(string(page), func(old string) string {
+		section := table.FindStringSubmatch(old)[1]
+		isShown[section] = true
+		published, err := Load(publishedDir, section)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if strings.HasSuffix(published.Commit, "-dirty") {
+			t.Errorf("%s was measured with uncommitted changes: commit them, and run the benchmark again", section)
+		}
+
+		return "<!-- results: " + section + " -->\n\n" + published.Markdown() + "\n<!-- end of results -->"
+	})
+
+	files, err := filepath.Glob(filepath.Join(publishedDir, "*.json"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("found no published results: %v", err)
+	}
+
+	for _, file := range files {
+		if section := strings.TrimSuffix(filepath.Base(file), ".json"); !isShown[section] {
+			t.Errorf("the page has no place for the results of %s", section)
+		}
+	}
+
+	if strings.Contains(table.ReplaceAllString(want, ""), "|---") {
+		t.Error("the page has a handwritten table: save its figures as a Report instead")
+	}
+
+	switch {
+	case *update:
+		if err := os.WriteFile(pagePath, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	case want != string(page):
+		t.Errorf("%s differs from the published results: run go generate ./test/report", pagePath)
+	}
+}
