@@ -198,7 +198,7 @@ func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
 	canSee := c.sees(r, at)
 	switch source := origin.Source; {
 	case source.Owner.ID == "":
-		// The value is a parameter's default. That may be a template over other settings, so let Explain mask it.
+		// The value is a parameter's default or has references. It may depend on other settings, so let Explain mask it.
 		installed, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
 		explanation, err := plan.Explain(r, lookup.OwnerOf(installed), origin.Key, canSee)
 		origin.Value = explanation.Value

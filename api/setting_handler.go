@@ -94,6 +94,23 @@ func storeAwaitedInstallation(c *call, tx *state.Tx, at scope) error {
 	return err
 }
 
+// checkReferences checks the references in settings after a transaction, and warns about keys that may not work as
+// intended.
+func checkReferences(c *call, tx *state.Tx, at scope) error {
+	// A later write of the site may create the target of a reference.
+	if at.org == nil || c.partOfSite {
+		return nil
+	}
+
+	warnings, err := orchestrate.CheckReferences(tx, at.org.ID)
+	c.addWarnings(warnings)
+	if at.grants.At("", "").Has(model.PermView) {
+		c.addWarnings(orchestrate.SharedKeyWarnings(tx))
+	}
+
+	return err
+}
+
 // settingResponse returns the response to a change of a setting, or err if that is not nil. The stored value may be a
 // secret that the caller did not send. Callers who may not see secrets receive a mask, and for others the read is
 // audited.
@@ -136,9 +153,10 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 	see := c.sees(r, at)
 	e, err := plan.Explain(r, at.owner, c.params["key"], see)
 	if err == nil && c.flag("check_use", false) && at.grants.At("", "").Has(model.PermView) {
-		if keys, all := plan.OtherKeys(r, at.owner, e.Key, see); all && !slices.Contains(keys, e.Key) {
+		key := at.owner.BaseKey(e.Key)
+		if keys, all := plan.OtherKeys(r, at.owner, e.Key, see); all && !slices.Contains(keys, key) {
 			e.Unused = true
-			e.Similar = spec.Nearest(e.Key, keys)
+			e.Similar = spec.Nearest(key, keys)
 		}
 	}
 

@@ -389,6 +389,10 @@ func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
+	if err := checkReferences(c, tx, at); err != nil {
+		return err
+	}
+
 	if err := at.checkHostLists(tx); err != nil {
 		return err
 	}

@@ -77,7 +77,8 @@ func editableFields(doc *model.Application) map[string]any {
 	var fields map[string]any
 	_ = json.Unmarshal(model.ToJSON(doc), &fields) // it is an object
 	for _, name := range strings.Fields(
-		"uuid version organization site locked canPull canPush purchasedAs copyOf name drift driftAttempts driftWait") {
+		"uuid version organization site locked canPull canPush purchasedAs copyOf fetchedFrom " +
+			"name drift driftAttempts driftWait") {
 		delete(fields, name)
 	}
 

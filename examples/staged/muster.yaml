@@ -20,14 +20,14 @@ settings:
 environments:
   Staging:
     settings:
-      postgresql_password: !setting {generate: 32}
+      postgresql_password: !generate 32
       databases: !hosts "role:db env:Staging"
       haproxy_backends: !hosts "role:web env:Staging"
   Prod:
     promoteFrom: Staging
     waves: {batch: 1}
     settings:
-      postgresql_password: !setting {generate: 32}
+      postgresql_password: !generate 32
       databases: !hosts "role:db env:Prod"
       haproxy_backends: !hosts "role:web env:Prod"
 

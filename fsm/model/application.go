@@ -49,6 +49,9 @@ type Application struct {
 	Warnings []Warning `json:"warnings,omitempty"`
 	// CopyOf is the library application that this one was copied from, with a digest of the copied version.
 	CopyOf string `json:"copyOf,omitempty"`
+	// FetchedFrom is the Git repository, path and commit from which a site has taken the application, as
+	// URL//PATH@COMMIT. It is only a record, and the server never fetches anything.
+	FetchedFrom string `json:"fetchedFrom,omitempty"`
 	Handling
 	SiteMark
 

@@ -15,7 +15,7 @@ type Explanation struct {
 	Problem string `json:"problem,omitempty"`
 	// Candidates are all settings of the key that may apply, nearest first, and the parameter's default.
 	Candidates []Candidate `json:"candidates"`
-	// Way lists the paths through which a link leads to the value.
+	// Way lists the paths through which a link or references lead to the value.
 	Way []string `json:"way"`
 	// Unused is true if nothing else in the organization refers to the key. It is computed only on request.
 	Unused  bool   `json:"unused,omitempty"`

@@ -24,6 +24,9 @@ type Role struct {
 	// After names the roles that come first. Within an environment, their hosts receive a change before this role's hosts
 	// do.
 	After []string `json:"after,omitempty"`
+	// Priority decides between roles that set the same key for a host. The higher number takes precedence, and the
+	// default is 0.
+	Priority int `json:"priority,omitempty"`
 	// Settings are the settings for matching hosts. They override the environment's settings, and host groups override
 	// them.
 	Settings []Setting `json:"settings" createonly:"muster setting"`
@@ -72,7 +75,8 @@ type RoleRow struct {
 	Query       string   `json:"q"`
 	Labels      Labels   `json:"labels,omitempty"`
 	AppIDs      []string `json:"applications,omitempty"`
-	After       []string `json:"after,omitempty"`    // names of roles
+	After       []string `json:"after,omitempty"` // names of roles
+	Priority    int      `json:"priority,omitempty"`
 	Assigned    bool     `json:"assigned,omitempty"` // it gives applications or settings, so its hosts are stored
 	Anchors     Anchors  `json:"anchors,omitempty"`
 }

@@ -7,7 +7,8 @@ import (
 )
 
 // Setting is a named value that templates can read. Its value is set directly, or comes from another setting or from a
-// machine property (contract section 3.2).
+// machine property (contract section 3.2). Anywhere in a value, {"$setting": "KEY"} stands for the value that KEY has
+// on the same host. A role's setting with the key APPLICATION:KEY applies only to that application.
 type Setting struct {
 	UUID     string          `json:"uuid,omitempty"`
 	Version  int             `json:"version,omitempty"`
@@ -73,6 +74,10 @@ func (s *Setting) Validate() error {
 	}
 
 	if _, err := ParseSchema(s.Schema); err != nil {
+		return Errorf(Invalid, "setting %q: %v", s.Key, err)
+	}
+
+	if _, err := ReferencedKeys(s.Value); err != nil {
 		return Errorf(Invalid, "setting %q: %v", s.Key, err)
 	}
 
@@ -267,6 +272,11 @@ type SettingRow struct {
 	Generated bool   `json:"generated,omitempty"`
 	Problem   string `json:"problem,omitempty"`
 
+	// References has the sorted keys that Value refers to.
+	References []string `json:"references,omitempty"`
+	// AppID is the application for which a host's secret was generated. It stays when the value is replaced.
+	AppID string `json:"appId,omitempty"`
+
 	// Stamp is random, and is replaced whenever someone writes a secret that they may not compare with the stored one.
 	// Rows with different stamps differ even if their values are equal.
 	Stamp string `json:"stamp,omitempty"`
@@ -283,12 +293,20 @@ func (*SettingRow) Table() string { return "setting" }
 // Key is made of the owner's id and the setting's key.
 func (s *SettingRow) Key() string { return SettingKey(s.Owner.ID, s.Name) }
 
-// Ranges lists the setting under its owner. Links, properties and host lists are also listed under the organization, so
-// that they can be found when the values they depend on change.
+// Ranges lists the setting under its owner. Links, references, properties and host lists are also listed under the
+// organization, so that they can be found when the values they depend on change.
 func (s *SettingRow) Ranges() []string {
 	r := []string{SettingsOf(s.Owner.ID)}
 	if s.Hosts != "" {
 		r = append(r, HostListsOf(s.Owner.OrgID), AllHostLists)
+	}
+
+	if len(s.References) > 0 {
+		r = append(r, ReferencesOf(s.Owner.OrgID))
+	}
+
+	if s.IsForOneApplication() {
+		r = append(r, ApplicationSettingsOf(s.Owner.OrgID))
 	}
 
 	switch s.Kind() {

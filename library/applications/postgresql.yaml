@@ -8,7 +8,7 @@
 # ```
 #
 # Without settings, only the machine itself reaches the server: through the socket as the user of the same name, or at `localhost` with a
-# password. `muster setting show postgresql_password --host HOST --show-secrets` prints the generated password.
+# password. `muster secret show postgresql:postgresql_password --host HOST --show-secrets` prints the generated password.
 #
 # * **No database, extension or user is ever dropped**, neither when you take it off its list nor when you uninstall. A user who is taken
 #   off the list can no longer log in; a comment on the role marks the listed roles.

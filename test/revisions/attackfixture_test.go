@@ -86,7 +86,7 @@ type fixture struct {
 // fixtureTemplates returns the file of each application.
 func fixtureTemplates() map[string]string {
 	return map[string]string{
-		"web": `${v} ${x} ${token} ${common} ${linked!""}` +
+		"web": `${v} ${x} ${token} ${common} ${linked!""} ${(login.password)!""}` +
 			`<#if _facts.hostname! == "db1"> ${dbpass}</#if><#if primary! == "yes"> ${dbpass}</#if>`,
 		"lb":      `<#list peers as peer>${peer.name} </#list>/<#list watched as peer> ${peer.name}</#list>`,
 		"billing": `${stripe} ${vault!""} ${license} ${rolepass!""}`,
@@ -217,6 +217,7 @@ func (w *arena) addSecrets() {
 		setSecret(org, "common", "everywhere"),
 		setSecret(org, "stripe", ofOrg("stripe")),
 		setSecret(org, "dbpass", ofOrg("dbpass")),
+		setValue(rolePath("web"), "web:login", object{"user": "web", "password": reference("token")}),
 		setSecret(rolePath("edge"), "rolepass", ofOrg("rolepass")),
 		set(org+"/platforms/cloud", "ec2.endpoint", "https://cloud.example"),
 		setSecret(org+"/platforms/cloud", "ec2.secretKey", ofOrg("cloud")),

@@ -265,6 +265,17 @@ func tricksToReadSecrets() [][]func(*dice) {
 			owner := d.oneOf(org, d.envPath(d.devID), d.hostPath("d1"), rolePath("tools"))
 			return putSetting(owner, object{"key": "linked", "link": d.link()})
 		})},
+		// Do the same with a reference, and read what it resolves to in Dev and in Prod.
+		{
+			scripted(func(d *dice) request {
+				owner := d.oneOf(org, d.envPath(d.devID), d.hostPath("d1"), rolePath("tools"), rolePath("web"))
+				return setValue(owner, "v", d.reference()).with(d.oneOf("", "", "dry_run=true"))
+			}),
+			scripted(func(d *dice) request {
+				web := d.hostPath(d.oneOf("d1", "p1")) + "/applications/web"
+				return request{"GET", web + "/settings/" + d.oneOf("v", "login") + "/explain", nil}
+			}),
+		},
 		// Pretend to be the database.
 		{(*dice).lie, (*dice).enrollMachine},
 		{scripted(func(d *dice) request { return request{"PUT", d.hostPath("d1"), object{"name": "db7"}} })},

@@ -290,7 +290,7 @@ func (d *dice) existingKey() string {
 
 func (d *dice) settingKey() string {
 	return d.oneOf("v", "v", "x", "mode", "linked", "primary", "token", "stripe", "dbpass", "vault", "peers",
-		"ec2.endpoint", "ec2.secretKey", "ec2.zone")
+		"ec2.endpoint", "ec2.secretKey", "ec2.zone", "web:login")
 }
 
 // recent returns one of the last few items, or sometimes any item.
@@ -447,6 +447,12 @@ func (d *dice) secretKey() string {
 	return d.oneOf("token", "token", "stripe", "stripe", "dbpass", "vault", "license", "linked", "rolepass")
 }
 
+// reference returns a value that refers to a protected secret.
+func (d *dice) reference() any {
+	target := reference(d.secretKey())
+	return anyOf[any](d, target, target, []object{{"password": target, "x": reference("x")}})
+}
+
 // template returns an edit of an application's file. Some edits change nothing until a setting of Prod changes.
 func (d *dice) template(app string) string {
 	key := d.secretKey()
@@ -479,6 +485,8 @@ func (d *dice) setting(key string) object {
 		return object{"key": key, "sealed": d.sealed}
 	case key == "primary":
 		return object{"key": key, "value": "yes"}
+	case key == "web:login", d.chance(10):
+		return object{"key": key, "value": d.reference()}
 	case key == "linked", d.chance(10):
 		return object{"key": key, "link": d.link()}
 	case d.chance(10): //nolint:gocritic // each call rolls the dice again

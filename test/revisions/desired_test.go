@@ -103,13 +103,22 @@ func (d desired) hasApp(m *machine, app string) bool {
 	return d[row{installRow, m.name, app}] != ""
 }
 
+// referenceToW is a value of the setting v that refers to the setting w.
+const referenceToW = "!ref w"
+
 // setting returns the value of a setting on a host.
 func (d desired) setting(m *machine, key string) string {
 	for _, owner := range []string{m.name, "web", m.env, "org"} {
 		value := d[row{settingRow, owner, key}]
-		if value != "" && (owner != "web" || d.hasRole(m, "web")) {
-			return value
+		if value == "" || (owner == "web" && !d.hasRole(m, "web")) {
+			continue
 		}
+
+		if value == referenceToW {
+			return d.setting(m, "w")
+		}
+
+		return value
 	}
 
 	return key + "0"

@@ -175,7 +175,12 @@ func (g *generator) value(r row) string {
 		return ""
 	}
 
-	return g.riskyToken(r.name)
+	token := g.riskyToken(r.name)
+	if r.name == "v" && g.tokens%4 == 0 {
+		return referenceToW
+	}
+
+	return token
 }
 
 // edit writes one row, or applies a site with several.
@@ -335,6 +340,11 @@ func (o *oracle) requestFor(r row, value string) request {
 
 	if value == "" {
 		return unset(owner, r.name)
+	}
+
+	if value == referenceToW {
+		o.seen["reference"]++
+		return setValue(owner, r.name, reference("w"))
 	}
 
 	return set(owner, r.name, value)

@@ -305,7 +305,7 @@ func TestCanaryKeepsTheSecretThatACanceledRevisionHasRotated(t *testing.T) {
 	s.do(site(request{"POST", org + "/applications/web/parameters/", object{"key": "pw", "generate": 16}},
 		setTemplate("web", "${pw} ${w}")))
 	original := s.p1.files[fileOf("web")][:16]
-	id := s.pauseAfter(s.p1, site(unset(s.p1.path(), "pw"), setTemplate("motd", "M2")))
+	id := s.pauseAfter(s.p1, site(unset(s.p1.path(), "web:pw"), setTemplate("motd", "M2")))
 	rotated := s.p1.files[fileOf("web")][:16]
 	s.do(control(id, "cancel"))
 	s.do(set(org, "w", "w2"))

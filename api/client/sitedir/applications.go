@@ -37,6 +37,12 @@ func applicationShape(t model.Type) *yamldoc.Shape {
 		s.Set(key, document.Fields[key])
 	}
 
+	// As a list, git has the repositories to check out on hosts.
+	source := gitShape().Fields
+	s.Fields[keyGit].Or = source[keyGit]
+	s.Set(keyCommit, source[keyCommit])
+	s.Set(keyPath, source[keyPath])
+
 	resourceTypes, _ := spec.ListCollections() // the list is generated
 	for _, resourceType := range resourceTypes {
 		if resourceType.List != "resources" {
@@ -94,11 +100,13 @@ func (r *siteReader) expandApplications(top *yamldoc.Node) {
 		}
 
 		before := r.Count()
+		leave := r.enter(from)
 		appyaml.Expand(&r.Mistakes, app, appyaml.Options{
 			Place:      "applications." + name,
 			Extra:      extra,
 			ReadSource: func(source string) (string, []byte, error) { return r.readSource(path.Join(from.sourceDir, source)) },
 		})
+		leave()
 		r.markBroken(app, before)
 	}
 

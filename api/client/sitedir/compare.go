@@ -2,6 +2,7 @@ package sitedir
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"math/big"
 	"path"
@@ -376,7 +377,8 @@ func withSealedText(server, local *ordered.Object) *ordered.Object {
 // the other version is secret, because both may have the same value.
 func displayedBeside(item, other *ordered.Object) any {
 	isOtherSecret := isSecret(other) || holdsSecret(other) || !isEmpty(other.Get("sealed"))
-	if isOtherSecret && item.Get("value") != nil {
+	_, isReference := referencedKey(item.Get("value"))
+	if isOtherSecret && item.Get("value") != nil && !isReference {
 		item = item.Clone()
 		item.SetValueForKey("value", archive.Mask)
 	}
@@ -457,15 +459,30 @@ func shortSetting(v *ordered.Object) (any, bool) {
 
 	value, ok := v.ValueForKey("value")
 	isParameter := v.Has("name")
+	if length := v.Get("generate"); length != nil && len(v.Keys()) == 2 {
+		return fmt.Sprint(tagGenerate, " ", length), true
+	}
+
 	if !ok || isParameter || v.Get("link") != nil || v.Get("property") != nil {
 		return nil, false
 	}
 
-	if isSecret(v) || holdsSecret(v) {
+	if key, isReference := referencedKey(value); isReference {
+		return tagRef + " " + key, true
+	}
+
+	if (isSecret(v) || holdsSecret(v)) && !hasOnlyReferences(v) {
 		return archive.Mask, true
 	}
 
 	return value, true
+}
+
+// hasOnlyReferences reports whether a setting has references, and nothing else that its schema marks as secret.
+func hasOnlyReferences(setting *ordered.Object) bool {
+	value := model.ToJSON(setting.Get("value"))
+	keys, _ := model.ReferencedKeys(value)
+	return len(keys) > 0 && !model.ParseSecrecy(model.ToJSON(setting.Get("schema"))).HasLiteralSecret(value)
 }
 
 // maskFields is withoutSecrets for an object that is displayed with all its fields.
@@ -672,5 +689,5 @@ func isAlreadyGenerated(server, local *ordered.Object) bool {
 		return false
 	}
 
-	return isSecret(server) && sameSource(server, local)
+	return isSecret(server) && sameSource(server, local) && !hasOnlyReferences(server)
 }

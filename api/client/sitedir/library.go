@@ -33,7 +33,7 @@ func assignedApplications(top *yamldoc.Node) (names []*yamldoc.Node) {
 	for _, key := range []string{"roles", "hosts"} {
 		owners := cmp.Or(top.Get(key), &yamldoc.Node{})
 		for _, owner := range owners.Keys {
-			// A host's applications are either a list of names, or an object by name.
+			// The applications are either a list of names, or an object by name.
 			apps := cmp.Or(owners.Get(owner).Get("applications"), &yamldoc.Node{})
 			names = append(names, apps.Items...)
 			for _, name := range apps.Keys {
@@ -79,8 +79,8 @@ func moveTo(n, other *yamldoc.Node) {
 // "library" key, unless a role names them.
 func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ordered.Object) (others []*Object) {
 	var inRoles []any
-	for o, doc := range docs {
-		if apps, ok := doc.Get("applications").([]any); ok && o.Type.Name == "role" {
+	for o := range docs {
+		if apps, ok := o.Doc.Get("applications").([]any); ok && o.Type.Name == "role" {
 			inRoles = append(inRoles, apps...)
 		}
 	}

@@ -42,7 +42,7 @@ type Object struct {
 	ownerProblem string
 
 	renamedFrom  string  // the earlier name that a site specifies, or ""
-	beforeRename *Object // for a server's object whose path a rename changes, the object with its current path
+	beforeRename *Object // for a server's object that a rename affects, the object as the server has it now
 }
 
 // newObject returns an object without a document. owner is nil for the organization.

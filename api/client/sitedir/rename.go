@@ -130,6 +130,8 @@ func (t *Tree) WithRenames(site *Tree) *Tree {
 
 	// An owner precedes its children, so it has already been moved.
 	for i, o := range t.Objects {
+		o = o.withRenamedSettings(newNames) // a role has no children
+		out.Objects[i] = o
 		name, renamed := newNames[typedName{o.Type.Name, o.name}]
 		if !renamed && moved[o.owner] == nil {
 			continue
@@ -148,7 +150,7 @@ func (t *Tree) WithRenames(site *Tree) *Tree {
 // movedTo returns a copy of a server's object with another owner or name. A nil owner or an empty name stays as it is.
 func (o *Object) movedTo(owner *Object, name string) *Object {
 	out := *o
-	out.beforeRename = o
+	out.beforeRename = cmp.Or(o.beforeRename, o)
 	if owner != nil {
 		out.owner = owner
 	}
@@ -168,7 +170,7 @@ func (o *Object) movedTo(owner *Object, name string) *Object {
 func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Object) []Difference {
 	for _, o := range desired.Objects {
 		server := onServer[o.home]
-		if server == nil || server.beforeRename == nil || !isRenamable(o.Type) {
+		if server == nil || server.beforeRename == nil || server.beforeRename.name == o.name || !isRenamable(o.Type) {
 			continue
 		}
 

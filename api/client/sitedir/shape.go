@@ -2,8 +2,10 @@ package sitedir
 
 import (
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -15,15 +17,19 @@ import (
 
 // The tags of a site.
 const (
-	tagFile    = "!file"
-	tagText    = "!text"
-	tagEnv     = "!env"
-	tagSetting = "!setting"
-	tagHosts   = "!hosts"
-	tagSealed  = "!sealed"
+	tagFile     = "!file"
+	tagText     = "!text"
+	tagEnv      = "!env"
+	tagSetting  = "!setting"
+	tagHosts    = "!hosts"
+	tagSealed   = "!sealed"
+	tagRef      = "!ref"
+	tagGenerate = "!generate"
 )
 
-func allTags() []string { return []string{tagFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed} }
+func allTags() []string {
+	return []string{tagFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
+}
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
 // model. It includes only the fields that clients may write.
@@ -96,9 +102,10 @@ func documentShape(t model.Type) *yamldoc.Shape {
 			Kind: "object",
 			Doc:  "Settings by key.",
 			Item: &yamldoc.Shape{
-				Tags: allTags(),
-				Doc: "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, !env NAME, or !setting with " +
-					"fields like generate and schema.",
+				Tags:      allTags(),
+				InnerTags: []string{tagRef},
+				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
+					"!env NAME, or !setting with fields like link and schema. !ref can also stand inside a value.",
 			},
 		})
 	}
@@ -119,6 +126,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 	if t.Name == "role" {
 		s.Set("hosts", s.Fields["q"])
 		s.Remove("q")
+		allowApplicationSettings(s)
 	}
 
 	for _, child := range archive.NewSiteLayout().Children(t) {
@@ -179,7 +187,8 @@ func siteShape() *yamldoc.Shape {
 func settingShape() *yamldoc.Shape {
 	s := shapeOf(reflect.TypeFor[model.Setting]())
 	s.Remove("key")
-	s.Fields["value"].Tags = []string{tagFile, tagText, tagEnv}
+	s.Fields["value"].Tags = []string{tagFile, tagText, tagEnv, tagRef}
+	s.Fields["value"].InnerTags = []string{tagRef}
 	return s
 }
 
@@ -189,8 +198,17 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 	switch {
 	case !slices.Contains(known, n.Tag):
 		r.Add(n, "%s: unknown tag %.40s: %s", place, n.Tag, yamldoc.Choose(n.Tag, known))
+	case !slices.Contains(s.Tags, n.Tag) && n.Tag == tagRef:
+		r.Add(n, "%s: only the value of a setting can contain %s: in an application, write ${%.80s}", place, n.Tag, n.Text())
+	case !slices.Contains(s.Tags, n.Tag) && slices.Contains(s.Tags, tagRef):
+		r.Add(n, "%s: %s cannot stand here: make it the whole value of a setting of its own, and write !ref KEY here",
+			place, n.Tag)
 	case !slices.Contains(s.Tags, n.Tag):
 		r.Add(n, "%s: %s cannot stand here: make it the whole value of a setting of its own", place, n.Tag)
+	case n.Tag == tagGenerate:
+		if generatedLength(n) <= 0 {
+			r.Add(n, "%s: %s must be followed by the number of characters, such as 32", place, n.Tag)
+		}
 	case n.Tag == tagSetting:
 		plain := *n
 		plain.Tag = ""
@@ -198,6 +216,12 @@ func (r *siteReader) checkTag(n *yamldoc.Node, s *yamldoc.Shape, place string) {
 	case n.Text() == "":
 		r.Add(n, "%s: %s must be followed by a string", place, n.Tag)
 	}
+}
+
+// generatedLength returns the number after !generate, or 0.
+func generatedLength(n *yamldoc.Node) int {
+	length, _ := strconv.Atoi(fmt.Sprint(n.Scalar))
+	return length
 }
 
 // Schema returns the JSON Schema for a file of a site. The argument is "site" for muster.yaml, a type name such as

@@ -29,6 +29,8 @@ const maxMistakes = 500
 type SiteOptions struct {
 	// Getenv returns the variables for !env. If it is nil, !env and !file give masks.
 	Getenv func(name string) string
+	// CacheDir is the directory below which applications from Git are cached. The default is the user's cache directory.
+	CacheDir string
 	// CheckTemplates checks the templates of a valid application, given the contents of its files by name. It may be nil.
 	CheckTemplates func(app *model.Application, contents map[string][]byte) error
 }
@@ -40,7 +42,8 @@ func IsSite(dir string) bool {
 }
 
 // ReadSite reads and validates the site in dir, and translates it into objects. A site is a directory of YAML files,
-// with muster.yaml at the top, that describes an organization. ReadSite does not contact a server. If the site is
+// with muster.yaml at the top, that describes an organization. ReadSite does not contact a Muster server, but fetches
+// the applications that come from Git unless they are cached. If the site is
 // invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files and
 // lines.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
@@ -75,6 +78,8 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 		},
 	}
 
+	defer r.closeFetched()
+
 	r.CheckTag = r.checkTag
 	r.MaxMessages = maxMistakes
 	top, err := r.assemble()
@@ -94,6 +99,7 @@ func ReadSitePartly(dir string, how SiteOptions) (*Tree, error) {
 	}
 
 	r.Check(top, siteShape(), "")
+	r.fetchApplications(top)
 	r.expandApplications(top)
 	r.reportStrays()
 	if r.Count() > r.inApplications {
@@ -136,7 +142,9 @@ func (r *siteReader) declare(o *Object, n *yamldoc.Node, isInvalid bool) {
 		IsBroken:    from.isBroken,
 	}
 
-	if from.dir != "" {
+	if from.root != nil {
+		d.Dir = path.Join(from.root.Name(), from.dir)
+	} else if from.dir != "" {
 		d.Dir = path.Join(r.dir, from.dir)
 	}
 
@@ -162,6 +170,7 @@ type siteReader struct {
 
 	origins map[*yamldoc.Node]origin // by the node that describes an object
 	strays  []stray
+	fetched []*os.Root // of the applications from Git
 
 	inApplications int // how many of the mistakes have broken an application
 }
@@ -173,6 +182,16 @@ type origin struct {
 	fromLibrary bool   // it is a library application that the site only names
 	hasNoFormat bool   // it is an application whose YAML has no "format"
 	isBroken    bool   // it is an application whose YAML has mistakes, so it can't be translated
+
+	// For an application from Git, these take the place of the reader's fields.
+	root    *os.Root
+	sources map[string]bool
+}
+
+func (r *siteReader) closeFetched() {
+	for _, root := range r.fetched {
+		_ = root.Close()
+	}
 }
 
 // stray is an entry of a directory such as applications/ that does not describe an object of that type.

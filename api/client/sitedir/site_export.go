@@ -158,35 +158,14 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 
 	byKey := items(o.Doc, "settings")
 	for _, key := range itemNames(o.Doc, "settings") {
-		setting := trimToShape(withoutServerValues(byKey[key]), settingShape()).(*ordered.Object)
-
-		// The API adds a parameter's schema to the settings with its key, and a site need not repeat that. The schema may
-		// also be the setting's own, so keep it if it is all that would make the setting secret without the parameter.
-		schema := model.ToJSON(setting.Get("schema"))
-		keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed")
-		if slices.Contains(declared[key], string(schema)) && !keepsSecret {
-			setting.RemoveValueForKey("schema")
+		_, base := model.SplitKey(key)
+		if value, ok := siteSetting(byKey[key], declared[base]); ok {
+			settings.SetValueForKey(key, value)
 		}
+	}
 
-		// The encrypted text replaces the value. A schema with a single key only marks the setting as secret, which !sealed
-		// implies.
-		if setting.Has("sealed") {
-			setting.RemoveValueForKey("value")
-			if schema, ok := setting.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 {
-				setting.RemoveValueForKey("schema")
-			}
-		}
-
-		switch keys := setting.Keys(); {
-		case archive.MaskedFields("", setting) != nil:
-			// The value is unknown, so the setting is omitted.
-		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
-			settings.SetValueForKey(key, yamldoc.Tagged{Tag: "!" + keys[0], Value: setting.Get(keys[0])})
-		case !slices.ContainsFunc(setting.Keys(), func(k string) bool { return k != "value" }):
-			settings.SetValueForKey(key, setting.Get("value"))
-		default:
-			settings.SetValueForKey(key, yamldoc.Tagged{Tag: tagSetting, Value: setting})
-		}
+	if o.Type.Name == "role" {
+		nestApplicationSettings(doc, settings)
 	}
 
 	if len(settings.Keys()) > 0 {
@@ -194,6 +173,78 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	}
 
 	return doc
+}
+
+// siteSetting returns the shortest form of a setting in a site, or false if its value is unknown. declared has the
+// schemas of the parameters with its key.
+func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
+	setting := trimToShape(withoutServerValues(doc), settingShape()).(*ordered.Object)
+
+	// The API adds a parameter's schema to the settings with its key, and a site need not repeat that. The schema may
+	// also be the setting's own, so keep it if it is all that would make the setting secret without the parameter.
+	schema := model.ToJSON(setting.Get("schema"))
+	keepsSecret := model.ParseSecrecy(schema) != nil && !setting.Has("sealed") && !hasOnlyReferences(setting)
+	if slices.Contains(declared, string(schema)) && !keepsSecret {
+		setting.RemoveValueForKey("schema")
+	}
+
+	// The encrypted text replaces the value. A schema with a single key only marks the setting as secret, which !sealed
+	// implies.
+	if setting.Has("sealed") {
+		setting.RemoveValueForKey("value")
+		if schema, ok := setting.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 {
+			setting.RemoveValueForKey("schema")
+		}
+	}
+
+	if archive.MaskedFields("", setting) != nil {
+		return nil, false
+	}
+
+	if setting.Has("value") {
+		setting.SetValueForKey("value", withReferenceTags(setting.Get("value")))
+	}
+
+	switch keys := setting.Keys(); {
+	case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
+		return yamldoc.Tagged{Tag: "!" + keys[0], Value: setting.Get(keys[0])}, true
+	case !slices.ContainsFunc(keys, func(k string) bool { return k != "value" }):
+		return setting.Get("value"), true
+	}
+
+	return yamldoc.Tagged{Tag: tagSetting, Value: setting}, true
+}
+
+// withReferenceTags returns a copy of a setting's value with !ref in place of each reference.
+func withReferenceTags(v any) any {
+	if key, ok := referencedKey(v); ok {
+		return yamldoc.Tagged{Tag: tagRef, Value: key}
+	}
+
+	switch v := v.(type) {
+	case []any:
+		out := make([]any, len(v))
+		for i := range v {
+			out[i] = withReferenceTags(v[i])
+		}
+
+		return out
+	case *ordered.Object:
+		out := ordered.New()
+		for _, key := range v.Keys() {
+			out.SetValueForKey(key, withReferenceTags(v.Get(key)))
+		}
+
+		return out
+	}
+
+	return v
+}
+
+// referencedKey returns the key that v refers to, and whether v is a reference.
+func referencedKey(v any) (string, bool) {
+	key, ok := field(v, model.ReferenceField).(string)
+	return key, ok && len(v.(*ordered.Object).Keys()) == 1
 }
 
 // trimToShape returns v with only the fields that s allows, in the order of s. It also drops empty fields, except where

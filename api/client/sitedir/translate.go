@@ -10,6 +10,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -49,6 +50,8 @@ func (r *siteReader) translate(top *yamldoc.Node) error {
 			r.addObject(environments.Fields[env], "hosts", name, n)
 		}
 	}
+
+	r.flattenApplicationSettings(top)
 
 	// The remaining top-level keys describe the organization itself.
 	organization := *top
@@ -198,6 +201,10 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 		return r.secret(n)
 	case n.Tag == tagText:
 		return r.publicText(n)
+	case n.Tag == tagRef:
+		reference := ordered.New()
+		reference.SetValueForKey(model.ReferenceField, n.Text())
+		return reference
 	case n.Kind == "array":
 		list := []any{}
 		for _, item := range n.Items {
@@ -212,7 +219,7 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 		}
 
 		// Outside of settings, only a webhook's header or parameter can have a tagged value. Mark it as secret.
-		if tag := cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag; tag != "" && n.Tag != tagSetting {
+		if tag := cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag; tag != "" && tag != tagRef && n.Tag != tagSetting {
 			out.SetValueForKey("secret", true)
 		}
 
@@ -303,6 +310,8 @@ func (r *siteReader) settings(all *yamldoc.Node) []any {
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == tagHosts || n.Tag == tagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())
+		case n.Tag == tagGenerate:
+			doc.SetValueForKey("generate", json.Number(strconv.Itoa(generatedLength(n))))
 		case n.Blank || n.Tag == tagSetting:
 			r.Add(n, "setting %q has no value: write one, or check the indentation of the next line", key)
 		default:
@@ -352,6 +361,7 @@ func (r *siteReader) checkSelector(n *yamldoc.Node, text string) {
 // addContents fills o.Contents from the object's directory, if it has one, and from the contents that are written
 // inline in its document, which it removes there. It also names each unnamed parameter after its key.
 func (r *siteReader) addContents(o *Object, n *yamldoc.Node) error {
+	defer r.enter(r.origins[n])()
 	dir := r.origins[n].dir
 	if dir != "" {
 		if err := r.readObjectDir(o, dir); err != nil {

@@ -137,6 +137,7 @@ export function withoutSecrets(schema, value) {
 export function brief(value) {
   if (value === MASK) return "••••••";
   if (value === "") return '""';
+  if (value?.$setting) return `!ref ${value.$setting}`;
   if (!Array.isArray(value)) return toText(value).slice(0, 200);
   if (value.length === 0) return "[ ]";
   return value.length === 1 ? "1 item" : `${value.length} items`;

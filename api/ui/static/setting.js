@@ -18,8 +18,14 @@ const isSupplied = (form) => ["Generated secret", "List of hosts"].includes(form
 export function toForm(setting, schema, inherited) {
   const value = setting ? setting.value : toText(inherited).includes(MASK) || isTemplate(toText(inherited)) ? undefined : inherited;
   return {
-    value,
-    source: (setting?.link && "Link") || (setting?.property && "Property") || (setting?.hosts && "List of hosts") || "Value",
+    value: value?.$setting ? undefined : value,
+    reference: value?.$setting,
+    source:
+      (value?.$setting && "Reference") ||
+      (setting?.link && "Link") ||
+      (setting?.property && "Property") ||
+      (setting?.hosts && "List of hosts") ||
+      "Value",
     hosts: setting?.hosts,
     link: setting?.link,
     property: setting?.property,
@@ -32,12 +38,16 @@ export function toForm(setting, schema, inherited) {
 /** Returns the schema of the form, given the schema of the setting's value. With `keys` it asks for the key, and suggests these. */
 export function formSchema(form, schema, keys) {
   const withKey = Boolean(keys);
-  const typed = schema.type || schema.enum;
-  const secret = form.secret || (withKey && isSecret(schema));
-  const value = { ...schema, ...(!typed && FORMATS[form.format]), code: true, advanced: false, secret };
+  const hasReferences = toText(form.value).includes('"$setting"'); // the schema describes the value that a host gets
+  const typed = !hasReferences && (schema.type || schema.enum);
+  const secret = !hasReferences && (form.secret || (withKey && isSecret(schema)));
+  const value = { ...(!hasReferences && schema), ...(!typed && FORMATS[form.format]), code: true, advanced: false, secret };
   const required = (pretty, description) => textField(pretty, { required: true, code: true, description });
   const option = (pretty, more) => ({ pretty, advanced: true, ...more });
-  const source = option("Source", { enum: ["Value", "Generated secret", "List of hosts", "Link", "Property"], advanced: !withKey });
+  const source = option("Source", {
+    enum: ["Value", "Generated secret", "Reference", "List of hosts", "Link", "Property"],
+    advanced: !withKey,
+  });
   const hasValue = ["Value", "Link"].includes(form.source);
   return formOf({
     ...(withKey && { key: { ...required("Key"), examples: keys }, source }),
@@ -48,6 +58,7 @@ export function formSchema(form, schema, keys) {
         "A selector, such as role:web env:Prod. Muster keeps the value up to date with the list of matching hosts.",
       ),
     }),
+    ...(form.source === "Reference" && { reference: required("Other key", "Each host uses the value that this key has there.") }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
     ...(hasValue && {
@@ -69,9 +80,10 @@ export function fromForm(key, form, schema, existing) {
   const marksChanged = secret !== isSecret(existing?.schema) || form.final !== (existing?.schema?.final === true);
   const partlySecret = !existing && hasSecrets(schema) && !isSecret(schema);
   const marks = { secret, password: undefined, final: form.final };
+  const value = form.source === "Reference" ? { $setting: form.reference } : form.value;
   return {
     key,
-    value: isSupplied(form) ? undefined : form.source === "Property" ? null : form.value,
+    value: isSupplied(form) ? undefined : form.source === "Property" ? null : value,
     generate: generates ? (form.length ?? LENGTH.default) : undefined,
     hosts: form.source === "List of hosts" ? form.hosts : existing?.hosts && "",
     link: form.source === "Link" ? form.link : "",
@@ -86,6 +98,7 @@ export function settingWords(setting, schema) {
   if (generate && !setting.schema?.final)
     return ["secret", "set", key, { generate: true, length: generate !== LENGTH.default && generate }];
   if (hosts && !setting.schema) return ["setting", "set", key, { hosts }];
+  if (value?.$setting && !setting.schema) return ["setting", "set", key, { ref: value.$setting }];
   const assignment = (text) => (key.includes("=") ? [key, text] : [`${key}=${text}`]);
   const isText = typeof value === "string";
   const isPlainValue = !setting.link && !setting.property && !generate && !hosts;

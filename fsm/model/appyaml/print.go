@@ -307,7 +307,7 @@ func inReadingOrder(app *yamldoc.Node) *ordered.Object {
 	}
 
 	first := []string{
-		"format", "name", "description", "copyOf", "compatibility", "followedBy", "warnings",
+		"format", "name", "description", "copyOf", "fetchedFrom", "compatibility", "followedBy", "warnings",
 		"drift", "driftAttempts", "driftWait", "risky",
 	}
 	for _, key := range app.Keys {

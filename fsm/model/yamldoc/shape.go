@@ -21,6 +21,8 @@ type Shape struct {
 	Item   *Shape            // shape of a list's items, or of a map's values
 	Or     *Shape            // another kind of value that is allowed
 	Tags   []string          // YAML tags that the value may have
+	// InnerTags are the tags that may appear at any depth within a value whose parts have no shape.
+	InnerTags []string
 
 	Template  bool // a template string may replace the value
 	Unquoted  bool // a number or boolean is accepted for a string, and keeps its spelling
@@ -89,7 +91,7 @@ func (m *Mistakes) Check(n *Node, s *Shape, place string) {
 func (m *Mistakes) checkParts(n *Node, s *Shape, place string) {
 	// The path is built for every value below n, so neither it nor a key may be copied in full.
 	place = place[:min(len(place), 400)]
-	item := cmp.Or(s.Item, &Shape{})
+	item := cmp.Or(s.Item, &Shape{Tags: s.InnerTags, InnerTags: s.InnerTags})
 	for i, child := range n.Items {
 		m.Check(child, item, place+"["+strconv.Itoa(i)+"]")
 	}

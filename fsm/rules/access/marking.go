@@ -58,7 +58,7 @@ func (m *markedValues) addKeys(r state.Reader, keys map[string]bool) {
 
 	for _, id := range lookup.SettingOwnerIDs(r, m.orgID) {
 		for _, row := range state.List[model.SettingRow](r, model.SettingsOf(id)) {
-			if keys[row.Name] {
+			if keys[row.BaseKey()] {
 				m.addSetting(r, id, row.Name)
 			}
 		}
@@ -76,7 +76,7 @@ func (m *markedValues) addKeys(r state.Reader, keys map[string]bool) {
 // addSetting adds a setting, unless it doesn't exist in r or is completely secret already.
 func (m *markedValues) addSetting(r state.Reader, ownerID, key string) {
 	row, ok := state.Get[model.SettingRow](r, model.SettingKey(ownerID, key))
-	if ok && !m.alreadySecret[key].Or(model.ParseSecrecy(row.Schema)).Whole() {
+	if ok && !m.alreadySecret[row.BaseKey()].Or(model.ParseSecrecy(row.Schema)).Whole() {
 		m.add(r, row.Owner, key)
 	}
 }

@@ -13,12 +13,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// checkReferences returns a Forbidden error if a transaction makes a link or a host group refer to something that the
-// actor may not see, or links to a secret that doesn't reach the link. A hotfix needs no such check, because its author
-// may read all secrets.
+// checkReferences returns a Forbidden error if a transaction makes a setting or a host group refer to something that
+// the actor may not see, or links to a secret that doesn't reach the link. A hotfix needs no such check, because its
+// author may read all secrets.
 func checkReferences(tx *state.Tx, orgID string, grants Grants) error {
 	r := tx.Untracked()
 	if err := checkLinks(tx, orgID, grants); err != nil {
+		return err
+	}
+
+	if err := checkSettingReferences(tx, orgID, grants); err != nil {
 		return err
 	}
 
@@ -54,6 +58,27 @@ func checkLinks(tx *state.Tx, orgID string, grants Grants) error {
 
 		if to := plan.DestinationOf(r, link.Owner); value.IsSecret && !plan.Reaches(r, value.SecretRef, to) {
 			return plan.WithheldError(r, "the link "+link.Name, value.SecretRef, to)
+		}
+	}
+
+	return nil
+}
+
+// checkSettingReferences is like checkLinks, for the references in settings. It only sees the values that a setting's
+// own level inherits. For all others, the resolver withholds secrets and masks what the viewer may not see.
+func checkSettingReferences(tx *state.Tx, orgID string, grants Grants) error {
+	r := tx.Untracked()
+	for _, row := range orchestrate.WrittenReferences(tx) {
+		to := plan.DestinationOf(r, row.Owner)
+		for _, value := range plan.NewLocator(r, orgID).LocateReferences(row) {
+			if value.IsDirect && !grants.AtOwner(r, value.Owner).Has(model.PermView) {
+				return model.Errorf(model.Forbidden,
+					"setting %q: you may not read %q where it is set: refer to a setting that you may read", row.Name, value.Key)
+			}
+
+			if value.IsSecret && !plan.Reaches(r, value.SecretRef, to) {
+				return plan.WithheldError(r, "the setting "+row.Name, value.SecretRef, to)
+			}
 		}
 	}
 

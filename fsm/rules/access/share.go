@@ -167,19 +167,17 @@ func ListShares(r state.Reader, org *model.OrganizationRow, grants Grants) (shar
 // maxMessages limits how many shares or markings a response reports.
 const maxMessages = 5
 
-// shareLinkedSecrets shares each secret that a new link leads to with the level of that link, if the secret doesn't
-// reach it yet and the actor may share it. It returns messages for the actor.
+// shareLinkedSecrets shares each secret that a new link or reference leads to with the level of that setting, if the
+// secret doesn't reach it yet and the actor may share it. It returns messages for the actor.
 func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []string, err error) {
 	r := tx.Untracked()
-	locator := plan.NewLocator(r, orgID)
-	for _, link := range orchestrate.WrittenLinks(tx) {
-		value, _ := locator.LocateLink(link)
-		to := plan.DestinationOf(r, link.Owner)
-		if !value.IsSecret || plan.Reaches(r, value.SecretRef, to) || !grants.mayRead(r, value.SecretRef) {
+	for _, use := range writtenUses(tx, orgID) {
+		to := plan.DestinationOf(r, use.owner)
+		if !use.IsSecret || plan.Reaches(r, use.SecretRef, to) || !grants.mayRead(r, use.SecretRef) {
 			continue
 		}
 
-		row := &model.ShareRow{Secret: value.SecretRef, With: to.Recipient(orgID)}
+		row := &model.ShareRow{Secret: use.SecretRef, With: to.Recipient(orgID)}
 		if err := state.Put(tx, row); err != nil {
 			return nil, err
 		}
@@ -189,11 +187,38 @@ func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []s
 			recipient = "every environment that is not isolated"
 		}
 
-		messages = append(messages, "the link "+link.Name+" shares the secret "+plan.SecretName(r, row.Secret)+" with "+
+		messages = append(messages, use.title+" shares the secret "+plan.SecretName(r, row.Secret)+" with "+
 			recipient+": see muster secret list --shared")
 	}
 
 	return messages[:min(len(messages), maxMessages)], nil
+}
+
+// valueUse is a value that a setting of an owner takes from elsewhere.
+type valueUse struct {
+	plan.StoredValue
+	owner model.Owner
+	title string // of the setting, for messages
+}
+
+// writtenUses returns the values that the links and references of a request lead to. Someone else may have chosen where
+// a referenced setting leads, so only the keys that the actor has named count.
+func writtenUses(tx *state.Tx, orgID string) (uses []valueUse) {
+	locator := plan.NewLocator(tx.Untracked(), orgID)
+	for _, link := range orchestrate.WrittenLinks(tx) {
+		value, _ := locator.LocateLink(link)
+		uses = append(uses, valueUse{value, link.Owner, "the link " + link.Name})
+	}
+
+	for _, row := range orchestrate.WrittenReferences(tx) {
+		for _, value := range locator.LocateReferences(row) {
+			if value.IsDirect {
+				uses = append(uses, valueUse{value.StoredValue, row.Owner, "the reference in " + row.Name})
+			}
+		}
+	}
+
+	return uses
 }
 
 // shareWithClones gives the clones of hosts and environments the shares of their originals, as far as the actor may

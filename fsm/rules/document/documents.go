@@ -330,6 +330,7 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Labels:       role.Labels,
 		Applications: []string{},
 		After:        role.After,
+		Priority:     role.Priority,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(role), show),
 	}
 

@@ -351,7 +351,7 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 			apps = append(apps, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
 		}
 
-		return map[string]any{
+		fields := map[string]any{
 			"name":         row.Name,
 			"description":  row.Description,
 			"hosts":        row.Query,
@@ -359,6 +359,12 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 			"applications": apps,
 			"after":        row.After,
 		}
+
+		if row.Priority != 0 {
+			fields["priority"] = row.Priority
+		}
+
+		return fields
 	}
 
 	return nil
@@ -387,7 +393,7 @@ func (c *RevisionChanges) settingFields(setting *model.SettingRow) map[string]an
 	switch {
 	case setting.Hosts != "" || len(setting.Value) == 0:
 		// The members of a host list are not versioned, and the caller may not be allowed to read all of them.
-	case c.secretKeys[setting.Name] || c.secretSettings[state.NameOf(setting)]:
+	case c.secretKeys[setting.BaseKey()] || c.secretSettings[state.NameOf(setting)]:
 		fields["value"] = model.MaskText
 	default:
 		fields["value"] = setting.Value

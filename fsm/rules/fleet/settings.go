@@ -138,7 +138,7 @@ func (q *query) newResolver(key, path string) *resolver {
 	// A placement is an application on hosts that inherit from the same owners (host groups, roles, environment and
 	// organization).
 	r.inherited = memoize(func(p placement) *model.SettingRow {
-		return plan.ActiveSetting(q.shared, plan.Chain{Owners: p.names.owners, Templated: application(p.appID)}, key)
+		return plan.ActiveSetting(q.shared, plan.SharedChain(q.shared, p.names.owners, application(p.appID)), key)
 	})
 
 	// A usage is a setting as it applies to one application. A final setting cannot be overridden by a more specific one.
@@ -194,6 +194,8 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 			return p.Value
 		}
 	case row == nil || !r.isVisible(row):
+	case len(row.References) > 0:
+		r.q.warn("on some hosts the setting contains a reference, and counts as not set: select by the key that it refers to")
 	case row.Kind() != model.SettingLink:
 		return row.Value
 	case r.q.spend(plan.MaxLinks * workPerValue):

@@ -24,7 +24,7 @@ func SecretSettings(r state.Reader, orgID string) (settings []SecretSetting, key
 
 	for _, ownerID := range SettingOwnerIDs(r, orgID) {
 		for _, row := range state.List[model.SettingRow](r, model.SettingsOf(ownerID)) {
-			if secrecy := declared[row.Name].Or(model.ParseSecrecy(row.Schema)); secrecy != nil {
+			if secrecy := declared[row.BaseKey()].Or(model.ParseSecrecy(row.Schema)); secrecy != nil {
 				settings = append(settings, SecretSetting{row, secrecy})
 				keys[row.Name] = true
 			}

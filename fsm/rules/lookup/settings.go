@@ -72,7 +72,7 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 		Schema:    s.Schema,
 		Hosts:     s.Hosts,
 		Sealed:    s.Sealed,
-		Generated: s.Generated,
+		Generated: s.Generated || s.AppID != "",
 		Problem:   s.Problem,
 	}
 }
@@ -92,7 +92,7 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 			continue
 		}
 
-		if s, ok := ShowSetting(row, schemas[row.Name], show); ok {
+		if s, ok := ShowSetting(row, schemas[row.BaseKey()], show); ok {
 			s.Site = show.SiteOf(r, row.Owner.OrgID, row.ID)
 			out = append(out, s)
 		}
@@ -121,6 +121,12 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 	}
 
 	secrecy := declared.Secrecy.Or(model.ParseSecrecy(s.Schema))
+
+	// A reference is not secret, wherever it stands. Clients need to see it to compare or export the setting.
+	if len(row.References) > 0 && !secrecy.HasLiteralSecret(s.Value) {
+		secrecy = nil
+	}
+
 	if (show.SecretOnly && secrecy == nil) || (show.NoSecret && secrecy.Whole()) {
 		return s, false
 	}
@@ -185,6 +191,7 @@ func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 
 // ParameterSchema is like ParameterSchemas, for one key.
 func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
+	key = o.BaseKey(key)
 	if slices.Contains(DriverSecrets(), key) {
 		return driverSecret()
 	}

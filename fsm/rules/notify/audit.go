@@ -296,5 +296,5 @@ func (a *auditor) isSecret(s *model.SettingRow) bool {
 		a.schemas = lookup.ParameterSchemas(a.after, s.Owner)
 	}
 
-	return a.schemas[s.Name].Secrecy != nil
+	return a.schemas[s.BaseKey()].Secrecy != nil
 }

@@ -66,7 +66,9 @@ func showsSecretKey(change model.AuditChange, field model.AuditField, secretKeys
 	const parameters = "document.parameters"
 	if change.Kind == (*model.SettingRow)(nil).Table() {
 		parts := strings.Split("/"+change.Object, "/settings/")
-		return strings.HasPrefix(field.Field, "value") && secretKeys()[parts[len(parts)-1]]
+		key := parts[len(parts)-1]
+		_, base := model.SplitKey(key)
+		return strings.HasPrefix(field.Field, "value") && (secretKeys()[key] || secretKeys()[base])
 	}
 
 	if rest, ok := strings.CutPrefix(field.Field, parameters+"["); ok {

@@ -178,10 +178,14 @@ func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error)
 	return edit()
 }
 
-// moveApplicationLinks updates the link settings and jobs that refer to a renamed application. A link is a setting that
+// moveApplicationLinks updates the settings and jobs that refer to a renamed application. A link is a setting that
 // takes its value from another setting, which it names by a path that can include an application's name.
 func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	if err := moveApplicationJobs(tx, orgID, oldName, newName); err != nil {
+		return err
+	}
+
+	if err := moveApplicationSettings(tx, orgID, oldName, newName); err != nil {
 		return err
 	}
 

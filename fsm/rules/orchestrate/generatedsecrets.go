@@ -14,20 +14,21 @@ import (
 )
 
 // generateSecrets stores the secrets that the applications in a host's view lack. An application lacks a secret if a
-// parameter has "generate" and no setting provides its value. The secrets become host settings, and are not versioned.
-// They are added to earlier as absent rows.
+// parameter has "generate" and no setting provides its value. The secrets become host settings with the key
+// APPLICATION:KEY, so that they survive uninstalling, and are not versioned. They are added to earlier as absent rows.
 func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) error {
 	for _, installed := range plan.ContextsByPosition(view, view.HostID()) {
 		owner := model.Owner{Level: model.LevelHost, OrgID: installed.OrgID, ID: installed.HostID}
 		for _, param := range plan.MissingSecrets(view, installed) {
-			// Another application may have the same parameter.
-			name := state.NameOf(&model.SettingRow{Owner: owner, Name: param.Key})
+			secret := newGeneratedSetting(tx, owner, plan.GeneratedKey(view, installed, param.Key), param.Generate)
+			secret.AppID = installed.AppID
+			name := state.NameOf(secret)
 			if earlier.Has(name) || isImporting(tx, owner.OrgID) {
 				continue
 			}
 
 			earlier.PutAbsent(name)
-			if err := revision.PutGenerated(tx, newGeneratedSetting(tx, owner, param.Key, param.Generate)); err != nil {
+			if err := revision.PutGenerated(tx, secret); err != nil {
 				return err
 			}
 		}

@@ -16,9 +16,11 @@ import (
 const databaseApp = `{"format": 2, "name": "db", "parameters": [{"key": "password", "generate": 32}],
 	"files": [{"name": "conf", "path": "/etc/db", "content": "${password}"}]}`
 
-// password returns the setting password of a host, or "".
-func password(w *rulestest.World, hostID string) string {
-	row, ok := state.Get[model.SettingRow](w.DB.Local(), model.SettingKey(hostID, "password"))
+// password returns the password that a host has generated for the application db, or "".
+func password(w *rulestest.World, hostID string) string { return settingText(w, hostID, "db:password") }
+
+func settingText(w *rulestest.World, ownerID, key string) string {
+	row, ok := state.Get[model.SettingRow](w.DB.Local(), model.SettingKey(ownerID, key))
 	if !ok {
 		return ""
 	}
@@ -83,11 +85,11 @@ func TestSharedSecretIsUsedUntilItIsDeleted(t *testing.T) {
 	s.Set(env, model.Setting{Key: "password", Generate: 12})
 	s.Do(s.Install(host, "db"))
 	s.Settle()
-	if password(s.World, host) != "" || len(password(s.World, s.Env)) != 12 {
+	if password(s.World, host) != "" || len(settingText(s.World, s.Env, "password")) != 12 {
 		t.Fatal("the host has a secret of its own, or the environment has none")
 	}
 
-	shared := password(s.World, s.Env)
+	shared := settingText(s.World, s.Env, "password")
 	s.Do(func(tx *state.Tx) error {
 		return orchestrate.DeleteSetting(tx, env, "password", orchestrate.Trigger{Handlers: true})
 	})
@@ -96,7 +98,7 @@ func TestSharedSecretIsUsedUntilItIsDeleted(t *testing.T) {
 	s.ExpectSync("h00", model.InSync)
 }
 
-func TestNewParameterIsGeneratedForEachHostAndReachesOtherReaders(t *testing.T) {
+func TestNewParameterIsGeneratedForEachHostAndReachesNoOtherApplication(t *testing.T) {
 	for name, deferred := range map[string]bool{"directly": false, "later": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newRoleSite(t, 2)
@@ -116,7 +118,7 @@ func TestNewParameterIsGeneratedForEachHostAndReachesOtherReaders(t *testing.T) 
 			s.Settle()
 			for _, host := range s.Names {
 				own := password(s.World, s.IDs[host])
-				s.ExpectFiles(host, "shop", own, "shop "+own)
+				s.ExpectFiles(host, "shop", own)
 				s.ExpectSync(host, model.InSync)
 			}
 		})

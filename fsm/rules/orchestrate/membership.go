@@ -65,7 +65,7 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	var rows strings.Builder
 	if state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) {
 		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
-			fmt.Fprintln(&rows, role.ID, role.Assigned, role.AppIDs, role.Labels,
+			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs, role.Labels,
 				strconv.Quote(role.Name), strconv.Quote(role.Query))
 		}
 
@@ -196,8 +196,12 @@ func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 	return ""
 }
 
-// roleConflict describes a setting that two roles set to different values, or returns "".
+// roleConflict describes a setting that two roles with the same priority set to different values, or returns "".
 func roleConflict(r state.Reader, a, b *model.RoleRow) string {
+	if a.Priority != b.Priority {
+		return ""
+	}
+
 	if a.Name > b.Name {
 		a, b = b, a
 	}
@@ -248,7 +252,7 @@ func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 		}
 
 		return model.Errorf(model.Conflict,
-			"%s, and the host %s would have both: use the same value, set it in only one, or change a selector",
+			"%s, and the host %s would have both: set a higher priority on one role, use the same value, or change a selector",
 			conflict, host)
 	}
 

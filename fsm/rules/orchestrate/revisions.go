@@ -145,8 +145,8 @@ func mayBeLinkTarget(r state.Reader, setting *model.SettingRow) bool {
 	orgID := setting.Owner.OrgID
 	own := []model.OwnerKeys{{Owner: setting.Owner, Keys: []string{setting.Name}}}
 
-	// The first place is the setting itself.
-	return len(revision.Places(orgID, own, revision.Versions(r, orgID)...)) > 1
+	// Without any state, the result has only the setting itself.
+	return len(revision.LinkedPlaces(orgID, own, revision.Versions(r, orgID)...)) > len(revision.LinkedPlaces(orgID, own))
 }
 
 // noteReach tells the access check and the gates which hosts a diff can affect. That includes the rollouts that it

@@ -45,7 +45,12 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 
 // mayAffectRoles reports whether a transaction has written anything that CheckRoles looks at.
 func mayAffectRoles(tx *state.Tx) bool {
-	return len(state.Changed[model.SettingRow](tx)) > 0 || len(state.Changed[model.EnvironmentRow](tx)) > 0
+	return len(state.Changed[model.SettingRow](tx)) > 0 || len(state.Changed[model.EnvironmentRow](tx)) > 0 ||
+		slices.ContainsFunc(state.Changed[model.RoleRow](tx), changesPriority)
+}
+
+func changesPriority(role state.RowChange[model.RoleRow]) bool {
+	return role.Old != nil && role.New != nil && role.Old.Priority != role.New.Priority
 }
 
 // checkRolesAfterRename returns Conflict if renaming an environment changes which roles its hosts match. It ignores
@@ -100,11 +105,17 @@ func checkRoles(tx *state.Tx, orgID string) error {
 }
 
 // checkRoleSettings returns Conflict if a setting that the transaction wrote to a role disagrees with another role of
-// one of its hosts.
+// one of its hosts, or if a new priority causes such a tie.
 func checkRoleSettings(tx *state.Tx, matcher *fleet.RoleMatcher) error {
 	written := map[string]bool{} // by owner id
 	for _, s := range state.Changed[model.SettingRow](tx) {
 		written[cmp.Or(s.New, s.Old).Owner.ID] = true
+	}
+
+	for _, role := range state.Changed[model.RoleRow](tx) {
+		if changesPriority(role) {
+			written[role.New.ID] = true
+		}
 	}
 
 	for _, role := range matcher.Roles {

@@ -52,6 +52,7 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	role.Query = doc.Query
 	role.Labels = doc.Labels
 	role.After = append([]string(nil), doc.After...)
+	role.Priority = doc.Priority
 	role.AppIDs = nil
 	for _, name := range doc.Applications {
 		app, err := lookup.ByName[model.ApplicationRow](r, role.OrgID, name)

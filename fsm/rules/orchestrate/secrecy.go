@@ -40,6 +40,11 @@ func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 	for key, secrecy := range lost {
 		if !lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
 			collect(organizationOwners(r, orgID), key, secrecy)
+			for _, row := range state.List[model.SettingRow](r, model.ApplicationSettingsOf(orgID)) {
+				if row.BaseKey() == key {
+					collect([]string{row.Owner.ID}, row.Name, secrecy)
+				}
+			}
 		}
 	}
 

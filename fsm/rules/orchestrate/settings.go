@@ -73,7 +73,13 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		return nil, err
 	}
 
+	checker, err := p.forKey(tx, doc.Key)
+	if err != nil {
+		return nil, err
+	}
+
 	stamp := stampOfSetting(tx, p.owner, &doc, old)
+	p.noteTemplateLike(tx, &doc)
 
 	// unchecked is true for a value that the client did not send literally, such as a masked secret that was restored.
 	unchecked, err := p.fillValue(tx, &doc, old)
@@ -81,11 +87,11 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		return nil, err
 	}
 
-	if err := p.checkNotFinal(tx, doc.Key); err != nil {
+	if err := p.checkNotFinal(tx, p.owner.BaseKey(doc.Key)); err != nil {
 		return nil, err
 	}
 
-	if err := p.checkValue(tx, &doc, unchecked); err != nil {
+	if err := checker.checkValue(tx, &doc, unchecked); err != nil {
 		return nil, err
 	}
 
@@ -100,6 +106,11 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		Hosts:    doc.Hosts,
 		Sealed:   doc.Sealed,
 		Stamp:    stamp,
+		AppID:    p.generatedFor(tx, &doc, old),
+	}
+
+	if err := p.noteReferences(tx, row, old); err != nil {
+		return nil, err
 	}
 
 	if unchecked && old != nil && old.Stamp == stamp {
@@ -388,9 +399,14 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	}
 
 	return writeSettings(tx, o, []string{key}, t, func() error {
-		state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
+		deleteSetting(tx, o, key)
 		return nil
 	})
+}
+
+func deleteSetting(tx *state.Tx, owner model.Owner, key string) {
+	tx.Note(deletedSetting{Owner: owner, Key: key})
+	state.Delete[model.SettingRow](tx, model.SettingKey(owner.ID, key))
 }
 
 // BulkSettings creates or replaces the listed settings of an owner. Unless noDelete is set, it also deletes the owner's
@@ -421,7 +437,7 @@ func BulkSettings(tx *state.Tx, owner model.Owner, docs []model.Setting, noDelet
 
 	return writeSettings(tx, owner, append(keys, deleted...), trigger, func() error {
 		for _, key := range deleted {
-			state.Delete[model.SettingRow](tx, model.SettingKey(owner.ID, key))
+			deleteSetting(tx, owner, key)
 		}
 
 		return putSettings(tx, owner, docs)

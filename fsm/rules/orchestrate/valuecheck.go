@@ -14,7 +14,12 @@ import (
 // CheckSettingValue validates a setting's value as storing it at an owner would. It can fail with an Invalid error.
 func CheckSettingValue(r state.Reader, owner model.Owner, doc *model.Setting) error {
 	writer := newSettingWriter(r, owner)
-	return writer.checkValue(r, doc, false)
+	checker, err := writer.forKey(r, doc.Key)
+	if err != nil {
+		return err
+	}
+
+	return checker.checkValue(r, doc, false)
 }
 
 // checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
@@ -27,6 +32,11 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue
 	}
 
 	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || skipValue {
+		return nil
+	}
+
+	// References get their values on each host, and the application's parameters are checked there.
+	if keys, _ := model.ReferencedKeys(doc.Value); len(keys) > 0 {
 		return nil
 	}
 
@@ -44,7 +54,7 @@ func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Settin
 	// An error that names the object is more helpful, so it is preferred.
 	var namedErr, anonymousErr error
 	for _, object := range p.templated() {
-		param := model.ParameterFor(object, doc.Key)
+		param := model.ParameterFor(object, p.owner.BaseKey(doc.Key))
 		if param == nil {
 			continue
 		}
@@ -174,6 +184,10 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 		}
 
 		current = plan.ActiveSetting(r, plan.ChainOf(r, o), target.Key)
+		if current != nil && len(current.References) > 0 {
+			return model.Errorf(model.Invalid, "setting %q: its link leads to a setting that contains a reference: "+
+				"link to the value itself", row.Name)
+		}
 	}
 
 	return nil

@@ -321,7 +321,8 @@ func (t *transition) changedKeys(installed *model.ContextRow) []string {
 
 func (t *transition) isForcedKey(installed *model.ContextRow, key string) bool {
 	return slices.ContainsFunc(t.Delta.ForcedKeys, func(forced model.OwnerKeys) bool {
-		return slices.Contains(forced.Keys, key) && isWithin(forced.Owner, installed, t.is)
+		isKey := func(written string) bool { return forced.Owner.BaseKey(written) == key }
+		return slices.ContainsFunc(forced.Keys, isKey) && isWithin(forced.Owner, installed, t.is)
 	})
 }
 

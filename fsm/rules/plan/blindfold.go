@@ -2,6 +2,7 @@ package plan
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -85,7 +86,7 @@ func HiddenSecrecy(r state.Reader, owner model.Owner, key string, schema []byte)
 		return nil
 	}
 
-	secrecy := model.ParseSecrecy(schema).Or(wornBlindfold(r).parameters()[key])
+	secrecy := model.ParseSecrecy(schema).Or(wornBlindfold(r).parameters()[owner.BaseKey(key)])
 	for _, version := range revision.Versions(state.Committed(r), owner.OrgID) {
 		ownerIDs := []string{owner.ID}
 		if owner.Level == model.LevelRole { // the settings of a host's roles are compared with each other
@@ -121,7 +122,10 @@ func committedStamp(stamp string) string {
 // and whether it has any. Everything that renders or compares a value for a plan must get it from here.
 func (c Chain) blindfolded(r state.Reader, setting Effective) (_ Effective, isHidden bool) {
 	b := wornBlindfold(r)
-	if b == nil || setting.isWithheld || len(c.Owners) == 0 || c.Owners[0].Level != model.LevelContext {
+
+	// A value with references can have real secrets next to a withheld one.
+	isMasked := setting.isWithheld && setting.composed == nil
+	if b == nil || isMasked || len(c.Owners) == 0 || c.Owners[0].Level != model.LevelContext {
 		return setting, false
 	}
 
@@ -130,8 +134,15 @@ func (c Chain) blindfolded(r state.Reader, setting Effective) (_ Effective, isHi
 		return setting, false
 	}
 
-	secrecy := marks{r, b.parameters}.of(c, setting.Key, nil)
-	if source := c.sourceOf(setting, secrecy); !source.Secret || b.viewer(r, source.Owner) {
+	marked := marks{r, b.parameters}
+	secrecy := marked.of(c, setting.Key, nil)
+	sources := marked.sourcesOfParts(c, setting)
+	if sources == nil {
+		sources = []model.Source{c.sourceOf(setting, secrecy)}
+	}
+
+	isUnknown := func(source model.Source) bool { return source.Secret && !b.viewer(r, source.Owner) }
+	if !slices.ContainsFunc(sources, isUnknown) {
 		return setting, false
 	}
 

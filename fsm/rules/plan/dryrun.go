@@ -315,7 +315,13 @@ func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
 
 		old := ActiveSetting(o.Before, before, setting.Key)
 		current := ActiveSetting(o.After, after, setting.Key)
-		if current != nil && (old == nil || old.ID != current.ID || old.Version != current.Version) {
+		isReplaced := current != nil && (old == nil || old.ID != current.ID || old.Version != current.Version)
+		if setting.composed != nil {
+			earlier, _ := resolveKey(o.Before, before, setting.Key, nil)
+			isReplaced = earlier.version != setting.version
+		}
+
+		if isReplaced {
 			keys = append(keys, setting.Key)
 		}
 	}

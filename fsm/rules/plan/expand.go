@@ -325,7 +325,8 @@ func expandFor(
 	}
 
 	// Hosts that agree on every value that the templates read share one cached result.
-	key := expansionKey{compiledKey{app, app.Version}, templates.inputs(r, host, app, vars, renderer.defaults, facts)}
+	inputs := templates.inputs(r, host, app, renderer.withUnresolved(vars), renderer.defaults, facts)
+	key := expansionKey{compiledKey{app, app.Version}, inputs}
 	result, ok := state.NodeCache(r).Get(key).(expansion)
 	if !ok {
 		if err := storedExhaustion(r, host.ID, app.ID, key.inputs); err != nil {

@@ -25,13 +25,14 @@ func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanat
 	for _, installed := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
 		chain := ChainOf(r, lookup.OwnerOf(installed))
 		chosen := ActiveSetting(r, chain, key)
-		if chosen != nil && chosen.Owner.ID != installed.ID {
+		if chosen != nil && chosen.Owner.ID != installed.ID && chosen.Name == key {
 			continue // it uses the host's value
 		}
 
-		// The first candidate is the installation's own setting, or else the default.
-		if candidates, secrecy := listCandidates(r, o.OrgID, chain, key, chosen, see); len(candidates) > 0 {
-			own := candidates[0]
+		// The candidate that applies is a setting for this application alone, or else the default.
+		candidates, secrecy := listCandidates(r, o.OrgID, chain, key, chosen, see)
+		if i := slices.IndexFunc(candidates, func(c model.Candidate) bool { return c.Counts }); i >= 0 {
+			own := candidates[i]
 			own.Counts = false
 			own.Why = "application " + lookup.ApplicationName(r, installed.AppID) + " uses this one"
 			ofApplications = append(ofApplications, own)
@@ -104,13 +105,39 @@ func explain(
 	}
 
 	out.Way = linkPath(r, chosen)
-	source := chain.sourceOf(effective, secrecy)
 	out.Hidden = chosen != nil && chosen.Kind() != model.SettingProperty && !see(chosen.Owner, false)
-	if !out.Hidden {
-		out.Value = see.shown(effective, secrecy, source).Value
+	switch {
+	case out.Hidden:
+	case effective.problem() != nil:
+		out.Problem = effective.problem().Error()
+	case effective.composed != nil:
+		sources := newMarks(r, owner.OrgID).sourcesOfParts(chain, effective)
+		out.Value = see.shownParts(effective, secrecy, sources).Value
+		out.Way = referencePaths(r, chain, effective, see)
+	default:
+		out.Value = see.shown(effective, secrecy, chain.sourceOf(effective, secrecy)).Value
 	}
 
 	return out, nil
+}
+
+// referencePaths returns the paths of the visible settings and defaults that the references in a value lead to.
+func referencePaths(r state.Reader, chain Chain, e Effective, see See) []string {
+	paths := []string{}
+	for _, part := range e.composed.parts[1:] {
+		steps := []string{part.From}
+		if row := ActiveSetting(r, chain, part.Key); row != nil && !see(row.Owner, false) {
+			continue
+		} else if row != nil {
+			steps = append([]string{part.From + "/settings/" + row.Name}, linkPath(r, row)...)
+		}
+
+		if !slices.Contains(paths, steps[0]) {
+			paths = append(paths, steps...)
+		}
+	}
+
+	return paths
 }
 
 // listCandidates returns every setting of a key in a chain of owners (such as host, environment and organization),
@@ -123,15 +150,20 @@ func listCandidates(
 	secrecy := newMarks(r, orgID).of(chain, key, nil)
 	candidates := []model.Candidate{}
 	var owners []model.Owner // parallel to candidates
-	for _, owner := range chain.Owners {
-		row, ok := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, key))
-		if !ok {
-			continue
-		}
+	var rows []*model.SettingRow
+	chain.eachSetting(r, key, func(row *model.SettingRow) bool {
+		rows = slices.Insert(rows, 0, row)
+		return true
+	})
 
+	if generated := chain.generatedSetting(r, key); generated != nil {
+		rows = append(rows, generated)
+	}
+
+	for _, row := range rows {
 		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
-		candidates = append(candidates, candidate(r, chain, row, row.Key() == chosen.Key(), see))
-		owners = append(owners, owner)
+		candidates = append(candidates, candidate(r, chain, row, chosen, see))
+		owners = append(owners, row.Owner)
 	}
 
 	// A parameter's default belongs to no owner, so the permissions on the organization decide who sees it.
@@ -175,10 +207,11 @@ func defaultCandidate(r state.Reader, c Chain, key string, overridden bool) (mod
 	return d, true
 }
 
-// candidate describes one setting that competes for a key, for an explanation of the key's value. applies says whether
-// it is the setting that applies. If it is not, the result says why. The value is omitted if the caller may not see the
-// owner's settings.
-func candidate(r state.Reader, chain Chain, row *model.SettingRow, applies bool, see See) model.Candidate {
+// candidate describes one setting that competes for a key, for an explanation of the key's value. chosen is
+// the setting that applies. If that is another one, the result says why. The value is omitted if the caller may not see
+// the owner's settings.
+func candidate(r state.Reader, chain Chain, row, chosen *model.SettingRow, see See) model.Candidate {
+	applies := row.Key() == chosen.Key()
 	doc := model.Candidate{
 		From:     lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name,
 		Kind:     string(row.Kind()),
@@ -190,10 +223,7 @@ func candidate(r state.Reader, chain Chain, row *model.SettingRow, applies bool,
 	}
 
 	if !applies {
-		doc.Why = "a nearer one applies"
-		if chosen := ActiveSetting(r, chain, row.Name); chosen != nil && IsFinal(r, chosen, chain.Templated) {
-			doc.Why = "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
-		}
+		doc.Why = overrideReason(r, chain, row, chosen)
 	}
 
 	if !see(row.Owner, false) {
@@ -204,6 +234,26 @@ func candidate(r state.Reader, chain Chain, row *model.SettingRow, applies bool,
 	}
 
 	return doc
+}
+
+// overrideReason says why a setting doesn't apply. chosen is the one that does.
+func overrideReason(r state.Reader, chain Chain, row, chosen *model.SettingRow) string {
+	priority := func(setting *model.SettingRow) int {
+		role, _ := state.Get[model.RoleRow](r, setting.Owner.ID)
+		return cmp.Or(role, &model.RoleRow{}).Priority
+	}
+
+	areOfRoles := row.Owner.Level == model.LevelRole && chosen.Owner.Level == model.LevelRole
+	switch {
+	case IsFinal(r, chosen, chain.Templated):
+		return "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
+	case row.AppID != "":
+		return "any setting replaces a generated value"
+	case areOfRoles && priority(chosen) > priority(row):
+		return "a role with a higher priority applies"
+	}
+
+	return "a nearer one applies"
 }
 
 // linkPath follows a link (a setting that takes its value from another setting), and returns the path of each setting
@@ -240,6 +290,9 @@ func linkPath(r state.Reader, row *model.SettingRow) []string {
 		}
 
 		steps = append(steps, lookup.OwnerPath(r, row.Owner)+"/settings/"+row.Name)
+		if len(row.References) > 0 {
+			steps[len(steps)-1] += ": it contains a reference, so the link's default applies"
+		}
 	}
 
 	return steps

@@ -81,16 +81,13 @@ func SecretsOfInstallation(view revision.View, installed *model.ContextRow) (sec
 	}
 
 	for _, key := range p.applyAndListKeys() {
-		setting, isSecret := settings[key]
-		if !isSecret {
-			continue
-		}
-
-		isOwn := setting.ownerID == p.host.ID || setting.ownerID == installed.ID
-		secrets[fingerprint{setting.ownerID, isOwn, "value", string(setting.value)}] = key
-		for _, text := range setting.texts {
-			if p.draft.contains(text) {
-				secrets[fingerprint{setting.ownerID, isOwn, "text", text}] = key
+		for _, setting := range settings[key] {
+			isOwn := setting.ownerID == p.host.ID || setting.ownerID == installed.ID
+			secrets[fingerprint{setting.ownerID, isOwn, "value", string(setting.value)}] = key
+			for _, text := range setting.texts {
+				if p.draft.contains(text) {
+					secrets[fingerprint{setting.ownerID, isOwn, "text", text}] = key
+				}
 			}
 		}
 	}
@@ -127,15 +124,18 @@ type secretSetting struct {
 }
 
 // secretSettings returns the secret settings that the current application could read, by key. It omits the empty and
-// the generated ones.
-func (p *planner) secretSettings() map[string]secretSetting {
+// the generated ones. A setting with references has one element for each of its secret parts.
+func (p *planner) secretSettings() map[string][]secretSetting {
 	chain := listedChain(p.r, lookup.OwnerOf(p.ctx))
 	marked := newMarks(p.r, p.host.OrgID)
-	settings := map[string]secretSetting{}
+	settings := map[string][]secretSetting{}
 	for _, setting := range chain.resolve(p.r) {
-		texts := marked.of(chain, setting.Key, nil).Texts(setting.Value)
-		if len(texts) > 0 && !p.isGenerated(setting) {
-			settings[setting.Key] = secretSetting{ownerID: setting.Owner.ID, value: setting.Value, texts: texts}
+		for _, part := range setting.pieces() {
+			secrecy, _ := marked.ofSetting(chain, part.Key, nil)
+			if texts := secrecy.Texts(part.Value); len(texts) > 0 && !p.isGenerated(part) {
+				secret := secretSetting{ownerID: part.Owner.ID, value: part.Value, texts: texts}
+				settings[setting.Key] = append(settings[setting.Key], secret)
+			}
 		}
 	}
 

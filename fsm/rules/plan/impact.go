@@ -132,7 +132,16 @@ func (x *impact) affectedKeys(o model.Owner) []string {
 	c := ChainOf(x.r, o)
 	var out []string
 	for _, key := range x.keys {
-		if x.hasTargetValue(ActiveSetting(x.r, c, key)) {
+		row := ActiveSetting(x.r, c, key)
+		isAffected := x.hasTargetValue(row)
+		if row != nil && len(row.References) > 0 {
+			e, _ := resolveKey(x.r, c, key, nil)
+			isAffected = isAffected || slices.ContainsFunc(e.pieces(), func(part Effective) bool {
+				return x.hasTargetValue(ActiveSetting(x.r, c, part.Key))
+			})
+		}
+
+		if isAffected {
 			out = append(out, key)
 		}
 	}

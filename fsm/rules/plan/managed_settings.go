@@ -99,14 +99,15 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 // application may read, or "". The chain must come from listedChain.
 func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (first string) {
 	for _, s := range chain.listed {
-		if (s.Hosts == "" && s.Link == "") || (first != "" && s.Name >= first) {
+		mayHaveList := s.Hosts != "" || s.Link != "" || len(s.References) > 0
+		key := s.BaseKey()
+		if !mayHaveList || (first != "" && key >= first) {
 			continue
 		}
 
-		e, _ := resolveKey(r, chain, s.Name, nil)
-		if e.Listed && string(e.Value) == "[]" &&
-			slices.ContainsFunc(withDependents(r, app, []string{s.Name}), compile(r, app).fields.Reads) {
-			first = s.Name
+		e, _ := resolveKey(r, chain, key, nil)
+		if e.hasEmptyList() && slices.ContainsFunc(withDependents(r, app, []string{key}), compile(r, app).fields.Reads) {
+			first = key
 		}
 	}
 

@@ -84,7 +84,7 @@ func addDocumentKeys(used freemarker.Uses, r state.Reader, k model.TemplatedRow)
 }
 
 // addSettingKeys adds to found the keys of the visible settings of o, its organization and all environments, and the
-// keys that visible links point to. It skips the setting exceptKey of o itself.
+// keys that visible links and references point to. It skips the setting exceptKey of o itself.
 func addSettingKeys(found map[string]bool, r state.Reader, o model.Owner, exceptKey string, see See) {
 	owners := []model.Owner{lookup.OwnerOfOrganizationID(o.OrgID), o}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
@@ -106,6 +106,14 @@ func addSettingKeys(found map[string]bool, r state.Reader, o model.Owner, except
 	for _, s := range state.List[model.SettingRow](r, model.LinksOf(o.OrgID)) {
 		if to, err := model.ParseLink(s.Link); err == nil && see(s.Owner, false) {
 			found[to.Key] = true
+		}
+	}
+
+	for _, s := range state.List[model.SettingRow](r, model.ReferencesOf(o.OrgID)) {
+		for _, key := range s.References {
+			if see(s.Owner, false) {
+				found[key] = true
+			}
 		}
 	}
 }

@@ -41,6 +41,8 @@ type Renderer struct {
 	read      []model.Source  // sources of all settings that renderings have read
 
 	withheld      map[string]model.SecretRef // the secrets that don't reach the host, by key
+	unresolved    map[string]error           // why references have no value, by key
+	parts         map[string][]model.Source  // additional origins of the settings with references, by key
 	readVariables freemarker.Uses            // the variables that renderings have read so far
 
 	entryBytes int // total output of the templates in entries so far
@@ -83,6 +85,11 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 
 	vars := map[string]json.RawMessage{}
 	for _, setting := range renderer.chain.resolve(r) {
+		if setting.problem() != nil {
+			renderer.noteUnresolved(setting)
+			continue
+		}
+
 		if setting.isWithheld && renderer.omitsWithheld(setting, see) {
 			continue
 		}
@@ -94,14 +101,13 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 		}
 
 		if see != nil {
-			secrecy := renderer.marks.of(renderer.chain, setting.Key, nil)
-			renderer.sources[setting.Key] = renderer.chain.sourceOf(setting, secrecy)
+			masked := renderer.noteSources(setting, see)
 
-			// see.shown masks whatever the caller may not see. There is one exception, for format 2 (where renderer.defaults is
+			// Whatever the caller may not see is masked. There is one exception, for format 2 (where renderer.defaults is
 			// not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
 			// to test whether an optional secret was specified, and a mask would make it look set.
-			if renderer.defaults == nil || string(setting.Value) != `""` || !see.source(model.Source{Owner: setting.Owner}) {
-				setting = see.shown(setting, secrecy, renderer.sources[setting.Key])
+			if renderer.defaults == nil || string(setting.Value) != `""` || !see.owners(setting) {
+				setting = masked
 			}
 		}
 
@@ -126,18 +132,17 @@ func rendererFor(latest state.Reader, host *model.HostRow, owner model.Owner, se
 	return newRenderer(r, host, owner, see), nil
 }
 
-// source returns the owner of a key's effective value, and whether the value is secret.
+// source returns the owner of a key's effective value, and whether the value is secret. If the value has references,
+// re.parts then has its other sources.
 func (re *Renderer) source(key string) model.Source {
-	s, ok := re.sources[key]
-	if !ok {
+	if _, ok := re.sources[key]; !ok {
+		re.sources[key] = model.Source{}
 		if e, has := resolveKey(re.r, re.chain, key, nil); has {
-			s = re.chain.sourceOf(e, re.marks.of(re.chain, key, nil))
+			re.noteSources(e, SeeAll)
 		}
-
-		re.sources[key] = s
 	}
 
-	return s
+	return re.sources[key]
 }
 
 // sourcesOf returns the sources of the variables that a rendering read.
@@ -150,7 +155,8 @@ func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 
 	var out []model.Source
 	for _, key := range keys {
-		for _, s := range append([]model.Source{re.source(key)}, re.derived[key]...) {
+		sources := append([]model.Source{re.source(key)}, re.derived[key]...)
+		for _, s := range append(sources, re.parts[key]...) {
 			if s.Owner.ID != "" && !slices.Contains(out, s) {
 				out = append(out, s)
 			}

@@ -29,6 +29,8 @@ type Effective struct {
 	stored       model.SecretRef // where the value is stored, after following links; zero for a property
 	storedSchema json.RawMessage // the schema of that setting or parameter
 	isWithheld   bool            // it is a secret that doesn't reach the host, so Value is masked
+
+	composed *composition // nil unless the value contains references
 }
 
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
@@ -37,6 +39,7 @@ type Chain struct {
 	host      string                       // the host's id, or "" if the chain starts above the host level
 	Templated model.TemplatedRow           // its parameters apply; may be nil
 	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
+	roles     []*model.RoleRow             // by priority; nil unless they may have settings for the application
 
 	secretKeys  func() map[string]*model.Secrecy // what the organization's parameters mark as secret
 	isForDriver bool                             // the values go to a platform's driver
@@ -45,12 +48,18 @@ type Chain struct {
 // listedChain is like ChainOf, but reads all settings of the owners up front, for resolving many keys. A transaction
 // then records one read for each owner. One read for each owner and key would not fit in a commit for many hosts.
 func listedChain(r state.Reader, o model.Owner) Chain {
-	c := ChainOf(r, o)
+	c := ownersOf(r, o)
 	c.listed = map[string]*model.SettingRow{}
+	needsRoles := false
 	for _, owner := range c.Owners {
 		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
 			c.listed[s.Key()] = s
+			needsRoles = needsRoles || s.IsForOneApplication()
 		}
+	}
+
+	if !needsRoles || c.application() == nil {
+		c.roles = nil
 	}
 
 	return c
@@ -63,6 +72,13 @@ func listedChain(r state.Reader, o model.Owner) Chain {
 // A platform or distribution context skips host groups and roles, and ends with the platform or distribution itself. A
 // platform or distribution on its own inherits nothing. If an owner was deleted, the chain ends there.
 func ChainOf(r state.Reader, o model.Owner) Chain {
+	chain := ownersOf(r, o)
+	chain.dropUnusedRoles(r)
+	return chain
+}
+
+// ownersOf is like ChainOf, but leaves all of a host's roles in Chain.roles.
+func ownersOf(r state.Reader, o model.Owner) Chain {
 	chain := Chain{Templated: lookup.TemplatedOfOwner(r, o), secretKeys: newMarks(r, o.OrgID).parameters}
 
 	// current moves up the hierarchy, from o to the environment.
@@ -102,7 +118,7 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 		chain.Owners = append(chain.Owners, current)
 		chain.host = current.ID
 		if usesGroups {
-			chain.Owners = append(chain.Owners, groupOwners(r, row)...)
+			chain.addGroups(r, row)
 		}
 
 		current = model.Owner{Level: model.LevelEnvironment, OrgID: o.OrgID, ID: row.EnvID()}
@@ -120,18 +136,16 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 	return chain
 }
 
-// groupOwners returns the host groups of a host by name, and then its roles.
-func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
-	var out []model.Owner
+// addGroups adds the host groups of a host by name, and then its roles by priority and name.
+func (c *Chain) addGroups(r state.Reader, h *model.HostRow) {
 	for _, g := range lookup.HostgroupsOf(r, h.ID) {
-		out = append(out, lookup.OwnerOf(g))
+		c.Owners = append(c.Owners, lookup.OwnerOf(g))
 	}
 
-	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
-		out = append(out, lookup.OwnerOf(role))
+	c.roles = byPriority(lookup.Roles(r, lookup.Membership(r, h.ID).Roles))
+	for _, role := range c.roles {
+		c.Owners = append(c.Owners, lookup.OwnerOf(role))
 	}
-
-	return out
 }
 
 // Resolve returns the effective settings of an application on a host, by key. Settings without a value, such as an
@@ -163,7 +177,7 @@ func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 
 	chain := listedChain(r, o)
 	chain.isForDriver = true
-	return slices.DeleteFunc(chain.resolve(r), func(e Effective) bool { return e.isWithheld }), nil
+	return slices.DeleteFunc(chain.resolve(r), func(e Effective) bool { return e.isWithheld || e.composed != nil }), nil
 }
 
 // ResolveKey is like ResolveAt for one key. It also reports whether the key has a value.
@@ -176,12 +190,23 @@ func ResolveKey(r state.Reader, o model.Owner, key string) (Effective, bool) {
 
 func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChain(r, o).resolve(r) }
 
-// resolve returns the effective settings, by key.
+// resolve returns the effective settings, by key. A setting whose references have no value is included without one.
 func (c Chain) resolve(r state.Reader) []Effective {
 	keys := c.keys(r)
 	out := slices.Grow([]Effective(nil), len(keys))
+	units := 0
 	for _, key := range keys {
-		if e, ok := resolveKey(r, c, key, nil); ok {
+		e, ok := resolveKey(r, c, key, nil)
+
+		// Unlike other values, the ones with references are copies, so their total size needs a limit.
+		if ok && e.composed != nil {
+			units += e.composed.units
+			if units > maxChainUnits {
+				e.fail(errTooLarge)
+			}
+		}
+
+		if ok || e.composed != nil {
 			out = append(out, e)
 		}
 	}
@@ -194,7 +219,9 @@ func (c Chain) keys(r state.Reader) []string {
 	var keys []string
 	for _, o := range c.Owners {
 		for _, s := range lookup.SettingRows(r, o.ID) {
-			keys = append(keys, s.Name)
+			if key, ok := c.variableOf(s); ok {
+				keys = append(keys, key)
+			}
 		}
 	}
 
@@ -219,17 +246,25 @@ const MaxLinks = 32
 // seen lists the links that were followed so far, and is nil in the outermost call. A link that closes a cycle, exceeds
 // MaxLinks or has no target yields its own default.
 //
-// A secret that doesn't reach the chain's host is masked.
+// References are replaced by their values. A secret that doesn't reach the chain's host is masked.
 func resolveKey(r state.Reader, chain Chain, key string, seen []string) (Effective, bool) {
 	effective, ok := lookUpKey(r, chain, key, seen)
-	if ok && len(seen) == 0 {
+	switch {
+	case !ok:
+	case effective.composed != nil && len(seen) > 0:
+		// References resolve on the host that reads them, and a link would evaluate them for another one.
+		return Effective{}, false
+	case effective.composed != nil:
+		chain.compose(r, &effective)
+		return effective, effective.problem() == nil
+	case len(seen) == 0:
 		chain.withhold(r, &effective)
 	}
 
 	return effective, ok
 }
 
-// lookUpKey is resolveKey without regard to where the value goes.
+// lookUpKey is resolveKey without regard to where the value goes. It leaves references in the value.
 func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effective, bool) {
 	var param *model.Parameter
 	if chain.Templated != nil {
@@ -292,6 +327,10 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 	e.selector = row.Hosts
 	e.stored = model.SecretRef{Owner: row.Owner, Key: row.Name}
 	e.storedSchema = row.Schema
+	if len(row.References) > 0 {
+		e.composed = &composition{keys: row.References}
+	}
+
 	switch row.Kind() {
 	case model.SettingLink:
 		target, ok := followLink(r, row, seen)
@@ -333,29 +372,6 @@ func asTyped(r state.Reader, value, schema json.RawMessage) json.RawMessage {
 	}
 
 	return slices.Concat(json.RawMessage(`"`), value, json.RawMessage(`"`))
-}
-
-// ActiveSetting returns the setting that applies: the nearest one, unless one farther away is final.
-func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
-	var found *model.SettingRow
-	for _, o := range slices.Backward(c.Owners) {
-		at := model.SettingKey(o.ID, key)
-		row, ok := c.listed[at]
-		if c.listed == nil {
-			row, ok = state.Get[model.SettingRow](r, at)
-		}
-
-		if !ok {
-			continue
-		}
-
-		found = row
-		if IsFinal(r, row, c.Templated) {
-			break
-		}
-	}
-
-	return found
 }
 
 // followLink resolves the target of a link within the organization.
@@ -486,7 +502,8 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, target mode
 }
 
 // Origin returns the effective value of a key for an application on a host, and its origin. A default that is a
-// template stays one. It can fail with a NotFound error.
+// template stays one. A value with references has no single source, so use Explain to mask it. It can fail with a
+// NotFound error.
 func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -501,14 +518,12 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 	}
 
 	secrecy := newMarks(r, orgID).of(c, key, nil)
-	return model.OriginSetting{
-		Key:     key,
-		Value:   e.Value,
-		Schema:  e.Schema,
-		From:    e.From,
-		Secrecy: secrecy,
-		Source:  c.sourceOf(e, secrecy),
-	}, nil
+	origin := model.OriginSetting{Key: key, Value: e.Value, Schema: e.Schema, From: e.From, Secrecy: secrecy}
+	if e.composed == nil {
+		origin.Source = c.sourceOf(e, secrecy)
+	}
+
+	return origin, nil
 }
 
 // schemaText is the cache key of a parsed schema.
@@ -541,6 +556,6 @@ func IsFinal(r state.Reader, row *model.SettingRow, of model.TemplatedRow) bool 
 		return false
 	}
 
-	p := model.ParameterFor(of, row.Name)
+	p := model.ParameterFor(of, row.BaseKey())
 	return p != nil && parsedSchema(r, p.Schema).Final
 }

@@ -245,13 +245,17 @@ func isWithin(o model.Owner, ctx *model.ContextRow, states ...state.Reader) bool
 // JSON. It returns "" if the key has no value.
 func valueAt(r state.Reader, c Chain, key string) string {
 	e, _ := resolveKey(r, c, key, nil)
-	if e.Listed && string(e.Value) == "[]" { // must differ from a [] that a user set, which may release resources
-		return "[ ]"
+	if e.problem() != nil {
+		return e.problem().Error()
 	}
 
 	// All masks are equal, so a hidden secret counts as changed if it comes from another write.
 	if masked, isHidden := c.blindfolded(r, e); isHidden {
 		return string(masked.Value) + e.version + e.stamp
+	}
+
+	if e.hasEmptyList() { // must differ from a [] that a user set, which may release resources
+		return string(e.Value) + " " + e.stamp
 	}
 
 	return string(e.Value) + e.stamp

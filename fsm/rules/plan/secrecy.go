@@ -84,12 +84,30 @@ func newMarks(r state.Reader, orgID string) marks {
 }
 
 // of returns which parts of a key's value are secret, or nil if none is. It combines the setting that applies, every
-// parameter in the organization with that key, and the same for each setting that a link leads to.
+// parameter in the organization with that key, and the same for each setting that a link or a reference leads to.
 func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
+	secrecy, row := m.ofSetting(c, key, seen)
+	if row == nil || len(row.References) == 0 || len(seen) > 0 {
+		return secrecy
+	}
+
+	if _, hasValue := resolveKey(m.r, c, key, nil); !hasValue {
+		return secrecy
+	}
+
+	return m.withReferences(c, key)
+}
+
+// ofSetting is like of, but ignores references. It also returns the setting that applies, or nil.
+func (m marks) ofSetting(c Chain, key string, seen []string) (*model.Secrecy, *model.SettingRow) {
 	out := m.parameters()[key]
 	row := ActiveSetting(m.r, c, key)
 	if row == nil {
-		return out
+		return out, nil
+	}
+
+	if row.IsForOneApplication() {
+		out = out.Or(m.parameters()[row.BaseKey()])
 	}
 
 	// The host may not have received the revision that marks the setting as secret.
@@ -99,14 +117,14 @@ func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 	}
 
 	if row.Kind() != model.SettingLink || len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
-		return out
+		return out, row
 	}
 
 	if to, target, ok := linkTarget(m.r, row); ok {
 		out = out.Or(m.of(to, target, append(slices.Clone(seen), row.Key())))
 	}
 
-	return out
+	return out, row
 }
 
 // sourceOf returns the owner of an effective value, and whether the value is secret. A secret default belongs to the
@@ -201,7 +219,14 @@ func secretTexts(r state.Reader, h *model.HostRow) []string {
 		owners = append(owners, lookup.OwnerOf(h))
 	}
 
+	// The machine may still have a generated secret that no application reads any longer.
 	var out []string
+	for _, row := range state.List[model.SettingRow](r, model.SettingsOf(h.ID)) {
+		if row.AppID != "" {
+			out = append(out, model.ParseSecrecy(row.Schema).Texts(row.Value)...)
+		}
+	}
+
 	marked := newMarks(r, h.OrgID)
 	for _, o := range owners {
 		c := ChainOf(r, o)

@@ -118,7 +118,7 @@ func (c Chain) secrecyOf(e *Effective) *model.Secrecy {
 		return nil
 	}
 
-	secrecy := c.secretKeys()[e.stored.Key].Or(model.ParseSecrecy(e.storedSchema))
+	secrecy := c.secretKeys()[e.stored.Owner.BaseKey(e.stored.Key)].Or(model.ParseSecrecy(e.storedSchema))
 	if len(secrecy.Texts(e.Value)) == 0 { // such as the empty default of an optional password
 		return nil
 	}
@@ -200,12 +200,23 @@ func (re *Renderer) omitsWithheld(setting Effective, see See) bool {
 }
 
 // checkRead records which variables a template has read. It returns the template's error err, unless the template has
-// read a withheld secret. That is an error even if the template has a fallback, which would hide the missing share.
+// read a withheld secret or a reference without a value. That is an error even if the template has a fallback, which
+// would hide the mistake.
 func (re *Renderer) checkRead(read freemarker.Uses, err error) error {
 	re.readVariables = addUses(re.readVariables, read)
 	for _, key := range slices.Sorted(maps.Keys(re.withheld)) {
 		if read.Names[key] {
 			return WithheldError(re.r, re.chain.readerName(), re.withheld[key], re.chain.destination())
+		}
+	}
+
+	if len(re.unresolved) == 0 {
+		return err
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(re.unresolved)) {
+		if read.Names[key] {
+			return re.unresolved[key]
 		}
 	}
 
@@ -275,6 +286,10 @@ func (l Locator) Keys(chain Chain) []string { return chain.keys(l.r) }
 func (l Locator) Locate(chain Chain, key string) (StoredValue, bool) {
 	chain.secretKeys = l.secretKeys
 	e, ok := lookUpKey(l.r, chain, key, nil)
+	if e.composed != nil { // neither a driver nor a link gets such a value
+		return StoredValue{}, false
+	}
+
 	if e.property != "" {
 		setting := model.SecretRef{Owner: ActiveSetting(l.r, chain, key).Owner, Key: key}
 		return StoredValue{SecretRef: setting, Value: model.ToJSON([]string{e.property})}, true

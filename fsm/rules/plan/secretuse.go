@@ -50,13 +50,22 @@ type secretFinder struct {
 	secretKeys func() map[string]*model.Secrecy
 }
 
-// secretsAt returns the chain of an owner, and its effective settings that are secret and not skipped.
+// secretsAt returns the chain of an owner, and its effective settings that are secret and not skipped. A
+// setting with references appears once for each of its secret parts.
 func (f secretFinder) secretsAt(owner model.Owner) (Chain, []Effective) {
 	chain := listedChain(f.view, owner)
 	chain.secretKeys = f.secretKeys
-	return chain, slices.DeleteFunc(chain.resolve(f.view), func(e Effective) bool {
-		return chain.secrecyOf(&e) == nil || f.skip(e.stored)
-	})
+	var secrets []Effective
+	for _, setting := range chain.resolve(f.view) {
+		for _, part := range setting.pieces() {
+			if chain.secrecyOf(&part) != nil && !f.skip(part.stored) {
+				part.Key = setting.Key
+				secrets = append(secrets, part)
+			}
+		}
+	}
+
+	return chain, secrets
 }
 
 func (f secretFinder) inApplication(installed *model.ContextRow) (uses []SecretUse) {

@@ -31,7 +31,8 @@ func NewTrial(r revision.View, host *model.HostRow, ctx *model.ContextRow, o fre
 	re, vars := resolveVariables(r, lookup.OwnerOf(ctx), see)
 	t := Trial{Public: map[string]json.RawMessage{}, Budget: re.budget, r: r, host: host, vars: vars, options: o}
 	for key, value := range vars {
-		if s := re.source(key); !s.Secret && see.source(s) {
+		sources := append([]model.Source{re.source(key)}, re.parts[key]...)
+		if len(SecretOwners(sources)) == 0 && see.All(sources) {
 			t.Public[key] = value
 		}
 	}

@@ -190,7 +190,13 @@ func (b *deltaBuilder) addDefaults(old, current state.Row) {
 	}
 }
 
-func (b *deltaBuilder) addRole(old, current, _ *model.RoleRow) {
+func (b *deltaBuilder) addRole(old, current, row *model.RoleRow) {
+	// Another priority changes which values win, and may end a conflict that has kept hosts out of a role.
+	if old.ID == current.ID && old.Priority != current.Priority {
+		b.addKeys(lookup.OwnerOf(row), b.settingKeysInAnyView(row.ID)...)
+		b.delta.Roles = true
+	}
+
 	sameHosts := old.Assigned == current.Assigned && old.Query == current.Query
 
 	// After decides the order in which a host with several roles installs their applications.
@@ -318,7 +324,7 @@ type Place struct {
 
 // Places returns the given settings, followed by every setting that may link to one of them, directly or indirectly, in
 // any of the states. Links are matched by their target key alone, so the result can include links that lead to another
-// owner.
+// owner. It also has the keys whose values may refer to any of them.
 func Places(orgID string, settings []model.OwnerKeys, states ...state.Reader) []Place {
 	return placesWhere(orgID, settings, func(model.LinkTarget, model.Owner) bool { return true }, states)
 }
@@ -327,10 +333,76 @@ func Places(orgID string, settings []model.OwnerKeys, states ...state.Reader) []
 func placesWhere(
 	orgID string, settings []model.OwnerKeys, canLeadTo func(model.LinkTarget, model.Owner) bool, states []state.Reader,
 ) []Place {
+	return withReferences(orgID, linkedPlaces(orgID, settings, canLeadTo, states), states)
+}
+
+// LinkedPlaces is like Places, but ignores references.
+func LinkedPlaces(orgID string, settings []model.OwnerKeys, states ...state.Reader) []Place {
+	return linkedPlaces(orgID, settings, func(model.LinkTarget, model.Owner) bool { return true }, states)
+}
+
+// appendPlace appends a place, and for APPLICATION:KEY also the key that the application reads.
+func appendPlace(places []Place, place Place) []Place {
+	places = append(places, place)
+	if application, key := model.SplitKey(place.Key); application != "" {
+		places = append(places, Place{place.Owner, key})
+	}
+
+	return places
+}
+
+// withReferences adds the keys whose values may refer to one of the places, directly or indirectly.
+//
+// A reference resolves on the host that reads it, so it changes only where its target changes. The new places therefore
+// have the owner of the target, wherever the reference is set. A link never yields a value with references, so no link
+// needs to be followed from here.
+func withReferences(orgID string, places []Place, states []state.Reader) []Place {
+	if len(places) == 0 {
+		return nil
+	}
+
+	referring := map[string][]string{} // by target key
+	for _, r := range states {
+		for _, row := range state.List[model.SettingRow](r, model.ReferencesOf(orgID)) {
+			for _, target := range row.References {
+				referring[target] = append(referring[target], row.Name, row.BaseKey())
+			}
+		}
+	}
+
+	if len(referring) == 0 {
+		return places
+	}
+
+	for target, keys := range referring {
+		referring[target] = model.Union(keys)
+	}
+
+	seen := map[Place]bool{}
+	for _, place := range places {
+		seen[place] = true
+	}
+
+	// places grows during the loop.
+	for i := 0; i < len(places); i++ {
+		for _, key := range referring[places[i].Key] {
+			if next := (Place{places[i].Owner, key}); !seen[next] {
+				seen[next] = true
+				places = append(places, next)
+			}
+		}
+	}
+
+	return places
+}
+
+func linkedPlaces(
+	orgID string, settings []model.OwnerKeys, canLeadTo func(model.LinkTarget, model.Owner) bool, states []state.Reader,
+) []Place {
 	var places []Place
 	for _, written := range settings {
 		for _, key := range written.Keys {
-			places = append(places, Place{written.Owner, key})
+			places = appendPlace(places, Place{written.Owner, key})
 		}
 	}
 
@@ -362,7 +434,7 @@ func placesWhere(
 		for _, next := range links[places[i].Key] {
 			if !seen[next.from] && canLeadTo(next.to, places[i].Owner) {
 				seen[next.from] = true
-				places = append(places, next.from)
+				places = appendPlace(places, next.from)
 			}
 		}
 	}

@@ -30,6 +30,11 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 			f.defines[name] = true
 		}
 
+		// Its settings may be valid only with its priority.
+		if priorityOf(old) != priorityOf(current) {
+			f.defines[name] = true
+		}
+
 		// A role that comes after this one is only valid with the right version of it.
 		if isAssigningRole(old) != isAssigningRole(current) || !slices.Equal(afterOf(old), afterOf(current)) {
 			f.defines[objectName(diff.row(r, name))] = true
@@ -55,6 +60,14 @@ func footprintOf(r state.Reader, diff Diff) footprint {
 func isAssigningRole(row state.Row) bool {
 	role, ok := row.(*model.RoleRow)
 	return ok && role.Assigned
+}
+
+func priorityOf(row state.Row) int {
+	if role, ok := row.(*model.RoleRow); ok {
+		return role.Priority
+	}
+
+	return 0
 }
 
 func afterOf(row state.Row) []string {

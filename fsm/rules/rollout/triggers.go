@@ -188,7 +188,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 			inherits := inheritsFrom(r, s.Owner)
 
 			// A track that holds the setting back triggers the orchestration when it is promoted.
-			all = append(all, trigger{s.Name, func(h *model.HostRow) bool {
+			all = append(all, trigger{s.BaseKey(), func(h *model.HostRow) bool {
 				return inherits(h) && !revision.Holds(r, revision.TrackOf(r, h.EnvID()), state.NameOf(s))
 			}})
 		}
@@ -214,7 +214,7 @@ func trackTriggers(tx *state.Tx) (all []trigger) {
 		}
 
 		inherits := inheritsFrom(head, s.Owner)
-		all = append(all, trigger{s.Name, func(h *model.HostRow) bool {
+		all = append(all, trigger{s.BaseKey(), func(h *model.HostRow) bool {
 			return revision.TrackOf(head, h.EnvID()) == track && inherits(h)
 		}})
 	}

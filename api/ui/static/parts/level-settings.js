@@ -42,7 +42,7 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   const name = param("key");
   const keyCell = (row) => html`
     <a class="name" href=${urlWith({ ...closed, key: row.key })} aria-current=${row.key === name || undefined}>${row.key}</a>
-    <${Marks} secret=${hasSecrets(row.schema)} linked=${row.link || row.property || row.hosts} /> ${row.schema?.final && html`<span class="tag">Final</span>`}
+    <${Marks} secret=${hasSecrets(row.schema)} linked=${row.link || row.property || row.hosts || row.value?.$setting} /> ${row.schema?.final && html`<span class="tag">Final</span>`}
     ${row.sealed && html`<span class="tag">Sealed</span>`} ${row.generated && html`<span class="tag">Generated</span>`}
     ${row.problem && html`<span class="tag error" title=${row.problem}>Out of date</span>`}
   `;
@@ -54,7 +54,11 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "24%" },
     { title: "Value", value: settingText, cell: valueCell, class: "truncate", width: "26%" },
     siteColumn(rows),
-    { title: "Description", value: (row) => about(parameters?.find(({ key }) => key === row.key)), class: "muted truncate optional" },
+    {
+      title: "Description",
+      value: (row) => about(parameters?.find(({ key }) => key === row.key.split(":").at(-1))),
+      class: "muted truncate optional",
+    },
   ];
   const empty = html`
     <${EmptyState} title="No settings here" text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."

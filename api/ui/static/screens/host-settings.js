@@ -143,7 +143,7 @@ function Form({ org, env, host, section, name }) {
   const isInherited = origin && origin.kind !== "default" && origin.path !== edited.path;
   const children = html`
     ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
-    ${isInherited && html`<p class="origin">The effective value is set on <a href=${withQuery(origin.url, { key: name })}>${levelText(origin)}</a>.</p>`}
+    ${isInherited && html`<p class="origin">The effective value is set on <a href=${withQuery(origin.url, { key: winner(effective).from.split("/").at(-1) })}>${levelText(origin)}</a>.</p>`}
     ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
   `;
   return html`<${Screen} file="setting-form" props=${{ name, levels, preferred, parameters, effective, children }} />`;

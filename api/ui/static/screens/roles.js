@@ -43,20 +43,23 @@ const fieldsOf = (known) => (value) => ({
     ...choices("After", "Roles whose hosts receive changes first.", union(known.roles, value.after)),
     when: ({ after = [] }) => known.roles.length + after.length > 0,
   },
+  priority: { type: "integer", pretty: "Priority", description: "If two roles of a host set the same key, the higher priority wins." },
   labels: lines("Labels", "Labels to add to the hosts. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
 });
 
 const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
-const toForm = ({ name, description, q, applications, after = [], ...role }) => ({
+const toForm = ({ name, description, q, applications, after = [], priority, ...role }) => ({
   name,
   description,
   q,
   applications,
   after,
+  priority,
   labels: labelsOf(role),
 });
-const toDocument = ({ labels = [], applications = [], after = [], ...value }) => ({
+const toDocument = ({ labels = [], applications = [], after = [], priority = 0, ...value }) => ({
   ...value,
+  priority,
   applications,
   after,
   labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
@@ -72,9 +75,9 @@ function addRole(org, known) {
     verb: "Add role",
     fields: fieldsOf(known),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), query, body: toDocument(value) }),
-    command: ({ name, q, applications = [], after = [], labels = [], description }) => {
+    command: ({ name, q, applications = [], after = [], labels = [], description, priority }) => {
       const flags = [...repeated("app", applications), ...repeated("after", after), ...repeated("label", labels)];
-      return command("role", "create", name, ...flags, { q, description, org });
+      return command("role", "create", name, ...flags, { q, description, priority, org });
     },
   });
 }
@@ -122,6 +125,7 @@ export default function Roles({ org }) {
     textColumn("Selector", "q", { class: "mono truncate" }),
     { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
     roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
+    roles.data?.items.some((role) => role.priority) && { title: "Priority", value: (role) => role.priority ?? 0 },
     { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
     { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate optional" },
     textColumn("Description", "description", { class: "muted truncate optional" }),

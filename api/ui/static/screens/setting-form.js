@@ -25,7 +25,9 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
   const existing = list.data?.items[0];
   const version = useData(existing && !list.loading && settingPath(level, name), onSettings);
   const schemaFor = (key) => {
-    const declaring = parameters.filter((parameter) => parameter.key === key);
+    const declaring = parameters.filter(
+      (parameter) => parameter.key === key || (level.kind === "role" && key?.endsWith(`:${parameter.key}`)),
+    );
     const declared = declaring.find(hasSecrets) ?? declaring[0];
     return { description: declared?.description, ...declared?.schema, ...(existing ? existing.schema : effective?.schema) };
   };
@@ -66,6 +68,7 @@ export default function SettingForm({ name, levels, preferred, parameters, effec
   const place = html`
     <${LevelChoice} levels=${levels} level=${level} />
     ${existing && !list.loading && html`<${Origin} key=${level.path} level=${level} setting=${existing} verb=${level.writable ? "Replaces" : "It is"} />`}
+    ${!name && level.kind === "role" && html`<p class="origin">To set it for only one application, enter the key as APPLICATION:KEY.</p>`}
     ${children}
   `;
   const fields = (errors) => html`

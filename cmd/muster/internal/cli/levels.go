@@ -1,10 +1,17 @@
 package cli
 
-import "github.com/spf13/pflag"
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
 
 // settingLevelFlags adds the flags that settingLevel reads.
 func settingLevelFlags(f *pflag.FlagSet) {
-	f.String("app", "", "`NAME` of an application on the host in --host")
+	f.String("app", "", "`NAME` of the application that the setting is for, with --host or --role")
 	f.String("platform", "", "`NAME` of a platform; with --host, the platform's settings for that host")
 	f.String("distribution", "", "`NAME` of a distribution; with --host, the distribution's settings for that host")
 	for _, param := range []string{"env", "role", "host", "app", "plat", "dist"} {
@@ -17,13 +24,14 @@ func settingLevel(s *session) (string, error) {
 	owners := s.given("app", "platform", "distribution", "role")
 	hasHost := s.text("host") != ""
 	switch {
+	case slices.Equal(owners, []string{"app", "role"}) && !hasHost && s.peek("env") == "":
+		return "role", s.qualifyKey()
 	case len(owners) > 1:
 		return "", usagef("a setting belongs to one level: specify one of --app, --platform, --distribution and --role")
 	case len(owners) == 0:
 		return flagLevel(s)
 	case owners[0] == "app" && !hasHost:
-		return "", usagef("--app selects an application on one host: pass --host too, or use --role or --env to reach " +
-			"several hosts")
+		return "", usagef("--app selects an application on one host or in a role: pass --host or --role too")
 	case owners[0] == "role" && hasHost:
 		return "", usagef("--role and --host select two levels: pass only one of them")
 	case owners[0] == "app":
@@ -35,6 +43,20 @@ func settingLevel(s *session) (string, error) {
 	}
 
 	return owners[0], nil
+}
+
+// qualifyKey turns the first argument into APPLICATION:KEY, under which a role stores a setting for the application in
+// --app.
+func (s *session) qualifyKey() error {
+	if len(s.args) == 0 {
+		return usagef("a role's settings for one application are listed as APPLICATION:KEY: omit --app")
+	}
+
+	if prefix := model.QualifiedKey(s.text("app"), ""); !strings.HasPrefix(s.args[0], prefix) {
+		s.args[0] = prefix + s.args[0]
+	}
+
+	return nil
 }
 
 // flagLevel returns "host" for --host, "environment" for --env, and otherwise "organization". Neither the context nor

@@ -1,5 +1,10 @@
 package cli
 
+import (
+	"cmp"
+	"strconv"
+)
+
 func roleNoun() noun {
 	return noun{
 		Type:     typeNamed("role"),
@@ -25,6 +30,11 @@ func roleNoun() noun {
 				list:  true,
 			},
 			{
+				name:  "priority",
+				field: "priority",
+				help:  "`NUMBER` that decides between roles which set the same key; the higher one takes precedence",
+			},
+			{
 				name:  "label",
 				field: "labels",
 				help:  "label to add to the role's hosts, as `KEY=VALUE`; may be repeated, and replaces the current list",
@@ -34,6 +44,15 @@ func roleNoun() noun {
 		complete: func(_ *session, doc map[string]any, verb string) error {
 			if verb == "create" && doc["q"] == nil {
 				return usagef("a role needs a selector for its hosts: pass -l SELECTOR, such as -l tier=web")
+			}
+
+			if text, isFlag := doc["priority"].(string); isFlag {
+				priority, err := strconv.Atoi(cmp.Or(text, "0"))
+				if err != nil {
+					return usagef("--priority must be a whole number, such as 10")
+				}
+
+				doc["priority"] = priority
 			}
 
 			return nil
@@ -60,6 +79,7 @@ later. A role does the job of an Ansible play and its group_vars.
 
 Roles usually select hosts by label. You can label hosts when they enroll, with muster token create
 --label, or later with muster host label. To add settings to a role, run muster setting set --role.
+If two roles of a host set the same key, the one with the higher --priority takes precedence.
 
 When a host leaves a role, Muster uninstalls the role's applications from it.`,
 		example: `  muster role create web -l tier=web --app nginx

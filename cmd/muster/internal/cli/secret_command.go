@@ -196,6 +196,8 @@ func secretLevel(s *session) (segments []string, err error) {
 	switch {
 	case len(objects) == 0:
 		return segments, nil
+	case slices.Equal(objects, []string{"app", "role"}) && segments == nil:
+		return []string{"roles", s.text("role")}, s.qualifyKey()
 	case len(objects) > 1:
 		return nil, usagef("a secret belongs to one level: specify one of --app, --platform, --distribution and --role")
 	}

@@ -28,7 +28,8 @@ setting, Muster updates the hosts that use it.
 
 Pass --env, --role or --host to choose the level of a setting. Without them, the level is the
 organization. As with group_vars and host_vars in Ansible, the most specific level takes precedence:
-host, then role, then environment, then organization, and finally the application's default.
+host, then role, then environment, then organization, and finally the application's default. Add
+--app to --role or --host for a setting that only one application gets.
 
 To see which settings an application has, run muster app show or muster library show. For passwords
 and keys, use muster secret.`,
@@ -175,6 +176,7 @@ For passwords and keys, use muster secret set.`,
 		example: `  muster setting set nginx_connections=2048 --role web
   muster setting set nginx_connections=4096 --role web --canary web1 --check 'curl -fsS localhost'
   muster setting set motd - --env Prod < motd.txt
+  muster setting set password --ref db_password --role web --app shop
   muster setting set haproxy_backends --hosts role:web --role balancer`,
 		flags: func(f *pflag.FlagSet) {
 			settingWriteFlags(f)
@@ -183,6 +185,7 @@ For passwords and keys, use muster secret set.`,
 				"store the value as JSON, even if it is a number such as 3.10 that templates print differently")
 			f.String("hosts", "", "make the value an automatically updated list of the hosts that match this `SELECTOR`, "+
 				"with their names, environments and addresses")
+			f.String("ref", "", "use the value that this other `KEY` has on each host")
 			f.StringP("file", "f", "", "read the whole setting, such as a link or a schema, from this JSON or YAML `FILE`")
 		},
 	}
@@ -309,6 +312,8 @@ func setSetting(s *session, op *client.Op) error {
 		return usagef("with --%s, Muster supplies the value: omit the value, --string and --json", sources[0])
 	case sources[0] == "hosts":
 		doc.Hosts = s.text("hosts")
+	case sources[0] == "ref":
+		doc.Value = model.Reference(s.text("ref"))
 	default:
 		// --generate is the only source left. Atoi cannot fail, because --length is an integer flag.
 		doc.Generate, _ = strconv.Atoi(s.text("length"))
@@ -325,7 +330,7 @@ func setSetting(s *session, op *client.Op) error {
 // valueSources returns the flags that supply a setting's value in another way than as plain data in an argument. For
 // "muster secret set" without such a flag, it returns "secret".
 func (s *session) valueSources() []string {
-	sources := slices.DeleteFunc([]string{"generate", "hosts", "file"}, func(name string) bool {
+	sources := slices.DeleteFunc([]string{"generate", "hosts", "ref", "file"}, func(name string) bool {
 		return !s.cmd.Flags().Changed(name) || s.peek(name) == "false"
 	})
 
@@ -462,6 +467,11 @@ func (s *session) shownSetting(bulk client.Op) string {
 
 	if json.Unmarshal(doc, &list) == nil && list.Hosts != "" {
 		return hostCount(len(list.Value)) + " of " + list.Hosts
+	}
+
+	var reference struct{ Value map[string]string }
+	if json.Unmarshal(doc, &reference) == nil && reference.Value[model.ReferenceField] != "" {
+		return "!ref " + reference.Value[model.ReferenceField]
 	}
 
 	return runewidth.Truncate(field(parse(doc), "value"), maxShownValue, "…")

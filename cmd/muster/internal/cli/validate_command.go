@@ -87,7 +87,11 @@ func validateSite(s *session) error {
 // readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
 // that for the real hosts.
 func (s *session) readSite(dir string) (*sitedir.Tree, error) {
-	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: s.env, CheckTemplates: sitecheck.CheckTemplates})
+	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{
+		Getenv:         s.env,
+		CacheDir:       s.env("XDG_CACHE_HOME"),
+		CheckTemplates: sitecheck.CheckTemplates,
+	})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		return nil, s.listMistakes(all.Messages)
 	}

@@ -112,15 +112,21 @@ func (c *checker) samplesOfHosts() []*sample {
 // complete adds the applications of a sample's roles and host, and reports settings on which its roles disagree.
 func (c *checker) complete(s *sample) *sample {
 	var names []string
-	first := map[string]*setting{}
+	type rank struct {
+		key      string
+		priority int
+	}
+
+	first := map[rank]*setting{}
 	for _, r := range s.roles {
 		names = append(names, r.applications...)
 		for _, own := range r.settings {
-			other := cmp.Or(first[own.Key], own)
-			first[own.Key] = other
+			at := rank{own.Key, r.row.Priority}
+			other := cmp.Or(first[at], own)
+			first[at] = other
 			if other.Hosts != own.Hosts || (other.doubt+own.doubt == certain && !bytes.Equal(other.Value, own.Value)) {
 				c.fail(own.node, "the roles %q and %q share hosts, but give the setting %q different values: "+
-					"move the general value to the environment or the organization", other.owner.Name, r.Name, own.Key)
+					"set a higher priority on one of them", other.owner.Name, r.Name, own.Key)
 			}
 		}
 	}

@@ -54,7 +54,12 @@ func (c *checker) checkAsServer() {
 		}
 
 		// At the organization, the parameters of all applications count.
-		if err := orchestrate.CheckSettingValue(c.rows, lookup.OwnerOf(c.org), &s.Setting); err != nil {
+		owner := lookup.OwnerOf(c.org)
+		if s.row.IsForOneApplication() {
+			owner = s.row.Owner
+		}
+
+		if err := orchestrate.CheckSettingValue(c.rows, owner, &s.Setting); err != nil {
 			c.fail(s.node, "%s: %v", s.owner.Title(), err)
 			s.doubt = unknownType // don't report its consequences too
 		}
@@ -99,12 +104,13 @@ func (c *checker) checkSettingTexts() {
 	hasDrivers := slices.ContainsFunc(c.others, isForMachines)
 	for _, s := range c.settings {
 		c.checkLiteral(s, s.node, used)
-		if used[s.Key] || len(c.applications) == 0 || c.isMentionedElsewhere(s.Key) {
+		key := s.row.BaseKey()
+		if used[key] || len(c.applications) == 0 || c.isMentionedElsewhere(key) {
 			continue
 		}
 
 		mayBeForDriver := hasDrivers && s.owner.Type.Name != "role" && s.owner.Type.Name != "context"
-		if similar := similarKey(s.Key, known); similar != "" {
+		if similar := similarKey(key, known); similar != "" {
 			c.warn(s.node, "nothing in this site reads the setting %q: did you mean %q?", s.Key, similar)
 		} else if isComplete && !mayBeForDriver {
 			c.warn(s.node, "nothing in this site reads the setting %q: remove it, or correct its key", s.Key)
@@ -137,8 +143,8 @@ func (c *checker) usedKeys() (keys map[string]bool, isComplete bool) {
 	return keys, isComplete
 }
 
-// isMentionedElsewhere reports whether a link, a workflow, a platform or another object that is not an application
-// contains a key.
+// isMentionedElsewhere reports whether a link, a reference, a workflow, a platform or another object that is not an
+// application contains a key.
 func (c *checker) isMentionedElsewhere(key string) bool {
 	for _, d := range c.others {
 		texts := append(slices.Collect(maps.Values(d.Contents)), model.ToJSON(d.Doc))
@@ -147,7 +153,10 @@ func (c *checker) isMentionedElsewhere(key string) bool {
 		}
 	}
 
-	return slices.ContainsFunc(c.settings, func(s *setting) bool { return strings.HasSuffix(s.Link, "/"+key) })
+	return slices.ContainsFunc(c.settings, func(s *setting) bool {
+		referenced, _ := model.ReferencedKeys(s.Value)
+		return strings.HasSuffix(s.Link, "/"+key) || slices.Contains(referenced, key)
+	})
 }
 
 // similarKey returns the known key that was probably meant, or "". That includes a key with an application's prefix.
@@ -172,7 +181,13 @@ var leadingVariable = regexp.MustCompile(`(?:\$\{|\{\{\s*)([A-Za-z_]\w*)`)
 func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool) {
 	for _, found := range leadingVariable.FindAllStringSubmatch(n.Text(), -1) {
 		name := found[1]
-		if used[name] || c.byKey[name] != nil || isBuiltIn(name) || isAnsibleVariable(name) {
+		if c.byKey[name] != nil {
+			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: write !ref %[2]s for the whole "+
+				"string, or build the string in the application", s.Key, name)
+			return
+		}
+
+		if used[name] || isBuiltIn(name) || isAnsibleVariable(name) {
 			c.warn(n, "the value of the setting %q is not a template, so it can't read %s: "+
 				"compute the value in the application's defaults instead", s.Key, name)
 			return

@@ -65,6 +65,8 @@ type setting struct {
 	node  *yamldoc.Node
 	row   *model.SettingRow // with a stand-in for a value that only the server knows
 	doubt doubt
+
+	unknownKey string // a key that it refers to, and that the site doesn't set
 }
 
 func newChecker(ctx context.Context, tree *sitedir.Tree) *checker {
@@ -103,6 +105,7 @@ func newChecker(ctx context.Context, tree *sitedir.Tree) *checker {
 		}
 	}
 
+	c.linkReferences()
 	return c
 }
 
@@ -127,9 +130,10 @@ func (c *checker) addEnvironment(name string) *model.EnvironmentRow {
 func (c *checker) addRole(d sitedir.Declaration) {
 	r := &role{Declaration: d, applications: decodeField[[]string](d, "applications")}
 	r.row = &model.RoleRow{
-		Object: model.NewObject(c.org.ID, c.org.ID, d.Name),
-		Query:  decodeField[string](d, "q"),
-		Labels: decodeField[model.Labels](d, "labels"),
+		Object:   model.NewObject(c.org.ID, c.org.ID, d.Name),
+		Query:    decodeField[string](d, "q"),
+		Labels:   decodeField[model.Labels](d, "labels"),
+		Priority: decodeField[int](d, "priority"),
 	}
 
 	if parsed, err := selector.Parse(r.row.Query); err == nil && r.row.Query != "" {
@@ -213,7 +217,7 @@ func (c *checker) addSettings(d sitedir.Declaration, owner model.Owner) []*setti
 		s.row = &model.SettingRow{Owner: owner, Name: doc.Key, Value: doc.Value, Schema: doc.Schema}
 		s.useStandIn()
 		c.rows.Add(s.row)
-		c.byKey[doc.Key] = append(c.byKey[doc.Key], s)
+		c.byKey[s.row.BaseKey()] = append(c.byKey[s.row.BaseKey()], s)
 		c.byRow[s.row] = s
 		added = append(added, s)
 	}

@@ -54,6 +54,8 @@ func (c *checker) checkTexts() {
 	}
 
 	c.checkSettingTexts()
+	c.checkSettingReferences()
+	c.checkSharedKeys()
 }
 
 // texts returns the strings of the application's YAML, and the templates in its files and trees directories.
