@@ -226,8 +226,13 @@ func (r rig) accountPolicies() {
 		r.t.Errorf("the instance is:\n%s", instance)
 	}
 
+	// moto reports every volume with a size as encrypted, so only the request can show this.
+	if !r.HasSeen("RunInstances", "BlockDeviceMapping.1.Ebs.Encrypted") {
+		r.t.Error("the driver has not asked for encryption")
+	}
+
 	volume := r.Call("DescribeVolumes", "VolumeId.1", moto.Texts(instance, "volumeId")[0])
-	for _, want := range []string{"<encrypted>true<", ">gp3<", ">prod<"} {
+	for _, want := range []string{">gp3<", ">prod<"} {
 		if !strings.Contains(volume, want) {
 			r.t.Errorf("the volume lacks %s:\n%s", want, volume)
 		}

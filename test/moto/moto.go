@@ -238,6 +238,13 @@ func (c *Cloud) Break(breaks func(Request) bool) {
 	c.breaks = breaks
 }
 
+// HasSeen reports whether any request for an action has had a parameter.
+func (c *Cloud) HasSeen(action, parameter string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.seen[action+" "+parameter]
+}
+
 // Hide makes DescribeInstances list nothing, as AWS may do after a launch.
 func (c *Cloud) Hide(hidden bool) {
 	c.mu.Lock()

@@ -178,6 +178,19 @@ func endpointID(peer net.Addr, standardPort string) string {
 	return strings.TrimSuffix(peer.String(), ":"+standardPort)
 }
 
+// machineIDs returns the IDs of a machine: the result of endpointID, and the UUID that its BMC reports, if it is
+// usable.
+func machineIDs(endpoint, uuid string) []string {
+	// Many boards leave the factory with the same placeholder instead of a UUID.
+	uuid = strings.ToLower(uuid)
+	isPlaceholder := strings.Trim(uuid, "0f-") == "" || strings.HasSuffix(uuid, "-0006-000700080009")
+	if isPlaceholder || len(uuid) != len("00000000-0000-0000-0000-000000000000") {
+		return []string{endpoint}
+	}
+
+	return []string{endpoint, uuid}
+}
+
 // Power starts a power action, unless the machine is already in the resulting state. Stop asks the operating system to
 // shut down. Reboot resets the machine without a shutdown, or starts it if it is off.
 func (b *BMC) Power(ctx context.Context, a drivers.Action) error {

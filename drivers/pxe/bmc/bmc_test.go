@@ -9,6 +9,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"io"
 	"maps"
 	"math/big"
@@ -294,6 +295,29 @@ func TestFakeRedfishThatRefusesItsOwnETagGetsTheBootDevice(t *testing.T) {
 
 		if err := s.setBoot(t.Context(), Network, ""); err != nil || written != 1 {
 			t.Errorf("%s: %d writes, %v", accepted, written, err)
+		}
+	}
+}
+
+func TestFakeRedfishGetsTheBootModeOnlyIfItRequiresIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		current   string
+		needsMode bool
+	}{"required": {"UEFI", true}, "read-only": {"UEFI", false}, "missing": {"", false}} {
+		s := &redfishSession{redfish: redfish{host: "bmc1", path: systemsPath + "/1"}}
+		s.system.Boot.Mode = c.current
+		s.http = roundTripper(func(r *http.Request) (*http.Response, error) {
+			body, err := io.ReadAll(r.Body)
+			if strings.Contains(string(body), "BootSourceOverrideMode") != c.needsMode {
+				return &http.Response{StatusCode: http.StatusBadRequest, Body: http.NoBody}, err
+			}
+
+			return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, err
+		})
+
+		if err := errors.Join(s.setBoot(t.Context(), Network, "uefi"), s.setBoot(t.Context(), Disk, "")); err != nil {
+			t.Errorf("the mode is %s: %v", name, err)
 		}
 	}
 }

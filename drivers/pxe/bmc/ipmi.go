@@ -3,9 +3,11 @@ package bmc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -268,6 +270,20 @@ func ipmiError(err error) error {
 	return unreachable(err)
 }
 
-func (s *ipmiSession) identify(context.Context) ([]string, error) {
-	return []string{endpointID(s.RemoteAddr(), ipmiPort)}, nil
+// identify returns the BMC's IP address, and the system's UUID, which recognizes a BMC that has several addresses.
+func (s *ipmiSession) identify(ctx context.Context) ([]string, error) {
+	endpoint := endpointID(s.RemoteAddr(), ipmiPort)
+	response, err := s.client.GetSystemGUID(ctx)
+	if _, refused := types.IsResponseError(err); refused { // the command is optional
+		return []string{endpoint}, nil
+	} else if err != nil {
+		return nil, ipmiError(err)
+	}
+
+	// Most BMCs use the byte order of SMBIOS, whatever IPMI specifies. The result then matches the UUID from Redfish.
+	guid := response.GUID
+	slices.Reverse(guid[:4])
+	slices.Reverse(guid[4:6])
+	slices.Reverse(guid[6:8])
+	return machineIDs(endpoint, fmt.Sprintf("%x-%x-%x-%x-%x", guid[:4], guid[4:6], guid[6:8], guid[8:10], guid[10:])), nil
 }

@@ -4,6 +4,7 @@ package bmc
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -49,14 +51,14 @@ func start(t *testing.T, program string, args ...string) {
 }
 
 // startPyghmi returns the address of pyghmi's BMC, and the commands that it has received.
-func startPyghmi(t *testing.T) (address string, commands func() string) {
+func startPyghmi(t *testing.T, guid string) (address string, commands func() string) {
 	if exec.Command(python, "-c", "import pyghmi").Run() != nil {
 		t.Skip("needs python3-pyghmi")
 	}
 
 	port := freePort(t)
 	log := filepath.Join(t.TempDir(), "log")
-	start(t, python, "testdata/bmc.py", port, log)
+	start(t, python, "testdata/bmc.py", port, log, guid)
 	address = "127.0.0.1:" + port
 	poll.Until(t, "the BMC responds", func() bool { return query(t, open(t, ipmiSettings(address))) == nil })
 	return address, func() string {
@@ -67,7 +69,7 @@ func startPyghmi(t *testing.T) (address string, commands func() string) {
 
 func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 	t.Parallel()
-	address, commands := startPyghmi(t)
+	address, commands := startPyghmi(t, "")
 	b := open(t, ipmiSettings(address))
 	ctx := t.Context()
 	must(t, b.SetBoot(ctx, Network, "bios"))
@@ -93,6 +95,28 @@ func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyPassword, "old-s3cret")),
 		KeyPassword, true, "refuses this password")
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyUser, "nobody")), KeyUser, false, "ignores the login")
+}
+
+func TestIPMIIdentifiesAMachineByItsAddressAndUUID(t *testing.T) {
+	t.Parallel()
+	for guid, want := range map[string][]string{
+		"44454c4c420010358054b4c04f4b4e32": {"4c4c4544-0042-3510-8054-b4c04f4b4e32"},
+		"00020003000400050006000700080009": nil, // a placeholder
+		"":                                 nil, // the BMC lacks the command
+	} {
+		address, _ := startPyghmi(t, guid)
+		b := open(t, ipmiSettings(address))
+		var claimed []string
+		b.claim = func(_ context.Context, ids []string) error {
+			claimed = ids
+			return nil
+		}
+
+		must(t, b.Check(t.Context()))
+		if !slices.Equal(claimed, append([]string{address}, want...)) {
+			t.Errorf("the BMC with the GUID %q is claimed as %v", guid, claimed)
+		}
+	}
 }
 
 // dropResponse relays the datagrams of one client, but for the n-th response. It sends a damaged copy before each
@@ -136,7 +160,7 @@ func dropResponse(t *testing.T, address string, n int) string {
 
 func TestIPMISurvivesLostAndDamagedResponses(t *testing.T) {
 	t.Parallel()
-	address, _ := startPyghmi(t)
+	address, _ := startPyghmi(t, "")
 	direct := open(t, ipmiSettings(address))
 	for n := 1; n <= 7; n++ { // three of the login, then privilege, status, power and logout
 		must(t, direct.Power(t.Context(), drivers.Off))

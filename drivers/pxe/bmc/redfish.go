@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -344,14 +345,7 @@ func (s *redfishSession) identify(ctx context.Context) ([]string, error) {
 		}
 	}
 
-	// Many boards leave the factory with the same placeholder instead of a UUID.
-	uuid := strings.ToLower(s.system.UUID)
-	isPlaceholder := strings.Trim(uuid, "0f-") == "" || strings.HasSuffix(uuid, "-0006-000700080009")
-	if isPlaceholder || len(uuid) != len("00000000-0000-0000-0000-000000000000") {
-		return []string{endpoint}, nil
-	}
-
-	return []string{endpoint, uuid}, nil
+	return machineIDs(endpoint, s.system.UUID), nil
 }
 
 func (s *redfishSession) isOn(context.Context) (bool, error) {
@@ -456,13 +450,30 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 		return err
 	}
 
-	err = s.patchAny(ctx, resources, boot)
+	err = s.patchInAnyForm(ctx, resources, boot)
 	if d == Disk && drivers.IsFinal(err) { // some controllers have no lasting override
 		boot["BootSourceOverrideEnabled"] = "Once"
-		err = s.patchAny(ctx, resources, boot)
+		err = s.patchInAnyForm(ctx, resources, boot)
 	}
 
 	return err
+}
+
+// patchInAnyForm is like patchAny, but repeats a refused request with the current mode. Some controllers require the
+// mode in every request, while others refuse any request that has it.
+func (s *redfishSession) patchInAnyForm(ctx context.Context, resources []resource, boot map[string]string) error {
+	refusal := s.patchAny(ctx, resources, boot)
+	if !drivers.IsFinal(refusal) || boot["BootSourceOverrideMode"] != "" || s.system.Boot.Mode == "" {
+		return refusal
+	}
+
+	withMode := maps.Clone(boot)
+	withMode["BootSourceOverrideMode"] = s.system.Boot.Mode
+	if err := s.patchAny(ctx, resources, withMode); !drivers.IsFinal(err) {
+		return err
+	}
+
+	return refusal
 }
 
 // patchAny writes the boot override to the first resource that accepts it. If all refuse, it returns the first refusal.
