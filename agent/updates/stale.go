@@ -1,7 +1,10 @@
 package updates
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"regexp"
@@ -72,8 +75,38 @@ func markedReasons(root fs.FS) (reasons []string) {
 	return reasons
 }
 
-// kernelNumber matches the release of a kernel without its flavor.
-var kernelNumber = regexp.MustCompile(`^\d+([.-]\d+)*`)
+// kernelNumber matches the release of a kernel without its flavor. Debian 13 numbers its rebuilds after the name of the
+// distribution, as in 6.12.90+deb13.1-amd64.
+var kernelNumber = regexp.MustCompile(`^\d+([.-]\d+)*(\+deb\d+([.+]\d+)*)?`)
+
+// kernelBuild returns the version string in the header of an x86 kernel image, which ends like the output of uname -v.
+// It returns "" for any other file. See "The Linux/x86 Boot Protocol".
+func kernelBuild(root fs.FS, name string) string {
+	const base, magicAt, pointerAt, maxHeader = 0x200, 0x202, 0x20e, 65 << 10
+	file, err := root.Open(name)
+	if err != nil {
+		return ""
+	}
+
+	defer file.Close()
+
+	header, err := io.ReadAll(io.LimitReader(file, maxHeader))
+	if err != nil || len(header) < pointerAt+2 || !bytes.HasPrefix(header[magicAt:], []byte("HdrS")) {
+		return ""
+	}
+
+	start := min(base+int(binary.LittleEndian.Uint16(header[pointerAt:])), len(header))
+	text, _, _ := bytes.Cut(header[start:], []byte{0})
+	return string(text)
+}
+
+// isKernelReplaced reports whether the image of the running kernel's release now has another build. Debian keeps the
+// release of a kernel as long as its interface for modules stays the same.
+func isKernelReplaced(root fs.FS, release string) bool {
+	running := strings.TrimSpace(readText(root, "proc/sys/kernel/version"))
+	installed := kernelBuild(root, "boot/vmlinuz-"+release)
+	return strings.HasPrefix(installed, release+" ") && !strings.Contains(installed, running)
+}
 
 // rebootReasons returns why a machine with some stale services needs a reboot.
 func rebootReasons(root fs.FS, stale []string) []string {
@@ -88,9 +121,13 @@ func rebootReasons(root fs.FS, stale []string) []string {
 		}
 	}
 
-	// A container has the kernel of its host.
-	if newest != running && !exists(root, "run/systemd/container") && !exists(root, ".dockerenv") {
+	switch {
+	case exists(root, "run/systemd/container") || exists(root, ".dockerenv"):
+		// A container has the kernel of its host.
+	case newest != running:
 		reasons = append(reasons, fmt.Sprintf("kernel %q is installed, but %q runs", newest, running))
+	case isKernelReplaced(root, running):
+		reasons = append(reasons, fmt.Sprintf("another build of kernel %q is installed", running))
 	}
 
 	if slices.ContainsFunc(stale, isBus) {

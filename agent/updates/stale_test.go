@@ -54,6 +54,71 @@ func TestReasonsForAReboot(t *testing.T) {
 	}
 }
 
+func TestOnlyANewerKernelRequiresAReboot(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		running, other string
+		isNewer        bool
+	}{
+		{"6.12.100+deb13-amd64", "6.12.96+deb13-amd64", false},
+		{"6.12.96+deb13-amd64", "6.12.100+deb13-amd64", true},
+		{"6.12.90+deb13-amd64", "6.12.90+deb13.1-amd64", true},
+		{"6.12.90+deb13.1-amd64", "6.12.90+deb13-amd64", false},
+		{"6.12.62+rpt-rpi-2712", "6.12.62+rpt-rpi-v8", false},
+		{"6.8.0-100-generic", "6.8.0-31-generic", false},
+		{"4.18.0-348.7.1.el8_5.x86_64", "4.18.0-348.el8.x86_64", false},
+		{"4.18.0-348.el8.x86_64", "4.18.0-348.7.1.el8_5.x86_64", true},
+	} {
+		root := fstest.MapFS{
+			"proc/sys/kernel/osrelease": {Data: []byte(c.running + "\n")},
+			"boot/vmlinuz-" + c.running: {},
+			"boot/vmlinuz-" + c.other:   {},
+		}
+
+		if reasons := rebootReasons(root, nil); (len(reasons) > 0) != c.isNewer {
+			t.Errorf("%s runs, and %s is installed: %q", c.running, c.other, reasons)
+		}
+	}
+}
+
+// kernelImage returns the start of an x86 kernel image with a version string.
+func kernelImage(text string) []byte {
+	image := make([]byte, 0x300)
+	copy(image[0x202:], "HdrS")
+	image[0x20f] = 1 // the string is at 0x100 after the first sector
+	return append(image, text+"\x00code"...)
+}
+
+func TestKernelThatWasReplacedInPlaceRequiresAReboot(t *testing.T) {
+	t.Parallel()
+	const release, builder = "6.1.0-10-amd64", " (debian-kernel@lists.debian.org) "
+	const running = "#1 SMP PREEMPT_DYNAMIC Debian 6.1.37-1 (2023-07-03)"
+	for build, want := range map[string]bool{
+		running: false,
+		"#1 SMP PREEMPT_DYNAMIC Debian 6.1.38-2 (2023-07-27)": true,
+	} {
+		root := fstest.MapFS{
+			"proc/sys/kernel/osrelease": {Data: []byte(release + "\n")},
+			"proc/sys/kernel/version":   {Data: []byte(running + "\n")},
+			"boot/vmlinuz-" + release:   {Data: kernelImage(release + builder + build)},
+		}
+
+		if reasons := rebootReasons(root, nil); (len(reasons) > 0) != want {
+			t.Errorf("%s is installed: %q", build, reasons)
+		}
+	}
+}
+
+func FuzzKernelBuild(f *testing.F) {
+	f.Add(kernelImage("6.1.0-10-amd64 #1"))
+	f.Add(kernelImage("")[:0x210])
+	f.Fuzz(func(t *testing.T, image []byte) {
+		if text := kernelBuild(fstest.MapFS{"image": {Data: image}}, "image"); !strings.Contains(string(image), text) {
+			t.Errorf("%q is not in the image", text)
+		}
+	})
+}
+
 func TestRefreshIsDueAfterItsTimeOrAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
