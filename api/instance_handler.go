@@ -185,10 +185,13 @@ func awaitDestruction(c *call) (any, error) {
 	defer cancel()
 	for {
 		ws := state.NewWatchSet()
-		work, ok := state.Get[model.MachineWork](c.srv.cfg.Store.Local().Watched(ws), instance.ID)
-		switch {
-		case !ok || work.Do != model.ActionDestroy:
+		current := c.srv.cfg.Store.Local()
+		work, ok := state.Get[model.MachineWork](current.Watched(ws), instance.ID)
+		switch _, isRemoved := machines.Removal(current, at.host.ID, instance.ID); {
+		case isRemoved:
 			return nil, nil
+		case !ok || work.Do != model.ActionDestroy:
+			return nil, model.Errorf(model.Conflict, "the destruction was called off, so the machine may still exist")
 		case work.Failed:
 			return nil, model.Errorf(model.Conflict, "the machine was not destroyed: %s", work.Error)
 		case ws.Wait(ctx) == nil:

@@ -158,6 +158,83 @@ func TestComodITsClientLearnsWhetherTheMachineWasDestroyed(t *testing.T) {
 	}
 }
 
+// newSiteWithMachine returns a site in which the host vm has a running machine, and the ID of that machine.
+func newSiteWithMachine(t *testing.T) (g gatedSite, instanceID string) {
+	g = newMachineSite(t, 1, `{}`)
+	g.ask("ann", "POST", siteApply, siteWrites(createVM, provisionVM), 200, "")
+	work, _ := state.Find[model.MachineWork](g.db.Local(), model.OpenMachineWork)
+	g.confirmMachines()
+	return g, work.InstanceID
+}
+
+func TestRolloutDoesNotTakeAForgottenMachineForDestroyed(t *testing.T) {
+	for name, action := range map[string]string{
+		"destroy": `"destroy"`,
+		"retire":  `"retire", "destroy": true, "skipCleanup": true`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			g, instanceID := newSiteWithMachine(t)
+			id := g.write("POST", runOnHosts, `{"q": "name:vm", "action": `+action+`}`)
+			g.Lead()
+			g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 409, "muster machine forget --operation "+instanceID)
+
+			// This is the way out if the platform no longer exists. The leader sees only the result of both requests.
+			g.ask("ann", "DELETE", inAcme+"/machines/"+instanceID, "", 204, "")
+			g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 202, "")
+			g.Lead()
+			g.ask("ann", "GET", id+"/hosts/", "", 200, "it may still exist")
+
+			g.ask("ann", "PUT", id+"/_retry", "", 200, "")
+			g.Lead()
+			g.expect(id, "failed", model.RolloutCounts{Failed: 1})
+		})
+	}
+}
+
+func TestComodITsClientLearnsThatTheDestructionWasCalledOff(t *testing.T) {
+	g, instanceID := newSiteWithMachine(t)
+	response := make(chan answer)
+	go func() { response <- g.raw("DELETE", siteVM+"/instance/", "") }()
+	poll.Until(t, "the work", func() bool { return state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork) })
+	g.ask("ann", "DELETE", inAcme+"/machines/"+instanceID, "", 204, "")
+	if a := <-response; a.status != 409 || !strings.Contains(a.body, "may still exist") {
+		t.Errorf("got %d %s", a.status, a.body)
+	}
+}
+
+func TestRolloutSaysWhatAPlatformHasNotDone(t *testing.T) {
+	g, _ := newSiteWithMachine(t)
+	id := g.write("POST", runOnHosts, `{"q": "name:vm", "action": "power", "verb": "reboot"}`)
+	runner := g.Runner()
+	runner.World.Driver = fakeMachines{}.Driver
+	poll.Until(t, "the work", func() bool {
+		_, err := runner.Step(t.Context(), state.NewWatchSet())
+		g.Must(err)
+		return state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork)
+	})
+
+	g.answerDriver(machines.DriverResult{MachineStatus: machines.MachineStatus{State: model.InstanceRunning}})
+	g.Lead()
+	g.ask("ann", "GET", id+"/hosts/", "", 200, "its services were not checked")
+
+	id = g.write("POST", runOnHosts, `{"q": "name:h00", "action": "destroy"}`)
+	g.Lead()
+	g.ask("ann", "GET", id+"/hosts/", "", 200, "its machine was only forgotten")
+}
+
+func TestSiteOverItsQuotaCreatesNoMachine(t *testing.T) {
+	g := newMachineSite(t, 1, `{}`)
+	hosts := len(state.Keys[model.HostRow](g.db.Local(), model.HostsOfOrganization(g.orgID("acme"))))
+	g.quota(fmt.Sprintf(`{"hosts": %d}`, hosts))
+	g.ask("ann", "POST", siteApply, siteWrites(createVM, provisionVM), 403, "quota for hosts")
+	if state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork) {
+		t.Error("a driver has work")
+	}
+
+	g.quota(fmt.Sprintf(`{"hosts": %d}`, hosts+1))
+	g.ask("ann", "POST", siteApply, siteWrites(createVM, provisionVM), 200, "")
+}
+
 func TestPlanSaysThatAServerWillBeReset(t *testing.T) {
 	g := newGatedSite(t, 1, `{}`, withMachines)
 	g.ask("admin", "POST", inAcme+"/platforms/", `{"name": "rack", "driver": {"className": "metal"}}`, 201, "")

@@ -237,7 +237,7 @@ func (m *Machine) Verify(ctx context.Context) (string, error) {
 	}
 
 	if !hasSystemd() {
-		return "the services were not checked, because the machine doesn't use systemd", nil
+		return patch.ServicesUnchecked, nil
 	}
 
 	return "no service has failed", m.services.verify(ctx)

@@ -41,7 +41,7 @@ func TestSiteCreatesMachinesAndDestroysThemOnlyWhenConfirmed(t *testing.T) {
 
 	const shared = `platforms: {kvm: {driver: libvirt}}
 distributions: {os: {flavor: cloud-init, settings: {image: any}}}
-applications: {page: {files: [{path: /etc/page, content: "${_facts.os}"}]}}
+applications: {page: {files: [{path: /etc/page, content: "${_facts.os}"}, {path: /etc/id, content: "${_host.uuid}"}]}}
 roles: {web: {hosts: role=web, applications: [page]}}
 hosts:`
 	host := func(name, machine string) string {
@@ -56,6 +56,12 @@ hosts:`
 	_, planID, _ := strings.Cut(plan, "--plan ")
 	try(true, "apply SITE --plan "+planID, "Prod/web1  machine created", "Prod/web2  machine created")
 	expectPages(2)
+	files, _ := filepath.Glob(dir + "/dev/machines/*/root/etc/id")
+	if id, err := os.ReadFile(files[0]); err != nil || strings.HasPrefix(string(id), "00000000") {
+		t.Errorf("the machine has the plan's placeholder instead of its host's ID: %q, %v", id, err)
+	}
+
+	try(true, "machine reboot Prod/web1 --yes", "its services were not checked")
 	try(true, "apply SITE --prune --detailed-exitcode", "no changes to apply")
 	try(true, "plan SITE --detailed-exitcode", "no differences")
 	try(true, "platform show kvm --download libvirt.domain.fmt", "<domain")

@@ -400,7 +400,8 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 		w.want(model.HostError, model.InstanceError, "pool: full: empty it; slow")
 		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
 		pass(time.Second)
-		if got := w.timeline(); got != "check failed, destroy done" || h.count("create")+h.count("destroy") > 0 {
+		if got := w.timeline(); got != "check failed, destroy done, removed note" ||
+			h.count("create")+h.count("destroy") > 0 {
 			w.t.Errorf("%s; calls %v", got, h.calls)
 		}
 	})
@@ -416,7 +417,7 @@ func TestTimelineOutlivesItsHostFor30Days(t *testing.T) {
 		for _, days := range []time.Duration{29, 2} {
 			pass(days * 24 * time.Hour)
 			_, _, err := machines.DeleteOldTimelines(w.t.Context(), w.db)
-			if kept := strings.HasSuffix(w.timeline(), "destroy done"); err != nil || kept != (days == 29) {
+			if kept := strings.HasSuffix(w.timeline(), "removed note"); err != nil || kept != (days == 29) {
 				w.t.Errorf("after %d more days: %q, %v", days, w.timeline(), err)
 			}
 		}

@@ -28,6 +28,21 @@ type MachineEntry struct {
 	Actor    string     `json:"actor,omitempty"`
 }
 
+// StageRemoved is the step of the note that ends a destruction which nobody has called off. It is the only proof of
+// success, because a machine and its work also disappear when someone forgets them.
+const StageRemoved = "removed"
+
+// RemovalOf returns the text of the StageRemoved note for the machine with an ID, and whether entries have that note.
+func RemovalOf(entries []MachineEntry, instanceID string) (text string, ok bool) {
+	for _, entry := range entries {
+		if entry.Instance == instanceID && entry.Step == StageRemoved && entry.Result == StepNote {
+			return entry.Text, true
+		}
+	}
+
+	return "", false
+}
+
 // MachineTimeline is the row with the latest entries of a host's machines. It outlives the host.
 type MachineTimeline struct {
 	HostID  string         `json:"hostId"`

@@ -359,6 +359,8 @@ type RolloutHost struct {
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`
 	// OpenUpdates describes the requested updates that patching has not installed, because they are held.
 	OpenUpdates []string `json:"openUpdates,omitempty"`
+	// ServicesUnchecked means that the services were not checked after a patch or reboot, because that requires systemd.
+	ServicesUnchecked bool `json:"servicesUnchecked,omitempty"`
 }
 
 // HostEffects lists the tasks that have changed a machine. It is empty if the machine needed no change.

@@ -21,6 +21,12 @@ var (
 // IsDryRun reports whether the transaction is a dry run.
 func (tx *Tx) IsDryRun() bool { return tx.dryRun }
 
+// InDryRun reports whether a reader belongs to a dry run.
+func InDryRun(r Reader) bool {
+	tx := r.transaction()
+	return tx != nil && tx.dryRun
+}
+
 // Try runs fn in a dry run. Like Store.Attempt, it returns an error if a stored row cannot be read.
 func (tx *Tx) Try(fn func(*Tx) error) (err error) {
 	defer func() {

@@ -13,7 +13,8 @@ import (
 func TestHostThatAPatchBreaksFailsUntilItIsRepaired(t *testing.T) {
 	f := startFarm(t)
 	for _, part := range []func(*farm){
-		stopsAtBrokenService, staysUpWithUnfinishedPackage, namesKeptBackFix, restartsOnlyServices, namesInhibitor,
+		stopsAtBrokenService, staysUpWithUnfinishedPackage, namesKeptBackFix, restartsOnlyServices,
+		failsRestartOfServiceThatExits, namesInhibitor,
 	} {
 		part(f)
 		if t.Failed() {
@@ -120,6 +121,16 @@ func restartsOnlyServices(f *farm) {
 	f.contains(f.musterFails("patch", "--yes", "web1", "--restart"), "worker.service has failed")
 	web1.sh("systemctl disable worker; systemctl reset-failed worker")
 	f.muster("patch", "--yes", "web1")
+}
+
+func failsRestartOfServiceThatExits(f *farm) {
+	const dropIn = "/etc/systemd/system/cache.service.d/exit.conf"
+	web1 := f.webs[0]
+	f.muster("app", "install", f.create(`{"name":"cache","services":[{"name":"cache","enabled":true}]}`), "web1")
+	web1.write(dropIn, "[Service]\nExecStart=\nExecStart=/bin/sh -c 'sleep 2; false'\n")
+	f.contains(f.musterFails("host", "service", "restart", "web1", "cache", "cache"), "exited within 5s")
+	web1.sh("rm " + dropIn)
+	f.muster("host", "service", "restart", "web1", "cache", "cache")
 }
 
 func namesInhibitor(f *farm) {

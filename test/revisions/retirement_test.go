@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -224,8 +225,8 @@ func TestRetirementDestroysAMachineOnlyOnRequest(t *testing.T) {
 	// The rollout waits until the driver has finished.
 	s.expectState(id, model.RolloutRunning)
 	s.update(func(tx *state.Tx) error {
-		state.Delete[model.MachineWork](tx, instanceIDs[s.p2])
-		return nil
+		work, _ := state.Get[model.MachineWork](tx, instanceIDs[s.p2])
+		return machines.RecordDriverResult(tx, work.InstanceID, work.Mark, machines.DriverResult{})
 	})
 
 	s.settle()

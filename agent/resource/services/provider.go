@@ -32,7 +32,9 @@ type status struct {
 	name                 string // the primary one
 	file                 string // the unit file or init script
 	present, failed      bool
-	startsWithoutPackage bool // it stays enabled when its package is removed
+	startsWithoutPackage bool   // it stays enabled when its package is removed
+	oneshot              bool   // it does its work and ends
+	restarts             uint32 // automatic ones
 	details              resource.State
 }
 
@@ -138,6 +140,7 @@ func readFile(s System, name string) (text string, info fs.FileInfo, err error) 
 	if err != nil {
 		return "", nil, unlessMissing(err)
 	}
+
 	defer f.Close()
 
 	if info, err = f.Stat(); err != nil {

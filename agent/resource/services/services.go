@@ -179,26 +179,34 @@ func (c *Collection) IsBootingOrStopping(ctx context.Context) bool {
 	return b.bootsOrShutsDown(ctx)
 }
 
-// action is a parsed verb of Act.
-type action struct{ reload, onlyRunning bool }
+// action is a parsed verb of Act, with its arguments.
+type action struct {
+	reload, onlyRunning bool
+	verify              bool // the service must keep running afterward
+}
 
 func parseAction(a resource.Action) (action, error) {
-	if err := resource.Decode(a.Args, &struct{}{}); err != nil {
+	var args struct {
+		Verify bool `json:"verify"`
+	}
+
+	if err := resource.Decode(a.Args, &args); err != nil {
 		return action{}, fmt.Errorf("arguments of %q: %w", a.Verb, err)
 	}
 
 	switch a.Verb {
 	case Restart, TryRestart:
-		return action{onlyRunning: a.Verb == TryRestart}, nil
+		return action{onlyRunning: a.Verb == TryRestart, verify: args.Verify}, nil
 	case Reload, TryReload:
-		return action{reload: true, onlyRunning: a.Verb == TryReload}, nil
+		return action{reload: true, onlyRunning: a.Verb == TryReload, verify: args.Verify}, nil
 	}
 
 	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",
 		a.Verb, TryRestart, TryReload, Restart, Reload)
 }
 
-// Act restarts or reloads the service and waits for the result.
+// Act restarts or reloads the service and waits for the result. With the argument "verify", it also returns an error
+// if the service exits within steadyTime.
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	return withProvider(c, id, func(p provider) (resource.Output, error) {
 		parsed, err := parseAction(a)
@@ -206,8 +214,40 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 			err = p.act(ctx, id, parsed)
 		}
 
+		if err == nil && parsed.verify {
+			err = checkSteady(ctx, p, id)
+		}
+
 		return resource.Output{}, err
 	})
+}
+
+// steadyTime is how long a verified service must run. A start often succeeds before the service has read its
+// configuration.
+const steadyTime = 5 * time.Second
+
+// checkSteady watches a service that has just been started, and returns an error if it stops or crashes.
+func checkSteady(ctx context.Context, p provider, id string) error {
+	first, err := p.read(ctx, id)
+	if err != nil || first.oneshot {
+		return err
+	}
+
+	hasExited, err := poll(ctx, steadyTime, func() (bool, error) {
+		current, err := p.read(ctx, id)
+		if err != nil {
+			return false, err
+		}
+
+		// The check accepts a stopped service that starts on demand.
+		diff, err := p.check(ctx, id, Want{Running: new(true)})
+		return !diff.Empty() || current.failed || current.restarts > first.restarts, err
+	})
+	if err != nil || !hasExited {
+		return err
+	}
+
+	return fmt.Errorf("it started, but exited within %s: see its log on the machine", steadyTime)
 }
 
 // Done waits for a start or stop in progress, then reports whether the service runs and was (re)started after started.
@@ -218,7 +258,12 @@ func (c *Collection) Done(ctx context.Context, id string, a resource.Action, sta
 			return false, err
 		}
 
-		return p.done(ctx, id, parsed, time.Unix(0, started))
+		isDone, err := p.done(ctx, id, parsed, time.Unix(0, started))
+		if isDone && err == nil && parsed.verify {
+			err = checkSteady(ctx, p, id)
+		}
+
+		return isDone, err
 	})
 }
 

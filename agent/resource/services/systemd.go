@@ -33,6 +33,7 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 	if err != nil {
 		return status{}, err
 	}
+
 	defer b.close()
 	u, err := s.inspect(ctx, b, unitName(id))
 	return status{
@@ -42,6 +43,8 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 		present:              u.exists() || !u.stopped(),
 		failed:               u.active == "failed",
 		startsWithoutPackage: u.file == "enabled",
+		oneshot:              u.oneshot,
+		restarts:             u.restarts,
 		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
 	}, err
 }
@@ -53,6 +56,7 @@ func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, e
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	defer b.close()
 
 	booting := b.bootsOrShutsDown(ctx) // a boot may begin or end while the unit is read
@@ -77,6 +81,7 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	defer conn.close()
 
 	u, err := s.inspectReloaded(ctx, conn, name)
@@ -153,6 +158,7 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 	if err != nil {
 		return err
 	}
+
 	defer conn.close()
 
 	u, err := s.inspectReloaded(ctx, conn, name)
@@ -179,6 +185,7 @@ func (s systemd) done(ctx context.Context, id string, a action, started time.Tim
 	if err != nil {
 		return false, err
 	}
+
 	defer conn.close()
 
 	u, err := s.inspect(ctx, conn, unitName(id))
@@ -208,6 +215,7 @@ func (s systemd) watch(ctx context.Context, ids []string, changed func(id string
 	if err != nil {
 		return err
 	}
+
 	defer b.close()
 
 	paths := map[string][]string{}
@@ -257,6 +265,7 @@ func (s systemd) list(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer b.close()
 	return b.list(ctx)
 }

@@ -65,6 +65,7 @@ func TestSystemd(t *testing.T) {
 	t.Run("suite", func(t *testing.T) { suite(t, c) })
 	t.Run("restart and reload", func(t *testing.T) { actions(t, c) })
 	t.Run("stopped unit is not started", func(t *testing.T) { stoppedStays(t, c) })
+	t.Run("verified restart", func(t *testing.T) { verifiedRestart(t, c) })
 	t.Run("failures", func(t *testing.T) { failures(t, c) })
 	t.Run("init script", func(t *testing.T) { initScript(t, c) })
 	t.Run("alias and stale unit file", func(t *testing.T) { aliasAndStale(t, c) })
@@ -212,6 +213,31 @@ func stoppedStays(t *testing.T, c *services.Collection) {
 		!strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("Act on a missing unit = %v", err)
 	}
+}
+
+func verifiedRestart(t *testing.T, c *services.Collection) {
+	const exitsSoon = "ExecStart=/bin/sh -c 'sleep 0.5; exit 1'\n"
+	restart := resource.Action{Verb: services.Restart, Args: json.RawMessage(`{"verify":true}`)}
+	for name, x := range map[string]struct {
+		settings string
+		works    bool
+	}{
+		"steady":  {"ExecStart=/bin/sleep infinity\n", true},
+		"job":     {"Type=oneshot\nExecStart=/bin/true\n", true},
+		"exits":   {exitsSoon, false},
+		"quits":   {"ExecStart=/bin/sleep 0.5\n", false},
+		"crashes": {exitsSoon + "Restart=always\nRestartSec=0\n", false},
+	} {
+		unitFile(t, name+".service", "[Service]\n"+x.settings)
+		_, err := c.Act(t.Context(), name, restart)
+		if (err == nil) != x.works || (err != nil && !strings.Contains(err.Error(), "exited within 5s")) {
+			t.Errorf("restart of %s: %v", name, err)
+		}
+
+		systemctl(t, "stop", name)
+	}
+
+	systemctl(t, "reset-failed")
 }
 
 func failures(t *testing.T, c *services.Collection) {

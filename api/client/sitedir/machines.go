@@ -262,6 +262,7 @@ func (c *SiteComparison) postponeDeletions(host *Object) {
 type MachineWait struct {
 	Environment, Host string
 	IsDestroyed       bool
+	InstanceID        string // of the machine that is destroyed
 }
 
 // Machines returns the machines to wait for after c.Differences have been applied. They include the site's machines
@@ -269,10 +270,18 @@ type MachineWait struct {
 func (c *SiteComparison) Machines() []MachineWait {
 	all := slices.Clone(c.unfinished)
 	for _, d := range c.Differences {
-		if machine := d.machine(); machine != nil {
-			host := machine.owner
-			all = append(all, MachineWait{Environment: host.owner.name, Host: host.name, IsDestroyed: d.Action == Delete})
+		machine := d.machine()
+		if machine == nil {
+			continue
 		}
+
+		host := machine.owner
+		wait := MachineWait{Environment: host.owner.name, Host: host.name, IsDestroyed: d.Action == Delete}
+		if wait.IsDestroyed {
+			wait.InstanceID = idIn(host.Instance)
+		}
+
+		all = append(all, wait)
 	}
 
 	return all

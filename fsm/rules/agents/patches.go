@@ -48,6 +48,13 @@ func OpenUpdates(tasks []model.Task) []string {
 	return nil
 }
 
+// HasUncheckedServices reports whether the agent could not check the services after a patch or reboot among tasks.
+func HasUncheckedServices(tasks []model.Task) bool {
+	return slices.ContainsFunc(tasks, func(t model.Task) bool {
+		return t.Verb == patch.VerbVerify && strings.Contains(t.Output, patch.ServicesUnchecked)
+	})
+}
+
 // addUpgrades adds the upgrades that a task made to versions, by package name. A long output omits upgrades that went
 // as planned, so the plan of a successful task fills the gaps.
 func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {

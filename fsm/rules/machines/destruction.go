@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -37,6 +38,11 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 
 	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
 	if !ok {
+		const text = "its machine was only forgotten, because no platform created it"
+		if err := notify.MachineNote(tx, instance, model.StageRemoved, text); err != nil {
+			return err
+		}
+
 		return orchestrate.DeleteInstance(tx, orgID, hostID)
 	}
 
@@ -70,10 +76,31 @@ func IsBeingDestroyed(r state.Reader, instanceID string) bool {
 	return ok && work.Do == model.ActionDestroy && !work.Failed
 }
 
+// Removal returns how the destruction of a host's machine has ended. It returns false if the destruction is unfinished,
+// has failed, or was called off.
+func Removal(r state.Reader, hostID, instanceID string) (text string, ok bool) {
+	timeline, ok := state.Get[model.MachineTimeline](r, hostID)
+	if !ok {
+		return "", false
+	}
+
+	return model.RemovalOf(timeline.Entries, instanceID)
+}
+
 // finishDestruction records that the platform has destroyed a machine. It deletes the instance unless that is nil, and
 // the host if someone has asked for that in the meantime.
 func finishDestruction(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow) error {
-	if err := finishWork(tx, work, nil, "it was destroyed"); err != nil || instance == nil {
+	if err := finishWork(tx, work, nil, "it was destroyed"); err != nil {
+		return err
+	}
+
+	err := notify.MachineEntry(tx, work.HostID, model.MachineEntry{
+		Instance: work.InstanceID,
+		Step:     model.StageRemoved,
+		Result:   model.StepNote,
+		Text:     "its machine was destroyed",
+	})
+	if err != nil || instance == nil {
 		return err
 	}
 

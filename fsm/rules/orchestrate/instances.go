@@ -124,7 +124,7 @@ func InstallAll(tx *state.Tx, hostID string) error {
 // DeleteInstance makes a host forget its machine, without destroying the machine. It deletes the instance, the agent,
 // unsent changes and drift records, so the host is DEFINED again. Processed changes remain. If the agent was working on
 // a change, its unfinished tasks end as interrupted. It can fail with a NotFound error, or a Conflict error if the
-// instance is locked.
+// instance is locked or a driver is destroying the machine.
 func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	instance, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -133,6 +133,12 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 
 	if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
 		return err
+	}
+
+	// Whoever forgets a machine expects it to keep running, and whoever waits for its destruction expects it to be gone.
+	if work, ok := state.Get[model.MachineWork](tx, instance.ID); ok && work.Do == model.ActionDestroy && !work.Failed {
+		return model.Errorf(model.Conflict, "the machine of %s is being destroyed: wait for that, or call it off first "+
+			"with muster machine forget --operation %s", work.Name, instance.ID)
 	}
 
 	// An order is a change on its way to the agent. Passing true marks its unfinished tasks as interrupted.

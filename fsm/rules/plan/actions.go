@@ -44,9 +44,14 @@ func ApplyResources(r revision.View, host *model.HostRow, resources []model.Orig
 	return p.draft
 }
 
-// RestartService plans to restart one service of an application on a host.
+// RestartService plans to restart one service of an application on a host. The task fails unless the service then keeps
+// running, because no later task would notice that it has exited.
 func RestartService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
+	return planTasks(r, ctx, "", func(p *planner) {
+		task := p.serviceAction(s, "restart")
+		task.Args = model.ToJSON(map[string]bool{"verify": true})
+		p.add(task)
+	})
 }
 
 // ReloadService plans to reload one service of an application on a host.

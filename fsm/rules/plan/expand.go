@@ -403,7 +403,8 @@ func (c *compiled) inputs(
 	}
 
 	if c.uses.Reads(HostVariable) {
-		fmt.Fprintf(digest, "%s %q %q %q", host.ID, lookup.Path(r, host), acceptedName(r, host), host.Description)
+		id := templateID(r, host)
+		fmt.Fprintf(digest, "%s %q %q %q", id, lookup.Path(r, host), acceptedName(r, host), host.Description)
 	}
 
 	return hex.EncodeToString(digest.Sum(nil))

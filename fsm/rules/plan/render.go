@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -181,6 +182,20 @@ func (re *Renderer) render(t *freemarker.Template) (string, []model.Source, erro
 // HostVariable is the template variable that describes the host.
 const HostVariable = "_host"
 
+// templateID returns the ID of a host as templates see it. A host that a dry run creates has another ID in each run, so
+// it gets zeros instead. Otherwise no plan that creates the host would ever match its request.
+func templateID(r state.Reader, host *model.HostRow) string {
+	if !state.InDryRun(r) {
+		return host.ID
+	}
+
+	if _, exists := state.Get[model.HostRow](state.Committed(r), host.ID); exists {
+		return host.ID
+	}
+
+	return strings.Repeat("0", len(host.ID))
+}
+
 // dataOf converts variables to the data model of the template engine, and adds the built-in _host object. It reserves
 // the key _host in vars. It returns a *freemarker.Error if a value is invalid or the values together need too much
 // memory.
@@ -197,7 +212,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	}
 
 	hostObject.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
-	hostObject.Set("uuid", freemarker.Text(host.ID))
+	hostObject.Set("uuid", freemarker.Text(templateID(r, host)))
 
 	// This only reserves the key, so that the loop adds the object in sorted order.
 	vars[HostVariable] = nil

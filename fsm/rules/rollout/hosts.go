@@ -338,9 +338,8 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 
 // endDriverWork ends a host's turn in a rollout once the driver of its platform has finished creating, powering or
 // destroying its machine. The host fails if the driver failed, or if a machine that was created in this turn has failed
-// tasks. row.Destroys is the id of the machine that the turn destroys, if any, and a MachineWork row with that id
-// exists until the driver has succeeded.
-func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+// tasks. row.Destroys is the id of the machine that the turn destroys, if any.
+func endDriverWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	work, hasWork := state.Get[model.MachineWork](tx, row.Destroys)
 	switch destroying := hasWork && work.Do == model.ActionDestroy; {
@@ -351,7 +350,12 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 	case ok && instance.ID == row.Destroys:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "the destruction of its machine was called off")
 	case row.Destroys != "":
-		// The driver's work is gone, so the machine was destroyed, and the host succeeds.
+		if text, isRemoved := machines.Removal(tx, row.HostID, row.Destroys); isRemoved {
+			return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, text)
+		}
+
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed,
+			"its machine was forgotten before the platform confirmed the destruction, so it may still exist")
 	case !ok:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "its machine was deleted")
 	case instance.Error != "" || instance.State == model.InstanceError:
@@ -365,6 +369,9 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 		slices.Sort(row.Changes)
 		row.Changes = slices.Compact(row.Changes)
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "")
+	case ro.Action != nil && ro.Action.Verb == string(model.ActionReboot) && ro.Waves.Check == "":
+		// The platform resets the machine without telling the agent, which therefore can't record what ran before.
+		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "rebooted, but its services were not checked")
 	}
 
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")

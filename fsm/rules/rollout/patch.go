@@ -149,6 +149,7 @@ func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostR
 
 	doc.Packages, doc.Reboot = agents.PatchResult(tasks)
 	doc.OpenUpdates = agents.OpenUpdates(tasks)
+	doc.ServicesUnchecked = agents.HasUncheckedServices(tasks)
 }
 
 // mayPatch reports whether a rollout's hosts may have results of patching or rebooting. A request for a single host

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // offer reports that a host has a security update of tls, another update, and a held one.
@@ -153,4 +154,15 @@ func TestHostThatFailedItsCheckIsCheckedAgainByTheNextPatch(t *testing.T) {
 		agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, Error: "web.service has failed"})
 	s.Expect(s.Act(waves{}, `"action": "patch"`), "succeeded", counts{Succeeded: 1})
 	s.Expect(s.Act(waves{}, `"action": "patch"`), "succeeded", counts{Skipped: 1})
+}
+
+func TestResultSaysIfTheServicesWereNotChecked(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	id := s.Act(waves{}, `"action": "reboot"`)
+	s.Lead()
+	s.Reply("h00", s.Order(s.IDs["h00"], "reboot").ID,
+		agents.StepOutcome{OK: true, Changed: true}, agents.StepOutcome{Step: 1, OK: true, Output: patch.ServicesUnchecked})
+	s.Settle()
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), `"servicesUnchecked":true`)
 }

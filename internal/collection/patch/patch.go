@@ -215,6 +215,9 @@ func ParseOutput(text string) (all []Upgrade) {
 	return all
 }
 
+// ServicesUnchecked is the output of a verify step on a machine whose services the agent can't check.
+const ServicesUnchecked = "the services were not checked, because the machine doesn't use systemd"
+
 // RebootPending begins the line of a step's output that gives the reasons for a reboot.
 const RebootPending = "a reboot is pending: "
 

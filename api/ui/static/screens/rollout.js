@@ -111,12 +111,13 @@ function Progress({ rollout, hosts }) {
 const rebootWords = { done: "rebooted", "not needed": "no reboot needed", pending: "needs a reboot", failed: "the reboot failed" };
 
 /** outcome says what a patch, a reboot and a check did on a host. */
-const outcome = ({ packages, reboot, check, openUpdates }) =>
+const outcome = ({ packages, reboot, check, openUpdates, servicesUnchecked }) =>
   [
     packages?.length > 0 && count(packages.length, "package"),
     rebootWords[reboot],
     check && (check === "soaking" ? check : `check ${check}`),
     openUpdates && `not installed: ${openUpdates.join(", ")}`,
+    servicesUnchecked && "services not checked (no systemd)",
   ]
     .filter(Boolean)
     .join(", ");

@@ -77,7 +77,7 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 		if m.IsDestroyed {
 			outcome = "machine destroyed"
 			r.showProgress(name + ": destroying its machine")
-			err = s.waitForDestruction(ctx, host)
+			_, err = s.waitForDestruction(ctx, host, m.InstanceID)
 		} else {
 			err = s.waitForCreation(ctx, r, host)
 		}

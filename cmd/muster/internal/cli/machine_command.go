@@ -33,7 +33,7 @@ func machineCommand() command {
 		plural: "machines",
 		example: "  muster machine provision web1\n" +
 			"  muster machine show web1 -o yaml\n" +
-			"  muster machine reboot -l env:Dev --batch 5",
+			"  muster machine start -l env:Dev --batch 5",
 		sub: []command{
 			machineListCommand(),
 			{use: "show HOST", short: "Show a host's machine", route: "host.instance.show", columns: machineColumns()},
@@ -100,8 +100,7 @@ platform has confirmed the destruction. If the platform refuses, nothing changes
 			{use: "retry ID", short: "Retry a failed operation from muster machine list --operations", route: "machines.retry"},
 			powerCommand("start", "Start machines", model.InstanceRunning),
 			powerCommand("stop", "Shut down machines", model.InstanceStopped).or(turnOff),
-			powerCommand("reboot", "Reboot machines through their platform, for example when muster reboot can't "+
-				"reach the agent", model.InstanceRunning),
+			rebootMachineCommand(),
 			powerCommand("pause", "Suspend virtual machines", model.InstancePaused),
 			powerCommand("resume", "Resume suspended virtual machines", model.InstanceRunning),
 			consoleCommand(),
@@ -174,6 +173,28 @@ func powerCommand(verb, short string, state model.InstanceState) command {
 			return !m.isBusy() && m.instance.State == state, m.failure()
 		}),
 	}
+}
+
+// rebootMachineCommand returns the command that reboots machines without the help of their agents.
+func rebootMachineCommand() command {
+	c := powerCommand("reboot", "Reboot machines through their platform, for example when muster reboot can't "+
+		"reach the agent", model.InstanceRunning)
+	c.long = `Reboot machines through their platform, for example when muster reboot can't reach the agent.
+
+The command waits until the agent is back. Unlike muster reboot, it doesn't check that the services
+work afterward.`
+
+	reboot := c.send
+	c.send = func(s *session, op client.Op) error {
+		err := reboot(s, op)
+		if err == nil && s.isWaiting {
+			s.note("%s: rebooted, but its services were not checked", op.Params["host"])
+		}
+
+		return err
+	}
+
+	return c
 }
 
 // renderMachineFile prints the file from the host's distribution, or else from its platform.
@@ -355,28 +376,46 @@ func (s *session) pollMachine(ctx context.Context, host map[string]string, done 
 // destroyMachine requests the destruction of a host's machine. Unless --detach is set, it then waits until the
 // platform's driver has finished.
 func destroyMachine(s *session, op client.Op) error {
-	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.isWaiting {
+	if !s.isWaiting {
+		return s.cl.Call(s.ctx, op, nil)
+	}
+
+	// The host may have another machine, or none, by the time the request returns.
+	before, err := s.machine(s.ctx, op.Params)
+	if err != nil {
+		return err
+	}
+
+	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return err
 	}
 
 	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
-		return s.waitForDestruction(ctx, op.Params)
+		outcome, err := s.waitForDestruction(ctx, op.Params, before.instance.UUID)
+		if err == nil {
+			s.note("%s: %s", op.Params["host"], oneLine(outcome))
+		}
+
+		return err
 	})
 }
 
-// waitForDestruction waits until the platform has destroyed a host's machine. The host may be deleted with it.
-func (s *session) waitForDestruction(ctx context.Context, host map[string]string) error {
+// waitForDestruction waits until the platform has destroyed the machine with an ID, and returns the outcome from the
+// timeline of its host. The host may be deleted with the machine.
+func (s *session) waitForDestruction(ctx context.Context, host map[string]string, id string) (string, error) {
 	name := host["env"] + "/" + host["host"]
-	isOwn := func(work model.Machine) bool { return work.Host == name && work.Do == model.ActionDestroy }
+	isOwn := func(work model.Machine) bool { return work.ID == id && work.Do == model.ActionDestroy }
 	var watch blockedWatch
-	return pollUntil(ctx, func() (bool, error) {
+	var entries []model.MachineEntry
+	err := pollUntil(ctx, func() (bool, error) {
 		all, err := s.cl.ListMachineWork(ctx, host["org"])
-		slices.Reverse(all) // an earlier machine of the host may be listed too
 		switch i := slices.IndexFunc(all, isOwn); {
 		case err != nil:
 			return false, err
 		case i < 0:
-			return true, s.checkDestroyed(ctx, host)
+			timeline := client.Op{Name: "host.machine.timeline.show", Params: host}
+			entries, err = client.List[model.MachineEntry](ctx, s.cl, timeline)
+			return err == nil, err
 		case all[i].Failed:
 			return true, failedf("the machine of %s was not destroyed: %s; to try again: muster machine retry %s",
 				name, all[i].Error, all[i].ID)
@@ -387,19 +426,17 @@ func (s *session) waitForDestruction(ctx context.Context, host map[string]string
 
 		return false, nil
 	})
-}
-
-// checkDestroyed returns an error if a host still has a machine, because someone has called off its destruction.
-func (s *session) checkDestroyed(ctx context.Context, host map[string]string) error {
-	m, err := s.machine(ctx, host)
-	switch {
-	case model.CodeOf(err) == model.NotFound:
-		return nil
-	case m.exists:
-		return failedf("%s/%s still has a machine: see muster host timeline", host["env"], host["host"])
+	if err != nil {
+		return "", err
 	}
 
-	return err
+	outcome, isRemoved := model.RemovalOf(entries, id)
+	if !isRemoved {
+		return "", failedf("the destruction was called off, so the machine of %s may still exist: see "+
+			"muster host timeline %s", name, model.ShellWord(name))
+	}
+
+	return outcome, nil
 }
 
 func adoptMachineCommand() command {

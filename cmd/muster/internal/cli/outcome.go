@@ -13,11 +13,20 @@ func fullHostName(h model.RolloutHost) string { return h.Environment + "/" + h.H
 
 // hostOutcome says what a rollout has done on a host, or why it hasn't.
 func hostOutcome(h model.RolloutHost) string {
-	if h.State == model.RolloutSucceeded && len(h.OpenUpdates) > 0 {
-		return workOutcome(h) + "; not installed: " + strings.Join(h.OpenUpdates, ", ")
+	outcome := workOutcome(h)
+	if h.State != model.RolloutSucceeded {
+		return outcome
 	}
 
-	return workOutcome(h)
+	if len(h.OpenUpdates) > 0 {
+		outcome += "; not installed: " + strings.Join(h.OpenUpdates, ", ")
+	}
+
+	if h.ServicesUnchecked {
+		outcome += "; services not checked (no systemd)"
+	}
+
+	return outcome
 }
 
 func workOutcome(h model.RolloutHost) string {

@@ -11,6 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -113,6 +115,46 @@ func TestCommandsForOneHostReportTheirResult(t *testing.T) {
 	e.expectWhile(site.Settle, "rollout retry --host h00", exitTasksFailed, "failed on Dev/h00")
 	site.Failing = nil
 	e.expectWhile(site.Settle, "rollout retry --host h00", exitDone, "1 changed, 0 failed.")
+}
+
+func TestDestructionSucceedsOnlyIfThePlatformConfirmsIt(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 3)
+	e.ok("platform create cloud -f " + e.file("platform.yaml", "driver: {className: example.Cloud}"))
+	site.Do(func(tx *state.Tx) error {
+		platform, err := lookup.ByName[model.PlatformRow](tx, site.Org, "cloud")
+		for _, name := range []string{"h00", "h01"} {
+			instance, _ := state.Edit[model.InstanceRow](tx, site.IDs[name])
+			instance.PlatformID = platform.ID
+			instance.Handle = name
+			err = errors.Join(err, state.Put(tx, instance))
+		}
+
+		return err
+	})
+
+	onWork := func(end func(*state.Tx, *model.MachineWork) error) func() {
+		return func() {
+			for _, work := range state.List[model.MachineWork](site.DB.Local(), model.OpenMachineWork) {
+				site.Do(func(tx *state.Tx) error { return end(tx, work) })
+			}
+		}
+	}
+
+	confirm := onWork(func(tx *state.Tx, work *model.MachineWork) error {
+		return machines.RecordDriverResult(tx, work.InstanceID, work.Mark, machines.DriverResult{})
+	})
+	forget := onWork(func(tx *state.Tx, work *model.MachineWork) error {
+		if err := machines.AbandonMachine(tx, work.OrgID, work.InstanceID); err != nil {
+			return err
+		}
+
+		return orchestrate.DeleteInstance(tx, work.OrgID, work.HostID)
+	})
+
+	e.expectWhile(confirm, "machine destroy h00 --yes", exitDone, "h00: its machine was destroyed")
+	e.expectWhile(forget, "machine destroy h01 --yes", exitTasksFailed, "Dev/h01 may still exist")
+	e.expectWhile(confirm, "machine destroy h02 --yes", exitDone, "h02: its machine was only forgotten")
 }
 
 func TestReportOfManyHostsIsBounded(t *testing.T) {
