@@ -1,37 +1,46 @@
-# nginx on any number of hosts, HAProxy before them, and an administrator on all.
+# A containerized application with PostgreSQL, behind nginx with a certificate from Let's Encrypt.
+# Replace the image, the domain and the email address, and label two Debian 13 hosts in Prod with tier=db and tier=web.
 #
 #   muster apply examples/shop
-#   muster token create --org acme --env Prod --label role=lb                  # paste its line on the balancer,
-#   muster token create --org acme --env Prod --label role=web --host web1     # this one on web1,
-#   muster token create --org acme --env Prod --label role=web                 # and this one on the other web servers
+#   muster secret set db_password --generate --env Prod --org acme    # rotates the password
 site: shop
 organization: acme
 
-settings:
-  base_admins:
-    - name: ops
-      keys: [] # the public SSH keys of this user
-  # haproxy_key: !sealed ...    made by: muster secret seal haproxy_key < site.key
+applications:
+  shop:
+    compatibility: [{type: debian, minVersion: "13"}, {type: ubuntu, minVersion: "24.04"}]
+    packages: [podman, catatonit]
+    containers:
+      - name: shop
+        image: registry.example.org/shop:1.0
+        ports: ["127.0.0.1:8080:8080"]
+        environment:
+          PGHOST: ${(databases[0].address)!''}
+          PGUSER: shop
+          PGPASSWORD: ${db_password}
+        health: wget -qO- http://127.0.0.1:8080/
 
 environments:
   Prod:
     drift: enforce
-    waves: {batch: 25%, maxFailures: 1}
+    settings:
+      db_password: !generate 32
+      databases: !hosts role:db env:Prod
 
 roles:
-  all: {hosts: "*", applications: [base]}
+  db:
+    hosts: tier=db
+    applications: [postgresql]
+    settings:
+      postgresql_addresses: ["*"]
+      postgresql_users: [{name: shop}]
+      postgresql_passwords: {shop: !ref db_password}
+      postgresql_databases: [{name: shop, owner: shop}]
+      postgresql_access: [{database: shop, user: shop, address: samenet}]
   web:
-    hosts: label.role:web
-    applications: [nginx]
+    hosts: tier=web
+    after: [db]
+    applications: [shop, nginx, acme]
     settings:
-      nginx_sites: [{name: shop, domains: [shop.example.org], port: 8080}]
-  balancer:
-    hosts: label.role:lb
-    applications: [haproxy]
-    settings:
-      haproxy_backends: !hosts "role:web env:Prod"
-      haproxy_backend_port: 8080
-
-# Only hosts that need something of their own. A machine needs a token with --host to become such a host.
-hosts:
-  Prod/web1: {settings: {nginx_workers: 8}}
+      nginx_sites: [{name: shop, domains: [shop.example.org], acme: true, proxy: "http://127.0.0.1:8080"}]
+      acme_email: ops@example.org

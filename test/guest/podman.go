@@ -92,3 +92,30 @@ func (g *Guest) PushImage(t testing.TB, name, script string) (digest string) {
 	t.Helper()
 	return g.MustRun(t, "sh", "-ec", pushImage, "sh", Registry+"/"+name, script, RegistryLogin)
 }
+
+// shopImage adds psql, and a page that counts the rows of a table. The variables of libpq say where the database is.
+const shopImage = `
+psql=$(echo /usr/lib/postgresql/*/bin/psql)
+cp "$psql" bin/; cp --parents -L $(ldd "$psql" | grep -o '/[^ ]*') .
+echo root:x:0:0::/:/bin/sh >etc/passwd
+mkdir www/cgi-bin
+cat >www/cgi-bin/index.cgi <<'END'
+#!/bin/sh
+page=$(psql -qAt -c 'create table if not exists orders (id serial)' -c 'select count(*) from orders') || status=500
+printf 'HTTP/1.0 %s -\r\nContent-Type: text/plain\r\n\r\n%s orders\n' "${status:-200}" "$page"
+END
+chmod +x www/cgi-bin/index.cgi
+`
+
+// BootShopRegistry starts a guest with a public registry that has the images of the documentation. shop:1.0 serves the
+// number of orders in a PostgreSQL database, and shop:1.1 exits immediately.
+func BootShopRegistry(t testing.TB, network *Network) *Guest {
+	t.Helper()
+	packages := append(RegistryPackages(), "postgresql-client")
+	g := Boot(t, Options{Network: network, System: Debian13, Containers: true, Packages: packages})
+	g.StartRegistry(t, false)
+	g.PushImage(t, "shop:1.0", shopImage)
+	g.PushImage(t, "shop:1.1", `rm bin/httpd; printf '#!/bin/sh\necho PAYMENT_KEY is not set; exit 1' >bin/httpd
+		chmod +x bin/httpd`)
+	return g
+}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/acme"
 	"github.com/muster-hq/muster/test/guest"
 	"github.com/muster-hq/muster/test/hypervisor"
 )
@@ -48,13 +49,25 @@ func bootGuests(t *testing.T, p page, dir string) machine {
 	guest.Require(t)
 	network := guest.NewNetwork(t)
 	debs := guest.NewRepo(t)
+	hosts := "127.0.0.1 localhost\n" + network.Address + " muster.example.com\n"
+	if p.needsContainers {
+		debs.System = guest.Debian13
+		hosts += guest.BootShopRegistry(t, network).Address + " " + guest.Registry + "\n"
+	}
+
 	debs.Fetch(t, append(p.packages, "curl")...)
 
 	guests := map[string]*guest.Guest{}
-	hosts := "127.0.0.1 localhost\n" + network.Address + " muster.example.com\n"
 	for _, name := range p.guests {
-		guests[name] = guest.Boot(t, guest.Options{Hostname: name, Network: network})
+		options := guest.Options{Hostname: name, Network: network, System: debs.System, Containers: p.needsContainers}
+		guests[name] = guest.Boot(t, options)
 		hosts += guests[name].Address + " " + name + ".example.com " + name + "\n"
+	}
+
+	if p.domain != "" {
+		server := guests[p.guests[len(p.guests)-1]]
+		hosts += server.Address + " " + p.domain + "\n"
+		startCA(t, network, server, p.domain, dir)
 	}
 
 	if err := os.Mkdir(filepath.Join(dir, "guests"), 0o700); err != nil {
@@ -84,6 +97,16 @@ apt-get -q update`, hosts)
 		address: network.Address + ":8000",
 		command: func(argv ...string) *exec.Cmd { return network.Command(slices.Concat(withHosts, argv)...) },
 		timeout: 10 * time.Minute,
+	}
+}
+
+// startCA starts a CA that finds a domain on a guest, and writes its URL to the file acme-server in dir.
+func startCA(t *testing.T, network *guest.Network, server *guest.Guest, domain, dir string) {
+	ca := acme.Start(t, network, acme.DefaultLifetime)
+	ca.Trust(t, server)
+	ca.Resolve(t, domain, server.Address)
+	if err := os.WriteFile(filepath.Join(dir, "acme-server"), []byte(ca.Directory), 0o600); err != nil {
+		t.Fatal(err)
 	}
 }
 

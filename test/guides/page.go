@@ -20,7 +20,9 @@ type page struct {
 	messages []message
 	guests   []string // names of the guests to boot
 	packages []string // Debian packages that the guests can install
+	domain   string   // the name for which a CA finds the last guest
 
+	needsContainers bool // the guests run Debian 13, and can pull the images of guest.BootShopRegistry
 	needsHypervisor bool // the shell runs on a machine with libvirt
 }
 
@@ -108,6 +110,10 @@ func parsePage(text string) (page, error) {
 			p.steps = append(p.steps, step{kind: hiddenScript, line: e.line, text: e.comment})
 		case word == "guests":
 			p.guests = append(p.guests, strings.Fields(rest)...)
+		case word == "containers":
+			p.needsContainers = true
+		case word == "certificate":
+			p.domain = rest
 		case word == "hypervisor":
 			p.needsHypervisor = true
 		case word == "packages":

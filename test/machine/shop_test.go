@@ -3,105 +3,92 @@
 package machine
 
 import (
-	"bufio"
-	"fmt"
-	"io"
-	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/test/acme"
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// One apply of examples/shop makes HAProxy serve the pages of three hosts. A fourth joins them by its token, and leaves
-// with its label.
-func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
+// One apply of examples/shop takes new machines to a page that comes from the database over HTTPS.
+func TestShopServesItsDatabaseOverHTTPS(t *testing.T) {
 	r := startNode(t)
+	r.limit = 3 * limit // one apply installs PostgreSQL, Podman, nginx and certbot
 	r.site.Org = "acme"
 	r.site.Env = "Prod"
 	r.muster("org", "create", "acme")
 	r.muster("env", "create", "Prod")
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))
-	repo := guest.NewRepo(t)
-	repo.Fetch(t, "nginx", "haproxy", "sudo")
-	enroll := func(name, role string) *rig {
+
+	ca := acme.Start(t, r.net, acme.DefaultLifetime)
+	r.muster("setting", "set", "acme_server="+ca.Directory, "--yes")
+	registry := guest.BootShopRegistry(t, r.net)
+	enroll := func(name, tier string, packages ...string) *rig {
 		on := *r
-		on.guest = guest.Boot(t, guest.Options{Network: r.net, Hostname: name})
-		repo.Use(t, on.guest)
-		on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
-		token, err := r.asAdministrator("muster", "token", "create", "--token-only", "--label", "role="+role).Output()
+		on.guest = guest.Boot(t, guest.Options{Network: r.net, Hostname: name, System: guest.Debian13, Containers: true})
+		on.offer(packages...)
+		token, err := r.asAdministrator("muster", "token", "create", "--token-only", "--label", "tier="+tier).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
 		r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
 		return &on
 	}
 
-	lb := enroll("lb", "lb")
-	for _, name := range []string{"web1", "web2", "web3"} {
-		enroll(name, "web")
-	}
-
-	r.muster("apply", "shop", "--yes")
-	lb.expect("grep -c 'server Prod:web' /etc/haproxy/haproxy.cfg", "3")
-	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
-	lb.expect("su ops -c 'sudo -n id -u' 2>/dev/null", "0")
-	if out := r.muster("apply", "shop", "--yes") +
-		r.muster("plan", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
-		t.Errorf("the second apply wrote: %s", out)
-	}
-
-	web4 := enroll("web4", "web")
-	r.wait("web4 to be a backend", func() error { return lb.balances("web1", "web2", "web3", "web4") })
-	r.muster("host", "label", "web4", "role-", "--yes")
-	web4.sh("test ! -e /usr/sbin/nginx; id ops")
-	lb.waitSh("if grep web4 /etc/haproxy/haproxy.cfg; then exit 1; fi")
-	r.wait("the other backends", func() error { return lb.balances("web1", "web2", "web3") })
-	r.muster("apply", "shop", "--yes")
-}
-
-// balances returns an error unless the guest answers on port 80 with the pages of exactly these hosts.
-func (r *rig) balances(hosts ...string) error {
-	seen := map[string]bool{}
-	for range 3 * len(hosts) {
-		page, err := r.page()
-		if err != nil {
-			return err
+	db := enroll("db1", "db", "postgresql-17")
+	web := enroll(host, "web", "podman", "catatonit", "nginx", "certbot")
+	web.guest.UseRegistry(t, registry)
+	ca.Trust(t, web.guest)
+	ca.Resolve(t, shopName, web.guest.Address)
+	expectPage := func(want string) {
+		t.Helper()
+		if _, page, err := ca.Get(web.guest.Address, shopName); err != nil || strings.TrimSpace(page) != want {
+			t.Fatalf("the page is %q (error %v), want %q", page, err, want)
 		}
-
-		_, name, _ := strings.Cut(page, " on ")
-		seen[name] = true
 	}
 
-	if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, hosts) {
-		return fmt.Errorf("the pages came from %q, want %q", got, hosts)
+	shown := r.muster("plan", "shop") + r.muster("apply", "shop", "--yes")
+	expectPage("0 orders")
+	db.sh("cd /; runuser -u postgres -- psql shop -c 'insert into orders default values'")
+	expectPage("1 orders")
+
+	const printPassword = "podman exec shop sh -c 'echo $PGPASSWORD'"
+	rotate := []string{"secret", "set", "db_password", "--generate", "--env", "Prod", "--org", "acme"}
+	first := web.sh(printPassword)
+	shown += r.muster(append(rotate, "--dry-run")...) + r.muster(append(rotate, "--yes")...)
+	expectPage("1 orders")
+	second := web.sh(printPassword)
+	if len(first) != 32 || len(second) != 32 || first == second {
+		t.Fatalf("the password has changed from %q to %q", first, second)
 	}
 
-	return nil
-}
-
-// page returns what the guest answers on port 80.
-func (r *rig) page() (string, error) {
-	conn, err := r.net.Dial(r.guest.Address + ":80")
-	if err != nil {
-		return "", err
+	_, err := db.guest.Run("env", "PGPASSWORD="+first, "psql", "-h", "localhost", "-U", "shop", "-c", "")
+	if err == nil || !strings.Contains(err.Error(), "password authentication failed") {
+		t.Errorf("logging in with the old password: %v", err)
 	}
 
-	defer conn.Close()
-
-	if _, err := io.WriteString(conn, "GET / HTTP/1.0\r\nHost: shop.example.org\r\n\r\n"); err != nil {
-		return "", err
+	// Neither a second apply nor applying everything again changes anything.
+	container := web.containerID("shop")
+	r.muster("plan", "shop", "--detailed-exitcode")
+	web.requestsNothingAgain(ca, []string{"apply", "shop", "--yes"})
+	if web.containerID("shop") != container || web.sh(printPassword) != second {
+		t.Error("the second apply has restarted the container")
 	}
 
-	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		return "", err
+	for _, on := range []*rig{db, web} {
+		name := on.sh("cat /etc/hostname")
+		r.waitMuster([]string{"drift", "show", name}, "in-sync")
+		shown += r.muster("rollout", "list", "--host", name, "-o", "json") + r.muster("host", "timeline", name)
+		shown += on.sh("journalctl --output=export; find /var/log -type f ! -name '*.journal' -exec cat {} +")
 	}
 
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	return strings.TrimSpace(string(body)), err
+	serverLog, err := os.ReadFile(r.site.Nodes[0].Log)
+	r.must(err)
+	shown += string(serverLog) + r.muster("audit", "list", "-o", "json")
+	for _, password := range []string{first, second} {
+		if at := strings.Index(shown, password); at >= 0 {
+			t.Errorf("a password is shown: %.400q", shown[max(0, at-300):])
+		}
+	}
 }

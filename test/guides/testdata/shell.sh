@@ -60,6 +60,15 @@ start_cluster() {
 	} >"$TEST_DIR/setup.log" 2>&1 || { cat "$TEST_DIR/setup.log"; return 1; }
 }
 
+# use_test_ca makes the organization get its certificates from the page's CA, and makes curl trust them.
+use_test_ca() {
+	local server
+	server=$(cat "$TEST_DIR/acme-server")
+	muster setting set "acme_server=$server" --yes >/dev/null 2>&1
+	export CURL_CA_BUNDLE=$TEST_DIR/acme-root.pem
+	curl --silent --fail --insecure --output "$CURL_CA_BUNDLE" "${server%:*}:15000/roots/0"
+}
+
 is_guest() {
 	[ -e "$TEST_DIR/guests/$1" ]
 }
