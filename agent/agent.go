@@ -393,7 +393,7 @@ func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) e
 	var body T
 	err := a.keys.open(envelope, kind, &body)
 	if err == nil {
-		err = a.access.check(body)
+		err = a.permit(body)
 	}
 
 	if err != nil {

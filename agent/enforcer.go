@@ -27,8 +27,9 @@ const (
 	enforcerPoll = 2 * time.Second
 )
 
-// Collections that affect the order of corrections.
+// Collections that the agent treats specially.
 const (
+	filesCollection    = "files"
 	packagesCollection = "packages"
 	servicesCollection = "services"
 )

@@ -22,7 +22,7 @@ func newExecutions(a *Agent, supervisors *once.Supervisors) *once.Runner {
 		Dir:         filepath.Join(a.stateDir, "executions"),
 		Executors:   executors,
 		Supervisors: supervisors,
-		Check:       a.access.checkExecution,
+		Check:       a.permitExecution,
 		SinceBoot: func() time.Duration {
 			_, since := a.clock.boot()
 			return since

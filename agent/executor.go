@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // This file contains the executor, which runs orders. An order is a signed list of steps from the orchestrator, and a
@@ -128,6 +129,15 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks fun
 	defer resumeChecks(-1, true)
 
 	allowChecks()
+
+	// Nothing below this point, which includes every call that changes a resource, runs on an observed host.
+	if err := ex.switchMode(ctx); err != nil {
+		return err
+	}
+
+	if a.store.isObserved() {
+		return ex.observe(ctx)
+	}
 
 	// If a step could cut the machine off, the order runs as a trial, which endTrial keeps or reverts as a whole.
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
@@ -456,15 +466,20 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 // stores the desired states to watch, and journals the result, which the outbox then sends. The result is written last:
 // if the agent dies earlier, the order is still open and finish runs again.
 func (ex *execution) finish(ctx context.Context) error {
-	a := ex.a
-	if a.inventory != nil {
-		a.inventory.Refresh() // the order may have changed packages or plugins
+	if ex.a.inventory != nil {
+		ex.a.inventory.Refresh() // the order may have changed packages or plugins
 	}
 
 	if err := ex.saveOriginals(ctx); err != nil {
 		return err
 	}
 
+	return ex.storeResult(ctx)
+}
+
+// storeResult stores the desired states to watch, and then journals the order's result.
+func (ex *execution) storeResult(ctx context.Context) error {
+	a := ex.a
 	a.store.keepCatalogs(ex.order.Catalogs) // the same step lists are often applied again
 	if err := a.retryWrite(ctx, a.store.save); err != nil {
 		return err
@@ -589,7 +604,9 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
-	if ex.runsAbandonedCommand(s) || ex.followsStart(s) {
+	isPassedGuard := s.Verb == wire.VerbApply && collection.IsGuard(s.Collection, s.Want) &&
+		ex.a.hasPassedGuard(s.Collection, s.Resource)
+	if isPassedGuard || ex.runsAbandonedCommand(s) || ex.followsStart(s) {
 		return nil
 	}
 

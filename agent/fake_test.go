@@ -81,6 +81,7 @@ func (c *FakeCollection) Read(_ context.Context, id string) (resource.State, err
 	if err != nil {
 		return nil, err
 	}
+
 	defer leave()
 
 	c.mu.Lock()
@@ -118,6 +119,7 @@ func (c *FakeCollection) Check(_ context.Context, id string, want json.RawMessag
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	defer leave()
 
 	c.mu.Lock()
@@ -132,6 +134,7 @@ func (c *FakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	defer leave()
 
 	d, value, err := c.diff(id, want)
@@ -151,6 +154,7 @@ func (c *FakeCollection) Act(_ context.Context, id string, a resource.Action) (r
 	if err != nil {
 		return resource.Output{ExitCode: 1}, err
 	}
+
 	defer leave()
 
 	c.mu.Lock()
@@ -363,6 +367,7 @@ type testAgent struct {
 	id        Identity
 	files     *FakeCollection
 	services  *FakeCollection
+	others    []resource.Collection
 	disk      journal.Disk
 	access    Access
 	patcher   Patcher
@@ -415,7 +420,7 @@ func (s *testAgent) tryStart() error {
 		State:         s.dir,
 		Identity:      s.id,
 		Key:           s.key,
-		Collections:   []resource.Collection{s.files, s.services},
+		Collections:   append([]resource.Collection{s.files, s.services}, s.others...),
 		Version:       "test",
 		Log:           s.log,
 		Disk:          s.disk,

@@ -53,7 +53,7 @@ func (a *Agent) setPatcher(p Patcher) {
 
 	p.SetDeclared(a.declaredPackages)
 	if a.inventory != nil {
-		a.inventory.SetUpdates(p)
+		a.inventory.SetUpdates(observedUpdates{a, p})
 	}
 }
 

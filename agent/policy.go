@@ -101,10 +101,17 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 	return rearmed
 }
 
-// allowedRules returns the policy's rules as indexRules does, or nil if the machine's owner does not allow changes. The
-// policy itself keeps its rules, because the owner may allow them later.
+// refreshRules applies the policy again after the agent's mode has changed.
+func (e *enforcer) refreshRules() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.setRules(e.allowedRules())
+}
+
+// allowedRules returns the policy's rules as indexRules does, or nil if the machine's owner or observe mode does not
+// allow changes. The policy itself keeps its rules, because they may be allowed later.
 func (e *enforcer) allowedRules() map[string]wire.Rule {
-	if e.a.access.check(*e.policy.Rules) != nil {
+	if e.a.permit(*e.policy.Rules) != nil {
 		return nil
 	}
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
@@ -15,44 +17,77 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
+// The effects of applying a resource, as in wire.Prediction.
+const (
+	effectCreated   = "created"
+	effectChanged   = "changed"
+	effectUnchanged = "unchanged"
+	effectUnknown   = "unknown"
+	effectNotRun    = "not run"
+)
+
+// previewLockTimeout is how long a dry run waits for a resource that an order or a drift check is working on.
+const previewLockTimeout = 3 * time.Second
+
 // predictApply compares a step's desired state with the machine for a dry run, and describes the effect. written has
 // the paths that earlier steps apply.
 //
-// If the check fails, the effect is "unknown" instead of a failure, because an earlier step may provide what is
-// missing. The plan is empty for a resource that currently has secret attributes.
+// If the check fails, the effect is unknown instead of a failure, because an earlier step may provide what is missing.
+// The prediction is empty for a resource that currently has secret attributes.
 func (a *Agent) predictApply(
 	ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool,
-) resource.Plan {
-	unlock, err := a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
+) wire.Prediction {
+	waiting, cancel := context.WithTimeout(ctx, previewLockTimeout)
+	defer cancel()
+	unlock, err := a.locks.lock(waiting, journal.Key(s.Collection, s.Resource))
 	if err != nil {
-		return resource.Plan{}
+		return wire.Prediction{Effect: effectUnknown, Detail: "the agent is working on it"}
 	}
 
 	defer unlock()
 
 	_, currentSecrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
 	if len(currentSecrets.Attributes) > 0 { // the response would reveal whether a guessed secret is right
-		return resource.Plan{}
+		return wire.Prediction{}
 	}
 
+	var p wire.Prediction
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
 	inputs := collection.InputFiles(s.Collection, s.Want)
 	inputs = slices.DeleteFunc(inputs, func(file string) bool { return !written[file] })
 	switch {
 	case err != nil:
-		return resource.Plan{Effect: "unknown", Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
+		p = wire.Prediction{Effect: effectUnknown, Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
 	case d.Empty() && len(inputs) > 0:
-		return resource.Plan{Effect: "unknown", Detail: "it depends on " + inputs[0] + ", which an earlier step writes"}
+		p = wire.Prediction{Effect: effectUnknown, Detail: "it depends on " + inputs[0] + ", which an earlier step writes"}
+	default:
+		p = describeDiff(s, d)
+	}
+
+	isFile := s.Collection == filesCollection && p.Effect != effectCreated && p.Effect != string(resource.Removed)
+	if isFile || (err != nil && !collection.Has(s.Collection)) {
+		addState(ctx, c, s, &p)
+	}
+
+	p.Foreign = p.Foreign && !a.hasManaged(s.Collection, s.Resource)
+	return p
+}
+
+// describeDiff converts the result of a check to a prediction. It sets Foreign if something that exists is altered.
+func describeDiff(s wire.Step, d resource.Diff) wire.Prediction {
+	switch objection := d.Observed[collection.Differs]; {
 	case d.Empty():
-		return resource.Plan{Effect: "unchanged"}
-	case d.Observed[collection.Differs] != nil: // the check has described the difference in words
-		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Observed[collection.Differs])}
+		return wire.Prediction{Effect: effectUnchanged}
+	case objection != nil && collection.IsGuard(s.Collection, s.Want):
+		return wire.Prediction{Error: fmt.Sprint(objection)}
+	case objection != nil: // the check has described the difference in words
+		return wire.Prediction{Effect: effectChanged, Detail: fmt.Sprint(objection)}
 	case d.Context["reason"] != nil:
-		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Context["reason"])}
-	case d.Expected["present"] == true:
-		return resource.Plan{Effect: "created"}
-	case d.Expected["present"] == false:
-		return resource.Plan{Effect: resource.Removed}
+		return wire.Prediction{Effect: effectChanged, Detail: fmt.Sprint(d.Context["reason"])}
+	case d.Expected["present"] == true, d.Expected["installed"] == true:
+		return wire.Prediction{Effect: effectCreated}
+	case d.Expected["present"] == false, d.Expected["installed"] == false:
+		return wire.Prediction{Effect: string(resource.Removed), Foreign: true}
 	}
 
 	// Otherwise list the attributes that differ.
@@ -63,7 +98,40 @@ func (a *Agent) predictApply(
 		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
 	}
 
-	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
+	return wire.Prediction{Effect: effectChanged, Detail: strings.Join(changes, ", "), Foreign: isLoss(s.Collection, d)}
+}
+
+// isLoss reports whether removing a difference takes something away. Starting or enabling a service doesn't, and
+// neither does marking a package as installed on purpose.
+func isLoss(name string, d resource.Diff) bool {
+	switch name {
+	case servicesCollection:
+		return d.Expected["running"] == false || d.Expected["enabled"] == false
+	case packagesCollection:
+		return len(d.Expected) > 1 || d.Expected["automatic"] == nil
+	}
+
+	return true
+}
+
+// addState completes a prediction from the resource's current state: whether it exists, and the digest of a file. That
+// also works if the check has failed, for example because an earlier step creates the file's owner.
+func addState(ctx context.Context, c resource.Collection, s wire.Step, p *wire.Prediction) {
+	found, err := c.Read(ctx, s.Resource)
+	switch {
+	case err != nil:
+	case found["present"] == false && p.Effect == effectUnknown:
+		*p = wire.Prediction{Effect: effectCreated}
+	case found["present"] == true && s.Collection == filesCollection:
+		digest, _ := found["digest"].(string)
+		p.Digest = cmp.Or(digest, "other")
+		p.Foreign = true
+	}
+}
+
+// hasManaged reports whether the agent has applied a resource, as opposed to only observing it.
+func (a *Agent) hasManaged(name, id string) bool {
+	return a.ledger.Has(name, id) || (!a.store.isObserved() && a.store.want(name, id) != nil)
 }
 
 // hasNewCheck reports whether a step applies a command whose check is new, has changed, or involves secrets. A dry run
@@ -83,7 +151,7 @@ func (a *Agent) hasNewCheck(s wire.Step) bool {
 	_, secrets := collection.CutSecrets(applied)
 	old.Undo = is.Undo
 	old.Interval = is.Interval
-	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(old, is))
+	return (is.Check != "" || is.Guard) && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(old, is))
 }
 
 // briefValue returns a value as a string, or only its size if it is long. It never truncates, because the orchestrator

@@ -182,7 +182,7 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 
 // answer answers a query. Errors become refusals.
 func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
-	if err := a.access.check(q); err != nil {
+	if err := a.permit(q); err != nil {
 		return wire.Answer{Code: wire.RefusedForbidden, Text: err.Error()}
 	}
 
@@ -275,6 +275,10 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	c, err := a.collection(kind)
 	if err != nil {
 		return nil, err
+	}
+
+	if a.isOffLimits(c, want) {
+		return nil, errNotRun
 	}
 
 	unlock, err := a.locks.lock(ctx, journal.Key(kind, name))

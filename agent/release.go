@@ -198,12 +198,12 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 			continue
 		}
 
-		plan, err := p.plan(ctx, num, s)
+		prediction, err := p.predictStep(ctx, num, s)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 
-		predictions[num] = p.record(num, s, plan, err)
+		predictions[num] = p.record(s, prediction, err)
 	}
 
 	return predictions, nil
@@ -214,78 +214,84 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 type predictor struct {
 	agent   *Agent
 	change  *ownership.Change
-	changes map[int]bool    // steps whose plan has work to do
+	changes map[int]bool    // releases whose plan has work to do
 	written map[string]bool // paths that earlier steps apply
 	vacated map[string]bool // paths that earlier steps remove
-}
-
-// appliesEntry reports whether a step applies an entry: a resource of a type that package collection defines, or of a
-// plugin. The collection must be available on this machine.
-func (p *predictor) appliesEntry(s wire.Step) bool {
-	return s.Verb == wire.VerbApply && collection.Has(s.Collection) && p.agent.collections.Get(s.Collection) != nil
 }
 
 // predictWithoutCheck handles the steps that must not or cannot be compared with the machine. ok is false for all other
 // steps.
 func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction, ok bool) {
+	c := p.agent.collections.Get(s.Collection)
 	switch {
+	case s.Verb == wire.VerbRelease && p.agent.store.isObserved():
+		return wire.Prediction{Effect: string(resource.Stays)}, true
+	case s.Verb != wire.VerbApply:
+		return wire.Prediction{}, s.Verb != wire.VerbRelease && s.Verb != wire.VerbAct
+	case c == nil:
+		return wire.Prediction{}, false
+	case p.agent.isOffLimits(c, s.Want):
+		return wire.Prediction{Effect: effectNotRun}, true
+	case collection.IsGuard(s.Collection, s.Want) && p.agent.hasPassedGuard(s.Collection, s.Resource):
+		return wire.Prediction{Effect: effectUnchanged}, true
 	case p.agent.hasNewCheck(s):
 		return wire.Prediction{
-			Effect: "unknown",
+			Effect: effectUnknown,
 			Detail: "not checked: a dry run runs no check that is new or reads secrets",
 		}, true
-	case !p.appliesEntry(s):
-		return wire.Prediction{}, false
-	case len(s.Want) == 0: // the desired state has secrets, or could not be rendered
+	case len(s.Want) == 0: // the desired state is withheld, or could not be rendered
 		return wire.Prediction{}, true
 	case p.vacated[s.Resource] && p.change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent:
-		return wire.Prediction{Effect: "created"}, true
+		return wire.Prediction{Effect: effectCreated}, true
 	}
 
 	return wire.Prediction{}, false
 }
 
-// plan predicts step num of a dry run by asking the code for its resource type (its collection) what it would do. An
-// error means that the step would fail. The plan is empty for the kinds of steps whose effect the agent does not
-// predict.
-func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Plan, error) {
+// predictStep predicts step num of a dry run by asking the code for its resource type (its collection) what it would
+// do. An error means that the step would fail. The prediction is empty for an action.
+func (p *predictor) predictStep(ctx context.Context, num int, s wire.Step) (wire.Prediction, error) {
 	c, err := p.agent.collection(s.Collection)
-	if err != nil {
-		return resource.Plan{}, err
+	if err != nil || s.Verb == wire.VerbAct {
+		return wire.Prediction{}, err
 	}
 
 	if s.Verb == wire.VerbRelease {
-		return p.change.Release(ctx, num)
-	}
-
-	// Only entries are compared with the machine here. These are the resources whose type comes from a plugin or from the
-	// Go package "collection", such as mounts and lines in files. An entry can name a program that validates new content.
-	// A dry run is not audited, so it must not run that program.
-	isEntry := p.appliesEntry(s)
-	if isEntry {
-		s.Want = withoutValidator(s)
+		return p.predictRelease(ctx, num, s)
 	}
 
 	// A Previewer can tell, without changing anything, that applying would fail.
-	if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
+	s.Want = withoutValidator(s)
+	if previewer, ok := c.(resource.Previewer); ok {
 		if err := resource.Preview(p.change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want); err != nil {
-			return resource.Plan{}, err
+			return wire.Prediction{}, err
 		}
-	}
-
-	if !isEntry {
-		return resource.Plan{}, nil
 	}
 
 	return p.agent.predictApply(ctx, c, s, p.written), nil
 }
 
-// record notes the effect of a step for the later ones, and converts its plan or planning error to a prediction with
-// the secrets masked.
-func (p *predictor) record(num int, s wire.Step, plan resource.Plan, err error) wire.Prediction {
+// predictRelease predicts a step that stops managing a resource.
+func (p *predictor) predictRelease(ctx context.Context, num int, s wire.Step) (wire.Prediction, error) {
+	plan, err := p.change.Release(ctx, num)
+	if err != nil {
+		return wire.Prediction{}, err
+	}
+
+	if plan.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return p.changes[n] }) {
+		plan.Detail = strings.TrimPrefix(plan.Detail+"; restarted, since its files change", "; ")
+	}
+
+	p.changes[num] = plan.Do != nil
+	return wire.Prediction{Effect: string(plan.Effect), Detail: plan.Detail}, nil
+}
+
+// record notes the effect of a step for the later ones, and returns its prediction or planning error with the secrets
+// masked.
+func (p *predictor) record(s wire.Step, prediction wire.Prediction, err error) wire.Prediction {
 	if path.IsAbs(s.Resource) && s.Collection != collection.PermissionsName {
 		p.written[s.Resource] = s.Verb == wire.VerbApply
-		p.vacated[s.Resource] = plan.Effect.Gone()
+		p.vacated[s.Resource] = resource.Effect(prediction.Effect).Gone()
 	}
 
 	_, secrets := collection.CutSecrets(p.agent.store.want(s.Collection, s.Resource))
@@ -293,11 +299,6 @@ func (p *predictor) record(num int, s wire.Step, plan resource.Plan, err error) 
 		return wire.Prediction{Error: fmt.Sprintf("%.1000s", secrets.MaskError(err))}
 	}
 
-	detail := secrets.MaskText(plan.Detail)
-	if plan.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return p.changes[n] }) {
-		detail = strings.TrimPrefix(detail+"; restarted, since its files change", "; ")
-	}
-
-	p.changes[num] = plan.Do != nil
-	return wire.Prediction{Effect: string(plan.Effect), Detail: detail}
+	prediction.Detail = secrets.MaskText(prediction.Detail)
+	return prediction
 }

@@ -35,6 +35,7 @@ type store struct {
 	mu       sync.Mutex
 	expected map[string]map[string]expectation // by collection and resource
 	catalogs []string                          // digests, the newest last
+	observed bool                              // the expectations were never applied, and the agent must change nothing
 	unsaved  bool
 }
 
@@ -47,6 +48,7 @@ type stored struct {
 type storedBody struct {
 	Expectations []expectation `json:"expectations"`
 	Catalogs     []string      `json:"catalogs"`
+	Observed     bool          `json:"observed,omitempty"`
 }
 
 // openStore reads the expectations, the desired states of the resources that the agent watches, from path. The file
@@ -79,6 +81,7 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	}
 
 	s.catalogs = body.Catalogs
+	s.observed = body.Observed
 	s.unsaved = false // put has set it
 	return s, nil
 }
@@ -163,6 +166,27 @@ func (s *store) remove(collection, id string) bool {
 	return ok
 }
 
+// isObserved reports whether the agent is in observe mode. The mode is in the same file as the expectations, so no
+// damage can leave the agent with something to enforce but without the mode that forbids it.
+func (s *store) isObserved() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.observed
+}
+
+// setObserved starts or ends observe mode. Ending it deletes all expectations, because they were never applied.
+func (s *store) setObserved(observed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.observed && !observed {
+		clear(s.expected)
+	}
+
+	s.unsaved = s.unsaved || s.observed != observed
+	s.observed = observed
+}
+
 // keepCatalogs remembers the catalogs of an order.
 func (s *store) keepCatalogs(catalogs []wire.Catalog) {
 	s.mu.Lock()
@@ -209,7 +233,7 @@ func (s *store) save() error {
 		return nil
 	}
 
-	body := storedBody{Catalogs: s.catalogs}
+	body := storedBody{Catalogs: s.catalogs, Observed: s.observed}
 	for _, ids := range s.expected {
 		body.Expectations = slices.AppendSeq(body.Expectations, maps.Values(ids))
 	}

@@ -253,7 +253,7 @@ func (w *watch) check(ctx context.Context, id string) {
 	w.updateTimes(id, (*changeTimes).beginCheck)
 	call := w.checker(x.Want)
 	wasBooting := w.waitsForBoot(ctx)
-	d, err := call.check(ctx, id, x.Want)
+	d, err := w.compare(ctx, call, x)
 	if call.interruptible && ctx.Err() != nil {
 		return // the agent's stop cut the check short, so its result means nothing
 	}
@@ -297,7 +297,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		found = foundDrift
 	}
 
-	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() {
+	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() && !w.a.isOffLimits(w.c, x.Want) {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
 
@@ -309,6 +309,20 @@ func (w *watch) check(ctx context.Context, id string) {
 	}
 
 	w.scheduleCheck(id, next)
+}
+
+// compare returns how a resource differs from its expectation. A resource that must not be inspected is reported as
+// one that cannot be checked, so that an observed host doesn't seem to be in sync.
+func (w *watch) compare(ctx context.Context, call caller, x expectation) (d resource.Diff, err error) {
+	switch {
+	case w.a.isOffLimits(w.c, x.Want):
+		d.Add("error", "", errNotRun.Error())
+		return d, nil
+	case w.a.hasPassedGuard(x.Collection, x.Resource):
+		return d, nil
+	}
+
+	return call.check(ctx, x.Resource, x.Want)
 }
 
 // waitsForBoot reports whether the collection's checks may fail only because the machine is booting or shutting down.
@@ -486,7 +500,9 @@ func (w *watch) runWatcher(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
 	for {
-		ids := w.a.store.list(w.c.Name())
+		ids := slices.DeleteFunc(w.a.store.list(w.c.Name()), func(id string) bool {
+			return w.a.isOffLimits(w.c, w.a.store.want(w.c.Name(), id))
+		})
 		if !slices.Equal(ids, subscribed) {
 			fresh := difference(ids, subscribed)
 			stopPrevious := stop

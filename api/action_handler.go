@@ -29,6 +29,8 @@ func actionEndpoints() map[string]endpoint {
 			write:       withBody(runAction),
 		},
 		"hosts.retire":       changing(model.PermDeploy, noSecrets, withBody(retireHost)),
+		"hosts.observe":      acting(model.PermDeploy, noSecrets, switchMode(rollout.ActionObserve)),
+		"hosts.manage":       acting(model.PermDeploy, noSecrets, switchMode(rollout.ActionManage)),
 		"host.timeline.show": {need: model.PermView, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"host.enforcement.show": reading(model.PermView, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
@@ -239,6 +241,14 @@ func retireHost(c *call, tx *state.Tx, at scope, action model.HostAction) (any, 
 	}
 
 	return startAction(c, tx, at, model.ActionRequest{HostAction: action}, []*model.HostRow{at.host})
+}
+
+// switchMode returns a function that starts the rollout of an action that switches the mode of the host in the path.
+func switchMode(action string) func(c *call, tx *state.Tx, at scope) (any, error) {
+	return func(c *call, tx *state.Tx, at scope) (any, error) {
+		req := model.ActionRequest{HostAction: model.HostAction{Action: action}}
+		return startAction(c, tx, at, req, []*model.HostRow{at.host})
+	}
 }
 
 // startAction starts an action on hosts as a rollout, which tracks its progress, and returns the rollout's document.

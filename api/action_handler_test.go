@@ -210,3 +210,27 @@ func TestRetiredHostIsDeletedAfterItsRollout(t *testing.T) {
 		{"GET", waveEnv + "/hosts/h01", "", 200, "h01"},
 	})
 }
+
+func TestHostIsObservedAndManagedByRollouts(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	const host = waveEnv + "/hosts/h00"
+	w.expect(w.write("PUT", host+"/_observe", ""), "succeeded", model.RolloutCounts{Succeeded: 1})
+	w.play([]exchange{
+		{"GET", host, "", 200, `"observed":true`},
+		{"GET", inAcme + "/hosts/?q=mode:observed", "", 200, `"name":"h00"`},
+	})
+
+	w.expect(w.write("PUT", host+"/_manage", ""), "succeeded", model.RolloutCounts{Succeeded: 1})
+	w.play([]exchange{{"GET", inAcme + "/hosts/?q=mode:observed", "", 200, `"total":0`}})
+}
+
+func TestPlanAsksABoundedSampleOfHosts(t *testing.T) {
+	t.Parallel()
+	agents := &fakeAgents{}
+	w := newWaveSite(t, 102, withAgents(agents))
+	p := w.plan("POST", inAcme+"/rollouts/_start?", `{"q": "name:h*", "action": "reapply"}`)
+	if p.Count != 102 || p.Asked != 100 || agents.asked != 100 {
+		t.Errorf("the plan says that it asked %d of %d hosts, and it asked %d", p.Asked, p.Count, agents.asked)
+	}
+}

@@ -61,6 +61,7 @@ func discoveryDoc(c *call, r state.Reader, at scope) spec.Discovery {
 	}
 
 	doc.Enabled = d.On()
+	doc.Observe = d.Observe
 	doc.Rejected = notNil(d.Rejected)
 	for _, network := range d.AutoAccept {
 		doc.AutoAccept = append(doc.AutoAccept, network.String())
@@ -93,6 +94,10 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 		err = enrollment.StartDiscovery(tx, at.env, name, id, key)
 	default:
 		err = enrollment.StopDiscovery(tx, at.env.ID)
+	}
+
+	if err == nil && doc.Observe != nil {
+		err = enrollment.SetDiscoveryObserves(tx, at.env.ID, *doc.Observe)
 	}
 
 	if err == nil && doc.AutoAccept != nil {
@@ -299,7 +304,7 @@ func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candid
 				machine.Code, machine.Name, why)
 		}
 
-		agent, err := enrollment.AcceptMachine(tx, machine, doc.Host)
+		agent, err := enrollment.AcceptMachine(tx, machine, doc.Host, doc.Observe)
 		if err != nil {
 			return nil, err
 		}

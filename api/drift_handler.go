@@ -12,7 +12,7 @@ import (
 )
 
 // maxDryRunReads is how many files of machines a dry run reads for their differences.
-const maxDryRunReads = 20
+const maxDryRunReads = 50
 
 func driftEndpoints() map[string]endpoint {
 	return map[string]endpoint{
@@ -23,7 +23,7 @@ func driftEndpoints() map[string]endpoint {
 			need:    model.PermShell,
 			secrets: marksSecrets,
 			run: func(c *call, view *state.View, at scope) (any, error) {
-				diff, err := fileDiff(c, view, at, c.params["app"], c.params["file"], false)
+				diff, err := driftDiff(c, view, at)
 				if err == nil {
 					err = checkStillAllowed(c, at)
 				}
@@ -34,38 +34,60 @@ func driftEndpoints() map[string]endpoint {
 	}
 }
 
-// fileDiff reads an application's file from the host's machine and compares it with the desired content, using
-// plan.FileVersions.Diff. A file that is missing on the machine is not an error. Any file may contain secrets, so the
-// caller must be allowed to see the machine's secrets, and the read is audited before the diff is returned.
-//
-// Dry runs set repair, to show what restoring the desired content would do to the machine's file.
-func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
-	var out spec.FileDiff
+// driftDiff returns the diff that shows how the file in the request's path has drifted.
+func driftDiff(c *call, r state.Reader, at scope) (spec.FileDiff, error) {
 	if c.srv.cfg.Agents == nil {
-		return out, notImplemented(c.route)
+		return spec.FileDiff{}, notImplemented(c.route)
 	}
 
 	// Limit how many large files the organization holds in memory at the same time.
 	if err := c.reserveTransfer(); err != nil {
-		return out, err
+		return spec.FileDiff{}, err
 	}
 
-	versions, err := plan.VersionsOf(r, at.org.ID, at.host.ID, app, file, c.sees(r, at))
+	versions, err := plan.VersionsOf(r, at.org.ID, at.host.ID, c.params["app"], c.params["file"], c.sees(r, at))
 	if err != nil {
-		return out, err
+		return spec.FileDiff{}, err
 	}
 
-	if !repair && c.flag("reveal", false) {
+	if c.flag("reveal", false) {
 		// The file on the machine may contain any secret that the host has received.
 		if !c.revealsSecrets(at) || !c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
-			return out, model.Errorf(model.Forbidden,
+			return spec.FileDiff{}, model.Errorf(model.Forbidden,
 				"you don't have permission to see all secrets of host %s, so its diffs can only be shown masked", at.host.Name)
 		}
 
 		versions.Reveal()
 	}
 
-	out.Path = versions.Path
+	return fileDiff(c, r, at, versions, false)
+}
+
+// plannedDiff returns the diff from a machine's file to what a task of the dry run tried would write.
+func plannedDiff(c *call, r state.Reader, tried *state.Tx, at scope, task *model.PlanTask) (spec.FileDiff, error) {
+	if err := c.reserveTransfer(); err != nil {
+		return spec.FileDiff{}, err
+	}
+
+	var versions *plan.FileVersions
+	err := tried.Try(func(tx *state.Tx) (err error) {
+		versions, err = plan.VersionsOf(tx, at.org.ID, at.host.ID, task.Application, task.File, c.sees(tx, at))
+		return err
+	})
+	if err != nil {
+		return spec.FileDiff{}, err
+	}
+
+	// Plans end up in the logs of CI jobs and in pull requests.
+	versions.MaskLikelySecrets()
+	return fileDiff(c, r, at, versions, true)
+}
+
+// fileDiff reads a file from the host's machine and compares it with its versions, using plan.FileVersions.Diff. A file
+// that is missing on the machine is not an error. Any file may contain secrets, so the caller must have the shell
+// permission, and the read is audited before the diff is returned.
+func fileDiff(c *call, r state.Reader, at scope, versions *plan.FileVersions, repair bool) (spec.FileDiff, error) {
+	out := spec.FileDiff{Path: versions.Path}
 	actual, err := readMachineFile(c, at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound
 	if err != nil && !missing {
@@ -91,48 +113,88 @@ func auditFileRead(c *call, at scope, path string) error {
 	return c.auditSecretRead(object + path)
 }
 
-// addDrift adds file diffs to the plan of a dry run, for tasks that only repair a file. The desired content of such a
-// file does not change, so the plan has no diff for it, but the machine's copy has drifted or was never written.
-// addDrift reads those files from the machines. It skips hosts whose files the caller may not read.
-func addDrift(c *call, r state.Reader, at scope, p *model.Plan) {
+// addMachineDiffs makes the diffs of a plan start from the files on the machines, where those are not what Muster last
+// wrote. tried is the transaction of the dry run. If a file is not read, its task says why.
+func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *model.Plan) {
 	readsLeft := maxDryRunReads
 	for _, h := range p.Hosts {
-		hostScope, ok := diffScope(c, r, at, h)
-		if !ok {
+		hostScope, mayRead := diffScope(c, r, at, h)
+		if !mayRead {
+			for _, task := range tasksOf(h, func(task *model.PlanTask) bool { return task.DiffersOnMachine }) {
+				noteUnread(task, "reading it requires the shell permission")
+			}
+
 			continue
 		}
 
-		for _, task := range repairTasks(h, document.Sync(r, hostScope.host, c.sees(r, hostScope))) {
+		auditQuotes(c, hostScope, h)
+		for _, task := range tasksToDiff(h, document.Sync(r, hostScope.host, c.sees(r, hostScope))) {
 			if readsLeft == 0 {
-				break
+				noteUnread(task, "this plan reads no more files, so select fewer hosts to see it")
+				continue
 			}
 
 			readsLeft--
-			diff, err := fileDiff(c, r, hostScope, task.Application, task.File, true)
-			if err != nil {
-				task.Note = "the file of the machine cannot be compared: " + err.Error()
-				readsLeft = 0 // so that unresponsive machines delay the dry run only once
-				break
+			diff, err := plannedDiff(c, r, tried, hostScope, task)
+			if err == nil {
+				task.Diff = diff.Diff
+				task.Note = diff.Note
+				continue
 			}
 
-			task.Diff = diff.Diff
-			task.Note = diff.Note
+			// Unresponsive machines must delay the dry run only once.
+			noteUnread(task, err.Error())
+			if code := model.CodeOf(err); code != model.Forbidden && code != model.TooLarge {
+				readsLeft = 0
+			}
 		}
 	}
 }
 
-// repairTasks returns a host's planned tasks that have no diff although their file differs on the machine.
-func repairTasks(h model.PlanHost, status model.SyncStatus) []*model.PlanTask {
-	unapplied := notApplied(status)
+// noteUnread says why a task's diff doesn't start from the machine's file.
+func noteUnread(task *model.PlanTask, reason string) {
+	task.Note = "the file of the machine cannot be compared: " + reason
 
-	var tasks []*model.PlanTask
-	for i := range h.Changes {
-		for j := range h.Changes[i].Tasks {
-			task := &h.Changes[i].Tasks[j]
-			file := model.Origin{Application: task.Application, Type: model.TypeFiles, Name: task.File}
-			differs := unapplied[file.ID()] || strings.Contains(task.Drift, plan.ContentDiffers)
-			if task.File != "" && task.Diff == "" && differs {
-				tasks = append(tasks, task)
+	// The file must not look new.
+	if rest, ok := strings.CutPrefix(task.Diff, "--- /dev/null\n"); ok {
+		task.Diff = "--- " + task.Resource + " (on the machine, not shown)\n" + rest
+	}
+}
+
+// auditQuotes records a read of the machine's files if a plan quotes entries, such as lines, that somebody else has
+// written there. If that cannot be recorded, it removes the quotes.
+func auditQuotes(c *call, at scope, h model.PlanHost) {
+	quoting := tasksOf(h, func(task *model.PlanTask) bool {
+		isUnmanaged := task.Foreign || task.Effect == model.EffectDiffers
+		return isUnmanaged && task.Detail != "" && model.IsEntryType(task.Collection)
+	})
+	if len(quoting) == 0 || auditFileRead(c, at, "") == nil {
+		return
+	}
+
+	for _, task := range quoting {
+		task.Detail = ""
+	}
+}
+
+// tasksToDiff returns a host's planned tasks whose file on the machine is not the version that their diff starts from.
+// That includes tasks without a diff that repair a file.
+func tasksToDiff(h model.PlanHost, status model.SyncStatus) []*model.PlanTask {
+	unapplied := notApplied(status)
+	return tasksOf(h, func(task *model.PlanTask) bool {
+		file := model.Origin{Application: task.Application, Type: model.TypeFiles, Name: task.File}
+		differs := unapplied[file.ID()] || strings.Contains(task.Drift, plan.ContentDiffers)
+		isRepair := task.Diff == "" && differs && task.Effect != model.EffectUnchanged
+		return task.File != "" && (task.DiffersOnMachine || isRepair)
+	})
+}
+
+// tasksOf returns the tasks in the plan of a host for which isWanted returns true.
+func tasksOf(h model.PlanHost, isWanted func(*model.PlanTask) bool) (tasks []*model.PlanTask) {
+	for _, change := range h.Changes {
+		for i := range change.Tasks {
+			if isWanted(&change.Tasks[i]) {
+				tasks = append(tasks, &change.Tasks[i])
 			}
 		}
 	}

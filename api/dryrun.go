@@ -87,8 +87,10 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 
 	var plan model.Plan
 	var at scope
+	var tried *state.Tx
 	err := tryWrite(c, view, func(tx *state.Tx, txScope scope) error {
 		at = txScope
+		tried = tx
 
 		// The client can send this id with the real request, which then fails if it would do anything else.
 		id, err := dryRunPlanID(c, tx, at)
@@ -120,8 +122,8 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 
 	// These steps ask agents, so they run after the transaction.
 	if at.org != nil {
-		addDrift(c, view, at, &plan)
 		addPredictions(c, view, at, &plan)
+		addMachineDiffs(c, view, tried, at, &plan)
 		completePlan(c, view, at, &plan)
 	}
 

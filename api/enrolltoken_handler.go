@@ -106,6 +106,12 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
+	if doc.Observe {
+		if err := enrollment.SetTokenObserves(tx, at.org.ID, id); err != nil {
+			return nil, err
+		}
+	}
+
 	row, err := enrollment.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
 	if err != nil {
 		return nil, err
@@ -137,6 +143,7 @@ func enrollToken(r state.Reader, at scope, token *model.EnrollToken) spec.Enroll
 		Expires:      model.FormatTime(token.Expires),
 		Labels:       token.Labels,
 		TakeOver:     token.TakeOver,
+		Observe:      token.Observe,
 	}
 
 	// A token gets its owner at the end of the request that creates it.

@@ -220,7 +220,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 		"revisions.revert", "rollouts.retry", "hosts.run", "hosts.patch",
 		"hosts.reboot", "jobs.run", "host.instance.stop", "host.instance.delete", "host.instance.forget",
 		"host.compliance.rebuild", "orchestrations.run", "workflows.run", "host.workflows.run", "hosts.retire",
-		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry",
+		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry", "hosts.observe",
 	} {
 		if !slices.ContainsFunc(changing, func(r spec.Route) bool { return r.Name == name }) {
 			t.Errorf("the sample of %s reaches no machine, so it shows nothing", name)

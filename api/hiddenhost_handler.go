@@ -55,7 +55,7 @@ func showHiddenHosts(c *call, r state.Reader, at scope) (any, error) {
 			out.Updating = true
 		case h.Summary.LacksChange():
 			out.Behind = true
-		case h.Summary.Status == model.StatusDrifted:
+		case h.Summary.Status == model.StatusDrifted && !h.Summary.Observed:
 			out.Drifted = true
 		}
 	}

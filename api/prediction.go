@@ -1,10 +1,11 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,24 +17,28 @@ import (
 
 // Limits on the predictions that one dry run requests from agents.
 const (
-	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
-	previewsAtOnce = 16
-	maxPredictions = 2 << 20 // total bytes of text from one agent, after decompression
+	previewTimeout      = 25 * time.Second // for all agents together; they run their package managers
+	quickPreviewTimeout = 5 * time.Second  // for the agents that run no program
+	previewsAtOnce      = 16
+	maxPredictions      = 2 << 20 // total bytes of text from one agent, after decompression
 )
 
-// Prediction says what a task would do to a machine, with the fields of model.PlanTask.
-type Prediction struct{ Effect, Detail, Error string }
+// Prediction says what a task would do to a machine.
+type Prediction = orchestrate.Prediction
 
-// addPredictions asks the agents what the tasks of a dry run would remove, restore or refuse, and adds that to the
-// plan. Only an agent knows what was on its machine before Muster managed it. Agents are asked concurrently. A host
-// whose agent cannot be asked receives a warning, and the dry run still succeeds.
+// addPredictions asks the agents what the tasks of a dry run would do to their machines, and adds that to the plan. It
+// asks only the hosts that the plan shows, and asks them concurrently. A host whose agent cannot be asked receives a
+// warning, and the dry run still succeeds.
 func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
-	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
-	defer cancel()
+	if len(p.Hosts) == 0 {
+		return
+	}
 
-	var wg sync.WaitGroup
-	defer wg.Wait()
+	start := time.Now()
+	hasRecentLogin := c.requireRecentLogin(at.policyID()) == nil
 	running := make(chan struct{}, previewsAtOnce)
+	var asked atomic.Int64
+	var wg sync.WaitGroup
 	for i := range p.Hosts {
 		host := &p.Hosts[i]
 
@@ -43,51 +48,62 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 			continue
 		}
 
-		tasks, shown := orchestrate.TasksToPredict(host)
-		if len(tasks) == 0 {
+		_, mayReadFiles := diffScope(c, r, at, *host)
+		inquiry := orchestrate.NewInquiry(r, host, orchestrate.Insight{
+			Files:   mayReadFiles && hasRecentLogin,
+			Secrets: c.sees(r, at).Secrets(plan.HostSecrets(r, host.ID)),
+		})
+		if inquiry == nil {
 			continue
 		}
 
-		seesSecrets := c.sees(r, at).Secrets(plan.HostSecrets(r, host.ID))
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
 
-			// A prediction can quote the machine's files, so the agent is only asked if the caller may see the host's secrets.
-			err := errors.New("files of the machine may contain secrets that you may not see")
-			if seesSecrets {
-				// The transaction is unused. Try is only here to recover the panic with which the store refuses an expensive
-				// computation, which would otherwise end the process from this goroutine.
-				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error {
-					return predict(ctx, c, r, host.ID, tasks, shown)
-				})
+			// The transaction is unused. Try is only here to recover the panic with which the store refuses an expensive
+			// computation, which would otherwise end the process from this goroutine.
+			err := state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error {
+				return predict(c, r, host.ID, inquiry, start)
+			})
+			if err != nil {
+				host.Warning = "what would be replaced, removed or refused is unknown, since the machine cannot be asked: " +
+					err.Error()
+				return
 			}
 
-			if err != nil {
-				host.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
-					err.Error()
-			} else if state.Any[model.Change](r, model.OpenChangesOf(host.ID)) {
+			asked.Add(1)
+			if state.Any[model.Change](r, model.OpenChangesOf(host.ID)) {
 				host.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
 			}
 		})
 	}
+
+	wg.Wait()
+	p.Asked = int(asked.Load())
 }
 
-// predict asks a host's agent what tasks would do, and writes the prediction for tasks[i] to shown[i]. The machine is
-// not trusted, so its response is checked for size, and the host's secrets are masked in it.
-func predict(
-	ctx context.Context, c *call, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask,
-) error {
+// predict asks a host's agent what the tasks of an inquiry would do, and records its predictions. start is when the
+// first agent was asked. The machine is not trusted, so its response is checked for size, and the host's secrets are
+// masked in it.
+func predict(c *call, r state.Reader, hostID string, inquiry *orchestrate.Inquiry, start time.Time) error {
 	if c.srv.cfg.Agents == nil {
 		return errors.New("this server does not talk to agents")
 	}
 
-	predictions, err := c.srv.cfg.Agents.Preview(ctx, hostID, tasks)
+	deadline := start.Add(quickPreviewTimeout)
+	if inquiry.IsSlow() {
+		deadline = start.Add(previewTimeout)
+	}
+
+	ctx, cancel := context.WithDeadline(c.req.Context(), deadline)
+	defer cancel()
+	predictions, err := c.srv.cfg.Agents.Preview(ctx, hostID, inquiry.Tasks)
 	if err != nil {
 		return err
 	}
 
-	if len(predictions) != len(tasks) {
+	if len(predictions) != len(inquiry.Tasks) {
 		return errors.New("the answer of the agent does not fit the question")
 	}
 
@@ -103,17 +119,16 @@ func predict(
 		return errors.New("the response of the agent is too long")
 	}
 
-	texts = plan.MaskTexts(r, hostID, texts...)
-	for i, t := range shown {
-		// An error that the plan already has takes precedence, because the agent does not try a task that is known to fail.
-		t.Error = cmp.Or(t.Error, texts[2*i+1])
-
-		// The agent only stores a command with once, and cannot know whether the server will have it run.
-		if !tasks[i].Once || tasks[i].Verb != plan.VerbApply {
-			t.Effect = model.PlainText(predictions[i].Effect)
-			t.Detail = texts[2*i]
-		}
+	// Finding the host's secrets is expensive, and most predictions have no text.
+	if slices.ContainsFunc(texts, func(text string) bool { return text != "" }) {
+		texts = plan.MaskTexts(r, hostID, texts...)
 	}
 
+	for i := range predictions {
+		predictions[i].Detail = texts[2*i]
+		predictions[i].Error = texts[2*i+1]
+	}
+
+	inquiry.Record(predictions)
 	return nil
 }

@@ -47,7 +47,7 @@ func documentedWrites() map[string]string {
 			inventory.runs.* host.inventory.documents.delete`,
 		"deploy": `host.applications.packages.* host.applications.services.disable host.instance.* host.machine.*
 			host.facts.review.* machines.delete platforms.machines.delete webhooks.* notifications.* enrolltokens.*
-			discovery.* hosts.retire`,
+			discovery.* hosts.retire hosts.observe hosts.manage`,
 		"shell":        "hosts.run host.ssh.request",
 		"secrets":      "shares.*",
 		"edit secrets": "environments.clone hosts.clone platforms.clone distributions.clone",

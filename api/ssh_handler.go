@@ -115,6 +115,10 @@ func checkSession(c *call, view *state.View, at scope, account string) error {
 		return err
 	}
 
+	if err := instances.CheckManaged(at.host); err != nil {
+		return err
+	}
+
 	// The agent's own configuration can forbid sessions.
 	if err := inventory.Allowed(view, at.host.ID).Check(allow.Sessions); err != nil {
 		return model.Errorf(model.Forbidden, "%s", err)

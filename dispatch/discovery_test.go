@@ -107,7 +107,7 @@ func (c *candidate) becomes(host string) {
 func (r *rig) accept(c enrollment.Candidate, host string) {
 	r.t.Helper()
 	r.update(func(tx *state.Tx) error {
-		_, err := enrollment.AcceptMachine(tx, c, host)
+		_, err := enrollment.AcceptMachine(tx, c, host, false)
 		return err
 	})
 }
@@ -125,7 +125,7 @@ func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) 
 	r.newTerm()
 	listed := c.listed()
 	r.update(func(tx *state.Tx) error { // the machine must get its Welcome although discovery ends before it asks again
-		_, err := enrollment.AcceptMachine(tx, listed, "")
+		_, err := enrollment.AcceptMachine(tx, listed, "", false)
 		return errors.Join(err, enrollment.StopDiscovery(tx, r.env))
 	})
 

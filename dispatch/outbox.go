@@ -450,6 +450,7 @@ func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, er
 		ChangeNum: change.OrderNum,
 		ChangeID:  change.ID,
 		Cancel:    order.Cancel,
+		Mode:      wire.Mode(change.Mode()),
 	}
 
 	for _, catalog := range change.Catalogs {

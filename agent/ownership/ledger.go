@@ -128,6 +128,12 @@ func (l *Ledger) Original(collection, id string) resource.Original {
 	return r.Original
 }
 
+// Has reports whether the agent has recorded a resource in order to manage it.
+func (l *Ledger) Has(collection, id string) bool {
+	_, ok := l.get(keyOf(collection, id))
+	return ok
+}
+
 func (l *Ledger) put(r record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,6 +177,7 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	defer os.Remove(f.Name())
 
 	// sparseWriter skips zeros, so Truncate must set the size in case the content ends with them.

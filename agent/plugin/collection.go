@@ -121,6 +121,9 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 	return state, nil
 }
 
+// IsIntrusive implements resource.Intrusive. Nothing keeps a plugin from changing the machine while it reads.
+func (*Collection) IsIntrusive(json.RawMessage) bool { return true }
+
 // Read returns the state without its secrets.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
 	d, err := c.program.Describe(ctx)

@@ -60,6 +60,13 @@ func (d *Diff) Add(key string, expected, observed any) {
 	d.Observed[key] = observed
 }
 
+// Intrusive is a collection that cannot promise to inspect a resource without changing the machine, because it runs
+// other people's code to do so. On an observed host, the agent calls none of its other methods for such a resource.
+type Intrusive interface {
+	// IsIntrusive reports whether checking a resource may change the machine. want is nil if it is unknown.
+	IsIntrusive(want json.RawMessage) bool
+}
+
 // Watcher is a collection that is notified of changes by the system. Watch calls changed(id) when one of the
 // ids may have changed; false alarms are allowed, missed changes are not. It returns when ctx ends or with an
 // error; the agent then relies on its timer and retries with back-off. The agent starts a new Watch when the

@@ -152,10 +152,10 @@ func skipReason(err error) string {
 	return resource.ErrUnavailable.Error()
 }
 
-// hasCheck reports whether a step applies a command that has a check.
+// hasCheck reports whether a step applies a command that has a check or is a guard.
 func hasCheck(s wire.Step) bool {
 	var c collection.Command
-	return s.Collection == collection.Commands && json.Unmarshal(s.Want, &c) == nil && c.Check != ""
+	return s.Collection == collection.Commands && json.Unmarshal(s.Want, &c) == nil && (c.Check != "" || c.Guard)
 }
 
 // countUnchangedFiles returns how many steps at the start of steps are files that are already in their desired state.

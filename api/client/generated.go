@@ -3998,6 +3998,20 @@ func (c *Client) RetireHost(ctx context.Context, org string, env string, host st
 	return result[model.Rollout](ctx, c.request("hosts.retire", "", opts, org, env, host).json(body))
 }
 
+// ObserveHost starts a rollout that puts a host into observe mode, in which its agent changes nothing.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_observe
+func (c *Client) ObserveHost(ctx context.Context, org string, env string, host string, opts ...Option) (model.Rollout, error) {
+	return result[model.Rollout](ctx, c.request("hosts.observe", "", opts, org, env, host))
+}
+
+// ManageHost starts a rollout that ends a host's observe mode and applies its whole desired state.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_manage
+func (c *Client) ManageHost(ctx context.Context, org string, env string, host string, opts ...Option) (model.Rollout, error) {
+	return result[model.Rollout](ctx, c.request("hosts.manage", "", opts, org, env, host))
+}
+
 // PatchHost queues a change that installs the updates that a host has last reported. It uses security, reboot, restart, except and for.
 // If there is nothing to do, the change is done and has no tasks.
 //

@@ -10,6 +10,7 @@ type Discovery struct {
 	Environment string   `json:"environment"`
 	Enabled     bool     `json:"enabled"`            // machines may ask
 	AutoAccept  []string `json:"autoAccept"`         // networks whose machines are accepted without a person
+	Observe     bool     `json:"observe,omitempty"`  // all accepted machines become observed hosts
 	Rejected    []string `json:"rejected"`           // codes of the machines that are kept out of the waiting list
 	Discover    string   `json:"discover,omitempty"` // the agent's setting discover; it stays the same after a rename
 	// Trust is the value for the agent's trust setting: the fingerprint of the CA and the organization.
@@ -23,6 +24,7 @@ type Discovery struct {
 type DiscoveryRequest struct {
 	Enabled    *bool     `json:"enabled,omitempty"`    // false also deletes autoAccept
 	AutoAccept *[]string `json:"autoAccept,omitempty"` // networks like 10.1.0.0/16; an empty list is none
+	Observe    *bool     `json:"observe,omitempty"`    // all accepted machines become observed hosts
 }
 
 // PendingMachine is a machine that waits to be accepted. Its name and facts are what it claims.
@@ -45,6 +47,8 @@ type AcceptRequest struct {
 	Codes []string `json:"codes"` // at most 200
 	// Host is the host that a single machine becomes, regardless of the machine's name. An existing host is taken over.
 	Host string `json:"host,omitempty"`
+	// Observe is true if the hosts are observed, so that Muster changes nothing on them.
+	Observe bool `json:"observe,omitempty"`
 }
 
 // RejectRequest rejects pending machines. Either all of them are rejected, or none.

@@ -237,6 +237,8 @@ type EnrollTokenRequest struct {
 	// TakeOver is true if a machine may take over any host with its name that has no machine, even a host with secrets or
 	// different labels.
 	TakeOver bool `json:"takeOver,omitempty"`
+	// Observe is true if the hosts that enroll are observed, so that Muster changes nothing on them.
+	Observe bool `json:"observe,omitempty"`
 }
 
 // EnrollToken is an enrollment token. Token, Line and Warnings are only in the response to its creation.
@@ -255,6 +257,7 @@ type EnrollToken struct {
 	Host         string            `json:"host,omitempty"`         // the only host that it is for
 	// TakeOver is true if machines may take over hosts that have secrets or different labels.
 	TakeOver bool `json:"takeOver,omitempty"`
+	Observe  bool `json:"observe,omitempty"` // its hosts are observed, so Muster changes nothing on them
 	// Line is the shell command that installs the agent. It contains the token.
 	Line     string   `json:"line,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // why the line may not work

@@ -355,8 +355,9 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *objectDir,
 	}
 
 	for _, field := range t.Computed {
-		// Keep byRole, or an application that a role installed would count as installed by hand.
-		if field != t.NameField && field != "byRole" {
+		// Keep byRole, or an application that a role installed would count as installed by hand. Keep observed, or the
+		// host's machine would be changed when it enrolls again.
+		if field != t.NameField && field != "byRole" && field != "observed" {
 			doc.RemoveValueForKey(field)
 		}
 	}

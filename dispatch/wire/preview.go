@@ -11,9 +11,16 @@ import (
 
 // Prediction says what a step would do to the machine.
 type Prediction struct {
-	Effect string `json:"effect,omitempty"` // of VerbRelease: removed, restored, stopped, stays or absent
-	Detail string `json:"detail,omitempty"` // what is restored, or why the resource stays
+	// Effect is removed, restored, stopped, stays or absent for VerbRelease. For VerbApply, it is created, changed,
+	// removed, unchanged, unknown or "not run". It disregards the content of a file.
+	Effect string `json:"effect,omitempty"`
+	Detail string `json:"detail,omitempty"` // what is changed or restored, or why the resource stays
 	Error  string `json:"error,omitempty"`  // why the step would fail
+	// Digest is the SHA-256 of a file that exists, or "other" if it is a link or too large. The server compares it,
+	// because a dry run must not give a machine the digest of a secret.
+	Digest string `json:"digest,omitempty"`
+	// Foreign says that the step would alter something that the agent did not create.
+	Foreign bool `json:"foreign,omitempty"`
 }
 
 // MaxPreview is the maximum size in bytes of the compressed steps or predictions of SubjectPreview.

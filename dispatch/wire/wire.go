@@ -63,10 +63,20 @@ type Order struct {
 	ChangeID  string    `json:"changeId"`
 	Cancel    bool      `json:"cancel,omitempty"` // start no further step, even if the order is new to the agent
 	Proof     string    `json:"proof,omitempty"`  // see Position
+	Mode      Mode      `json:"mode,omitempty"`   // an observed agent refuses an order without one
 	Catalogs  []Catalog `json:"catalogs"`
 	// Contents holds the catalogs and files if they are small. Otherwise the agent fetches them.
 	Contents []Content `json:"contents,omitempty"`
 }
+
+// Mode says whether an agent may change its machine. An agent stays in its mode until an order names the other one.
+type Mode string
+
+// The modes.
+const (
+	ModeManaged  Mode = "managed"
+	ModeObserved Mode = "observed"
+)
 
 // Steps returns the number of steps of an order.
 func (o *Order) Steps() int {

@@ -49,6 +49,7 @@ const (
 	SubjectMachine     = "machine"
 	SubjectPower       = "power"
 	SubjectLock        = "lock"
+	SubjectMode        = "mode"
 )
 
 // Subjects returns the parts of a host's desired state that the action changes, such as "setting/APP/KEY" or
@@ -76,6 +77,8 @@ func (a *HostAction) Subjects() (all []string) {
 		return []string{SubjectEnvironment}
 	case "pause", "resume":
 		return []string{SubjectPause}
+	case "observe", "manage":
+		return []string{SubjectMode}
 	case "destroy", "forget":
 		return []string{SubjectMachine}
 	case "lock", "unlock":

@@ -81,7 +81,7 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 				"because it runs by itself whenever its script or environment is new", entry.Label())
 		}
 
-		if entry.Collection != collection.Commands || executed[address] || entry.IsOnce() {
+		if entry.Collection != collection.Commands || executed[address] || entry.IsOnce() || entry.isGuard() {
 			continue
 		}
 

@@ -162,6 +162,8 @@ type EnrollToken struct {
 
 	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 
+	Observe bool `json:"observe,omitempty"` // its hosts are observed
+
 	// HostID restricts the token to one host's machine. If it is empty, any host in the environment can use the token.
 	HostID     string `json:"hostId,omitempty"`
 	InstanceID string `json:"instanceId,omitempty"` // ID of that host's machine; "" if it has none yet

@@ -60,6 +60,8 @@ type Task struct {
 	// Once marks the tasks of a command with once. Only the task that applies the command is planned. The task that runs
 	// it is added when the change is sent to the chosen host.
 	Once bool `json:"once,omitempty"`
+	// Guard marks the task of a command with guard, which runs before all other tasks of its change.
+	Guard bool `json:"guard,omitempty"`
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).
@@ -161,6 +163,32 @@ type Change struct {
 
 	// Teardown is set if the change uninstalls all applications for a retirement. The desired state still has them.
 	Teardown bool `json:"teardown,omitempty"`
+
+	// Switch is the mode that the change puts its host in, or "" if it leaves the mode as it is.
+	Switch HostMode `json:"switch,omitempty"`
+	// Observed is set if the change was sent to an observed host, whose agent only compares its resources.
+	Observed bool `json:"observed,omitempty"`
+}
+
+// observedPrefix starts the description of a change for an observed host.
+const observedPrefix = "Observe only: "
+
+// ShownDescription returns the change's description for users, which must not mistake an observation for a change.
+func (c *Change) ShownDescription() string {
+	if c.Observed {
+		return observedPrefix + c.Description
+	}
+
+	return c.Description
+}
+
+// Mode returns the mode that the change's order puts the agent in, or "" for an ordinary change of a managed host.
+func (c *Change) Mode() HostMode {
+	if c.Observed {
+		return ModeObserved
+	}
+
+	return c.Switch
 }
 
 // Cause identifies the request that caused a change, with the values from its audit record. It is empty for changes

@@ -20,6 +20,8 @@ type DiscoveryRow struct {
 	AutoAccept []netip.Prefix `json:"autoAccept,omitempty"`
 	Rejected   []string       `json:"rejected,omitempty"` // codes of machines, the oldest first
 
+	Observe bool `json:"observe,omitempty"` // every accepted machine becomes an observed host
+
 	// OwnedBy is who last set AutoAccept. Machines are accepted automatically only while that actor may deploy.
 	OwnedBy JobActor `json:"ownedBy,omitzero"`
 }

@@ -47,6 +47,8 @@ type Host struct {
 	// Failure is the latest of those failures.
 	Failure *Failure `json:"failure,omitempty" readonly:"true"`
 	Pause   *Pause   `json:"pause,omitempty" readonly:"true"`
+	// Observed is true if Muster changes nothing on the host, and reports each difference as drift.
+	Observed bool `json:"observed,omitempty" createonly:"muster host observe and manage"`
 	// Revisions lists the revisions by which the host is ahead or behind. It is absent if there are none, and in lists.
 	Revisions *HostRevisions `json:"revisions,omitempty" readonly:"true"`
 	DriftRule
@@ -59,6 +61,8 @@ type HostRow struct {
 	Description string `json:"description,omitempty"`
 	Labels      Labels `json:"labels,omitempty"`
 	Pause       *Pause `json:"pause,omitempty"` // the leader removes it when it expires
+	// Observed is set while the host's agent changes nothing. It is not versioned, so no revert or promotion affects it.
+	Observed bool `json:"observed,omitempty"`
 	DriftRule
 }
 
@@ -159,3 +163,21 @@ func ContextsOfApplication(appID string) string { return "app/" + appID }
 
 // ContextOf returns the unique range of an application on a host.
 func ContextOf(hostID, appID string) string { return "hostapp/" + hostID + "/" + appID }
+
+// HostMode says whether Muster may change a host.
+type HostMode string
+
+// The values of HostMode.
+const (
+	ModeManaged  HostMode = "managed"
+	ModeObserved HostMode = "observed"
+)
+
+// ModeOf returns the mode of a host that is or isn't observed.
+func ModeOf(isObserved bool) HostMode {
+	if isObserved {
+		return ModeObserved
+	}
+
+	return ModeManaged
+}

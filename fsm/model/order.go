@@ -54,6 +54,11 @@ func (e *Entry) IsOnce() bool {
 	return e.Collection == collection.Commands && e.attributes()[collection.Once] == true
 }
 
+// isGuard reports whether the entry is a command that decides whether its application may be installed.
+func (e *Entry) isGuard() bool {
+	return e.Collection == collection.Commands && e.attributes()[collection.Guard] == true
+}
+
 // OnceCommand is a command with once in a change.
 type OnceCommand struct {
 	Row    string `json:"row"`    // key of its OnceRow

@@ -15,6 +15,10 @@ type Plan struct {
 	Hosts []PlanHost `json:"hosts"` // hosts that would receive changes
 	// Environments has the names of the environments of the hosts in Count.
 	Environments []string `json:"environments,omitempty"`
+	// Observed is how many of Count are observed, so that nothing would change on them.
+	Observed int `json:"observed,omitempty"`
+	// Asked is how many of Count were asked what is on their machines. At most the hosts in Hosts are asked.
+	Asked int `json:"asked,omitempty"`
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
 	// Unchecked is, for a site, a promotion or a stored request, how many of LeftOut were not checked for steps that are
@@ -90,6 +94,8 @@ type PlanHost struct {
 	Changes []PlanChange `json:"changes"` // changes that the host would receive
 	// Uninstalls has the names of the applications that the host would lose.
 	Uninstalls []string `json:"uninstalls,omitempty"`
+	// Observed is true if the host is observed, so that its agent would only compare the resources of the changes.
+	Observed bool `json:"observed,omitempty"`
 	// Warning says why the effects of the tasks are unknown or uncertain, for instance because the agent is down.
 	Warning string `json:"warning,omitempty"`
 	// ID is the id of the host.
@@ -119,12 +125,16 @@ type PlanTask struct {
 	Action      string `json:"action"`     // apply, release, forget, render, or an action: stop, restart, reload, run
 	// Error explains why the step would fail: its file cannot be rendered, or the agent would reject it.
 	Error string `json:"error,omitempty"`
-	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped,
-	// stays or absent. For an entry that is applied it is created, changed, removed, unchanged or unknown.
+	// Effect is what happens on the machine, as its agent predicts. A resource that is applied is created, changed,
+	// replaced, removed, unchanged or unknown. A resource that is no longer declared is removed, restored, stopped, stays
+	// or absent. On an observed host, a resource differs instead of changing, and a script is "not run".
 	Effect string `json:"effect,omitempty"`
-	// Detail says what is restored, what else is removed, or why the resource stays.
+	// Detail says what is changed or restored, what else is removed, or why the resource stays.
 	Detail string `json:"detail,omitempty"`
-	// Diff is a unified diff from the current to the new rendered file or attributes, with secrets masked.
+	// Foreign is true if the task replaces, changes or removes something that Muster did not create.
+	Foreign bool `json:"foreign,omitempty"`
+	// Diff is a unified diff from the current to the new file or attributes, with secrets masked. It starts from the
+	// machine's file if the caller has the shell permission.
 	Diff string `json:"diff,omitempty"`
 	// Note says why there is no diff, or what it omits.
 	Note string `json:"note,omitempty"`
@@ -132,4 +142,20 @@ type PlanTask struct {
 	Drift string `json:"drift,omitempty"`
 	// File is the name of the file in the application.
 	File string `json:"-"`
+	// HidesSecret is set if the task reads a secret that the caller may not see.
+	HidesSecret bool `json:"-"`
+	// DiffersOnMachine is set if the machine's file may not be the version that Diff starts from.
+	DiffersOnMachine bool `json:"-"`
 }
+
+// The values of PlanTask.Effect for a resource that is applied.
+const (
+	EffectCreated   = "created"
+	EffectChanged   = "changed"
+	EffectReplaced  = "replaced"
+	EffectRemoved   = "removed"
+	EffectUnchanged = "unchanged"
+	EffectUnknown   = "unknown"
+	EffectDiffers   = "differs"
+	EffectNotRun    = "not run"
+)

@@ -53,11 +53,12 @@ type HostSummary struct {
 	Platform     string        `json:"platform,omitempty"`
 	Distribution string        `json:"distribution,omitempty"`
 	Power        InstanceState `json:"power,omitempty"`
-	Locked       bool          `json:"locked,omitempty"`  // its machine cannot be destroyed
-	Applications []string      `json:"applications"`      // names of its applications
-	Labels       Labels        `json:"labels,omitempty"`  // its own labels and the labels that roles add
-	Drift        int           `json:"drift"`             // number of compliance errors
-	Updates      *HostUpdates  `json:"updates,omitempty"` // missing without a machine
+	Locked       bool          `json:"locked,omitempty"`   // its machine cannot be destroyed
+	Observed     bool          `json:"observed,omitempty"` // Muster changes nothing on it
+	Applications []string      `json:"applications"`       // names of its applications
+	Labels       Labels        `json:"labels,omitempty"`   // its own labels and the labels that roles add
+	Drift        int           `json:"drift"`              // number of compliance errors
+	Updates      *HostUpdates  `json:"updates,omitempty"`  // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`
 	// Failure says why a change has failed, if that is the reason for the status.
 	Failure *Failure `json:"failure,omitempty"`

@@ -68,6 +68,8 @@ type AppliedRow struct {
 	Exhausted map[string]Exhaustion `json:"exhausted,omitempty"`
 	// Teardowns has the numbers of the latest teardowns that have run since the machine last had its desired state.
 	Teardowns []int `json:"teardowns,omitempty"`
+	// Installed has, while the host is observed, the IDs of the applications that were really installed before that.
+	Installed []string `json:"installed,omitempty"`
 }
 
 // Exhaustion records that expanding an application for a host takes more than the template budget.

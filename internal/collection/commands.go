@@ -17,6 +17,9 @@ const Commands = "commands"
 // Once is the name of the attribute Command.Once.
 const Once = "once"
 
+// Guard is the name of the attribute Command.Guard.
+const Guard = "guard"
+
 // Defaults and limits of a Command, in seconds.
 const (
 	DefaultCommandTimeout  = 300
@@ -44,6 +47,13 @@ type Command struct {
 	// Retry is how long to wait before Muster retries a change in which the command has failed, such as 20m. It can be
 	// 10s to 24h, and requires a check. By default, only a person retries a change.
 	Retry string `json:"retry,omitempty"`
+	// Guard makes run a test of whether the application may be installed. It runs before all other tasks of a change, and
+	// stops the change if it fails. Once it has passed, it doesn't run again. It must change nothing, like a readOnly
+	// check.
+	Guard bool `json:"guard,omitempty"`
+	// ReadOnly declares that the check changes nothing, so that it also runs on observed hosts. File systems are
+	// read-only for it, except $TMPDIR, but it can still ask a service to make a change.
+	ReadOnly bool `json:"readOnly,omitempty"`
 	// Undo is a script that runs when the application is uninstalled with --purge.
 	Undo string `json:"undo,omitempty" script:"true"`
 	// User is the user who runs the scripts. The default is root.
@@ -94,6 +104,10 @@ func (c *Command) Validate(string) error {
 		return errors.New("retry must be a duration from 10s to 24h, such as 20m")
 	case c.Retry != "" && c.Check == "":
 		return errors.New("retry repeats the command until its check passes: add a check, or omit retry")
+	case c.ReadOnly && c.Check == "":
+		return errors.New("readOnly describes the check: add a check, or omit it")
+	case c.Guard && (c.Once || c.Check+c.Undo != ""):
+		return errors.New("a guard only tests the machine with run: remove check, once and undo")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
@@ -140,11 +154,23 @@ func RetryInterval(kind string, want json.RawMessage) time.Duration {
 	return command.retryInterval()
 }
 
-// CheckOnce returns an error if the attribute once of a command is a template, or is combined with a check. It needs no
-// rendering.
+// IsGuard reports whether want, the attributes of a resource in the named collection, describes a guard.
+func IsGuard(name string, want json.RawMessage) bool {
+	var c struct{ Guard bool }
+	return name == Commands && json.Unmarshal(want, &c) == nil && c.Guard
+}
+
+// CheckOnce returns an error if the attribute once or guard of a command is a template, or if once is combined with a
+// check or a guard. It needs no rendering.
 func CheckOnce(attributes map[string]any) error {
-	if _, isText := attributes[Once].(string); isText {
-		return errors.New("once cannot be a template or a string: write true or false")
+	for _, name := range []string{Once, Guard} {
+		if _, isText := attributes[name].(string); isText {
+			return fmt.Errorf("%s cannot be a template or a string: write true or false", name)
+		}
+	}
+
+	if attributes[Once] == true && attributes[Guard] == true {
+		return errors.New("a guard must run on every host: remove once")
 	}
 
 	if check, _ := attributes["check"].(string); attributes[Once] == true && check != "" {

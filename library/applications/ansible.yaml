@@ -27,6 +27,7 @@
 #   resource type [`commands`](../resources/commands.md) there.
 # * Modules that need Ansible's controller fail: use Muster's `files` for `template` and `copy`, and `packages` for `package`.
 # * Uninstalling, or taking a task off the list, leaves what the module did. To remove it, set `state: absent`.
+# * The application replaces nothing on the machine, so it has no guard. On an observed host, no module runs, not even in check mode.
 # * Who may set `ansible_tasks` can do anything on the machine.
 description: Makes any installed module of Ansible a resource that is watched for drift
 compatibility:

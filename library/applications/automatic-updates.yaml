@@ -13,6 +13,9 @@
 # `automatic_updates_system`.
 #
 # The test does not reboot and sends no mail: it shows only that apt has these options.
+#
+# If unattended-upgrades already updates other sources, reboots or sends mail, and the settings would end that, the installation changes
+# nothing and says so, until you set `automatic_updates_take_over`.
 description: Installs security updates every day, with unattended-upgrades
 compatibility:
   - {type: debian, version: "12"}
@@ -72,6 +75,10 @@ parameters:
     description: days between removals of obsolete downloads; 0 for never
     value: 7
     schema: {type: integer, minimum: 0}
+  - key: automatic_updates_take_over
+    description: install even if hand-made options of unattended-upgrades are lost
+    value: false
+    schema: {type: boolean}
   - key: automatic_updates_system
     description: the system's own package sources, as patterns in the notation of `apt-cache policy`; set it if yours differ from the default
     value: >-
@@ -93,11 +100,33 @@ parameters:
         stable: {type: array, items: *origin, description: the sources that the scope `stable` adds}
 packages: [unattended-upgrades]
 commands:
+  - name: automatic-updates-in-use
+    guard: true
+    when: "${!automatic_updates_take_over}"
+    environment:
+      SCOPE: "${automatic_updates_scope}"
+      ORIGINS: "${automatic_updates_origins?join('\\n')}"
+      REBOOT: "${automatic_updates_reboot?c}"
+      ADDRESS: "${automatic_updates_mail}"
+    run: |
+      [ ! -e /etc/apt/apt.conf.d/52muster-updates ] || exit 0
+      option() { apt-config dump --no-empty --format '%v%n' "Unattended-Upgrade::$1"; }
+      lost=$(
+        # The system's own origins are kept, except for its stable updates.
+        [ $SCOPE = all ] || { option Origins-Pattern; option Allowed-Origins; } | grep -vxF "$ORIGINS" | awk -v scope=$SCOPE '
+          !/Debian|Ubuntu|distro_id/ || /backports|proposed/ || (/-updates/ && scope == "security") { print "updates from " $0 }'
+        [ $REBOOT = true ] || option Automatic-Reboot | sed -nE 's/^(true|yes|1)$/automatic reboots/p'
+        [ -n "$ADDRESS" ] || option Mail | sed 's/^/mail to /'
+      )
+      [ -n "$lost" ] || exit 0
+      echo "these would stop: $(echo "$lost" | paste -sd';' | sed 's/;/; /g'). Copy them into settings, or set automatic_updates_take_over"
+      exit 1
   # This comes before the options, because they replace the origins that the system allows.
   - name: security-source
     place: before-files
     interval: 3600
     environment: {PATTERN: "${(automatic_updates_scope == 'all')?then('o=*', automatic_updates_system.security)}"}
+    readOnly: true
     check: |
       set -f
       policy=$(LC_ALL=C apt-cache policy)

@@ -14,6 +14,9 @@
 # * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
 # * The test's guest may not set the clock, so the test shows only that chrony runs and queries the configured servers.
+#
+# If the machine has time servers or NTP clients of its own that the settings lack, the installation changes nothing and names them, until
+# you set `base_take_over`.
 description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronization and packages
 compatibility:
   - {type: debian, version: "12"}
@@ -101,6 +104,10 @@ parameters:
     description: 'SELinux booleans, such as `{use_nfs_home_dirs: true}`; hosts without SELinux ignore them'
     value: {}
     schema: {type: object, additionalProperties: {type: boolean}}
+  - key: base_take_over
+    description: install even if hand-made time sources are lost
+    value: false
+    schema: {type: boolean}
   - key: base_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -192,3 +199,19 @@ sysctl:
     value: "${item.value}"
 selinux:
   - {name: boolean, each: "${base_selinux_booleans}", boolean: "${item.key}", value: "${item.value}"}
+commands:
+  - name: base-in-use
+    guard: true
+    when: "${!base_take_over && base_time_sync}"
+    environment:
+      CHRONY: "${base_system.chrony_file}"
+      KEPT: "${(base_time_servers + base_time_pools + base_time_clients)?join(' ')}"
+    run: |
+      ! grep -qs '^# Managed by Muster' "$CHRONY" || exit 0
+      lost=$({
+        cat "$CHRONY" /etc/ntp.conf /etc/ntpsec/ntp.conf 2>/dev/null | awk '$1 ~ /^(server|pool|peer|refclock|allow)$/ { print ($2 == "" ? $1 : $2) }'
+        cat /etc/systemd/timesyncd.conf /etc/systemd/timesyncd.conf.d/*.conf 2>/dev/null | sed -n 's/^NTP=//p' | tr ' ' '\n'
+      } | grep -vE '^$|(^|\.)(pool\.ntp\.org|ubuntu\.com)$' | grep -vxF "$(echo "$KEPT" | tr ' ' '\n')") || exit 0
+      echo 'these time sources or clients would be lost:' $lost"." \
+        'Add them to base_time_servers or base_time_clients, turn off base_time_sync, or set base_take_over'
+      exit 1

@@ -14,6 +14,9 @@
 #   the daemon, and is [undone](../applications.md#risky-changes) if it does not start or the agent is cut off.
 # * Uninstalling keeps images, containers and volumes. Stop the containers first, or they run on.
 # * The test's guest has no control groups to give away, so the test creates images, networks and containers, but starts no container.
+#
+# If Docker is already configured, runs containers that a restart would stop, or comes from another package, the installation changes
+# nothing and says so, until you set `docker_take_over`.
 description: The Docker engine, with rotated logs and containers that survive its restarts
 compatibility:
   - {type: debian, version: "12"}
@@ -88,6 +91,10 @@ parameters:
     description: when to delete images older than a week that no container uses, as in systemd.time(7); empty for never
     value: ""
     schema: {type: string}
+  - key: docker_take_over
+    description: install even if Docker is already in use
+    value: false
+    schema: {type: boolean}
   - key: docker_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -160,9 +167,28 @@ files:
       </#if>
 services: [docker]
 commands:
+  - name: docker-in-use
+    guard: true
+    when: "${!docker_take_over}"
+    run: |
+      ! grep -qs '^# Managed by Muster' /etc/docker/proxy.env || exit 0
+      lost=
+      keys=$(grep -soE '"[a-z][a-z0-9-]*" *:' /etc/docker/daemon.json | tr -d '": ')
+      [ -z "$keys" ] || lost="these keys in /etc/docker/daemon.json would be replaced: $(echo $keys). "
+      packages=$(dpkg-query -Wf '${db:Status-Status} ${Package}\n' docker-ce containerd.io moby-engine podman-docker 2>/dev/null | sed -n 's/^installed //p')
+      [ -z "$packages" ] || lost="${lost}these packages would be removed: $(echo $packages). "
+      # Asking a stopped daemon would start it.
+      if systemctl -q is-active docker.service && [ "$(docker info -f '{{.LiveRestoreEnabled}}')" != true ]; then
+        containers=$(docker ps --format '{{.Names}}')
+        [ -z "$containers" ] || lost="${lost}a restart would stop these containers: $(echo $containers). "
+      fi
+      [ -n "$lost" ] || exit 0
+      echo "${lost}Copy what you need into settings, and set docker_take_over"
+      exit 1
   - name: docker-users
     when: "${docker_users??}"
     environment: {MEMBERS: "${docker_users?join(',')}"}
+    readOnly: true
     check: |
       found=$(getent group docker | cut -d: -f4)
       [ "$(echo "$found" | tr , '\n' | sort -u)" = "$(echo "$MEMBERS" | tr , '\n' | sort -u)" ] || { echo "the group docker has: $found"; exit 1; }

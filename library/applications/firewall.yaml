@@ -17,6 +17,9 @@
 # * A change that cuts the agent off is [undone](../applications.md#risky-changes). One that would close all ports on which SSH listens is
 #   refused, and so is any change while these ports cannot be determined.
 # * A list of sources may be a setting that selects hosts.
+#
+# If a program listens on a port that the rules would close, the first installation changes nothing and names the port, until you open it or
+# set `firewall_take_over`. Only ports in these settings count, not those that other applications open.
 description: Closes all incoming ports but SSH and those that you list, with nftables
 compatibility:
   - {type: debian, version: "12"}
@@ -83,7 +86,7 @@ parameters:
     value: accept
     schema: {enum: [accept, drop, reject]}
   - key: firewall_take_over
-    description: stop and disable other firewalls, such as firewalld and ufw; their rules are not copied
+    description: close ports that are in use, and stop and disable other firewalls, such as firewalld and ufw; their rules are not copied
     value: false
     schema: {type: boolean}
 packages:
@@ -96,10 +99,37 @@ services:
     enabled: false
     risky: {timeout: 60}
 commands:
-  # Both commands only check. They stop the change before the rules are loaded.
+  - name: firewall-in-use
+    guard: true
+    when: "${!firewall_take_over && firewall_input_policy != 'accept'}"
+    environment:
+      TCP: >-
+        ${(firewall_ssh_ports + firewall_tcp_ports + firewall_rules?filter(rule -> (rule.direction!'input') == 'input'
+        && (rule.protocol!'tcp') == 'tcp')?map(rule -> rule.ports![])?flatten)?join(' ')}
+      UDP: >-
+        ${(firewall_udp_ports + firewall_rules?filter(rule -> (rule.direction!'input') == 'input'
+        && (rule.protocol!'tcp') == 'udp')?map(rule -> rule.ports![])?flatten)?join(' ')}
+    run: |
+      ! grep -qs "policy drop" /var/lib/muster-firewall/rules.nft || exit 0
+      # closed PROTOCOL STATE RANGES: the ports that listen on more than the loopback interface, and are in none of the ranges.
+      # High UDP ports belong to clients, unless the kernel has opened them, as for WireGuard.
+      closed() {
+        cat /proc/net/$1 /proc/net/${1}6 2>/dev/null |
+          awk -v state=$2 '$4 == state && $2 !~ /^((0+FFFF0000)?......7F|0+01000000):/ && (state == "0A" || $2 ~ /:[0-7]/ || $10 == 0) { sub(/.*:/, "0x", $2); print $2 }' |
+          xargs -r printf '%d\n' | sort -nu |
+          awk -v ranges="$3" -v protocol=$1 '{ for (i = split(ranges, all, " "); i; i--) { n = split(all[i], ends, "-"); if ($1 >= ends[1] + 0 && $1 <= ends[n] + 0) next }
+            printf " %s/%s", $1, protocol }'
+      }
+      # Another command checks SSH. The other ports belong to DHCP and to name resolution.
+      ports=$(closed tcp 0A "22 5355 $TCP")$(closed udp 07 "68 546 5353 5355 $UDP")
+      [ -n "$ports" ] || exit 0
+      echo "the firewall would close ports that are in use:$ports. Add them to firewall_tcp_ports or firewall_udp_ports, or set firewall_take_over"
+      exit 1
+  # The next two commands only check. They stop the change before the rules are loaded.
   - name: firewall-keeps-ssh
     when: "${firewall_ssh_ports?has_content}"
     environment: {OPEN: "${firewall_ssh_ports?join(' ')}"}
+    readOnly: true
     check: &keeps-ssh |
       set -f
       starts() { systemctl -q is-active "$1" 2>/dev/null || systemctl -q is-enabled "$1" 2>/dev/null; }

@@ -21,6 +21,9 @@
 # denies HAProxy its master socket.
 #
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
+#
+# If `haproxy.cfg` is hand-made, the installation changes nothing and names the frontends that would stop, until you set
+# `haproxy_take_over`.
 description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
 compatibility:
   - {type: debian, version: "12"}
@@ -130,6 +133,10 @@ parameters:
     description: additional lines at the end, for other sections
     value: []
     schema: *lines
+  - key: haproxy_take_over
+    description: install even if that replaces a hand-made configuration
+    value: false
+    schema: {type: boolean}
   - key: haproxy_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -300,6 +307,21 @@ files:
       <@lines haproxy_extra ""/>
 services: [haproxy]
 commands:
+  - name: haproxy-in-use
+    guard: true
+    when: "${!haproxy_take_over}"
+    run: |
+      is_hand_made() {
+        file=$(realpath -eq "$1") && [ -f "$file" ] &&
+          ! grep -qs "^ $file $(md5sum <"$file" | cut -c-32)" /var/lib/dpkg/status &&
+          ! rpm -qf --dump "$file" 2>/dev/null | grep -q " $(sha256sum <"$file" | cut -c-64) "
+      }
+      main=/etc/haproxy/haproxy.cfg
+      is_hand_made $main && ! grep -q '^# Managed by Muster' $main || exit 0
+      frontends=$(awk '$1 == "frontend" || $1 == "listen" { printf " %s", $2 }' $main)
+      echo "the hand-made $main would be replaced${frontends:+, and these frontends would stop:$frontends}." \
+        'Copy what you need into settings, and set haproxy_take_over'
+      exit 1
   # HAProxy has to run before the certificate authority can reach it, and doesn't start without a certificate.
   - name: placeholder
     when: *acme

@@ -13,6 +13,9 @@
 # * **No database is ever dropped**, neither when you take it off the list nor when you uninstall.
 # * An account has exactly the listed privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
 # * A changed option restarts the server. If it does not start, the old options [return](../applications.md#risky-changes).
+#
+# An existing server keeps its databases and the accounts that you don't list. If it would lose an address, a limit or a listed account's
+# password, the installation changes nothing and names them, until you set `mariadb_take_over`.
 description: A MariaDB server with databases, accounts and their privileges
 compatibility:
   - {type: debian, version: "12"}
@@ -104,6 +107,10 @@ parameters:
     description: password of the one user whom `mariadb_passwords` lacks; two such users are refused
     generate: 32
     schema: {type: string, secret: true, minLength: 1}
+  - key: mariadb_take_over
+    description: install even if that changes options or accounts of an existing server
+    value: false
+    schema: {type: boolean}
 packages: [mariadb-server]
 files:
   - name: options
@@ -144,10 +151,44 @@ files:
 services: [mariadb]
 # Statements go to the client's standard input. The schemas keep quotes out of the names in them, and a password is hashed first.
 commands:
+  - name: mariadb-in-use
+    guard: true
+    when: "${!mariadb_take_over}"
+    environment:
+      ADDRESS: "${mariadb_bind_address}"
+      PORT: "${mariadb_port?c}"
+      SERVER: "${mariadb_server_id?c}"
+      CONNECTIONS: "${mariadb_max_connections?c}"
+      PACKET: "${mariadb_max_allowed_packet}"
+      POOL: "${mariadb_buffer_pool_size}"
+      HAS_INFILE: "${(mariadb_options.local_infile??)?c}"
+      ACCOUNTS: "''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>"
+    run: |
+      [ ! -e /etc/mysql/mariadb.conf.d/90-muster.cnf ] || exit 0
+      refuse() { echo "$1. Copy what you need into settings, and set mariadb_take_over"; exit 1; }
+      if dpkg-query -Wf '${db:Status-Status}\n' 'mysql-server*' 'mysql-community-server*' 2>/dev/null | grep -qx installed; then
+        refuse 'the MySQL server would be removed'
+      fi
+      command -v mariadbd >/dev/null || exit 0
+      lost=$(mariadb -N <<END
+      select concat('bind_address ', ifnull(@@bind_address, '*')) from dual
+        where '$ADDRESS' not in ('*', '0.0.0.0', ifnull(@@bind_address, '*'));
+      select concat('port ', @@port) from dual where @@port <> $PORT;
+      select concat('server_id ', @@server_id) from dual where @@server_id <> $SERVER;
+      select concat('max_connections ', @@max_connections) from dual where @@max_connections > $CONNECTIONS;
+      select concat('max_allowed_packet ', @@max_allowed_packet) from dual where @@max_allowed_packet > $(numfmt --from=iec $PACKET);
+      select concat('innodb_buffer_pool_size ', @@innodb_buffer_pool_size) from dual where @@innodb_buffer_pool_size > $(numfmt --from=iec $POOL);
+      select distinct 'LOAD DATA LOCAL' from information_schema.schemata
+        where @@local_infile and not $HAS_INFILE and schema_name not in ('information_schema', 'mysql', 'performance_schema', 'sys');
+      select concat('the password and privileges of ', user, '@', host) from mysql.global_priv where concat(user, '@', host) in ($ACCOUNTS);
+      END
+      ) || refuse 'MariaDB is installed, but root cannot ask it what would change: start it'
+      [ -z "$lost" ] || refuse "the existing server would lose: $(echo "$lost" | paste -sd,)"
   - name: mariadb-database
     each: "${mariadb_databases}"
     place: after-services
     environment: {DB: "${item.name}", COLLATION: "${item.collation!''}"}
+    readOnly: true
     check: |
       echo "select 1 from information_schema.schemata
         where binary schema_name = '$DB' and ('$COLLATION' in ('', default_collation_name)
@@ -169,6 +210,7 @@ commands:
         other.name != item.user && (other.authentication!'password') == 'password' && !mariadb_passwords[other.name]??)?has_content><#stop
         'two users would share mariadb_password: add theirs to mariadb_passwords'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
       PLUGIN: "${(item.authentication!'password')?switch('password', 'mysql_native_password', 'unix_socket')}"
+    readOnly: true
     check: |
       hash=
       [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
@@ -192,6 +234,7 @@ commands:
         <#list item.grants!{} as on, privileges><#list privileges as privilege>
         ${privilege} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
         </#list></#list>
+    readOnly: true
     # The server renames and merges privileges, so run stores a digest of the request and of what the server made of it.
     check: |
       found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | sed -E 's/ IDENTIFIED .*( WITH GRANT OPTION)/\1/; s/ IDENTIFIED .*//' | sort)
@@ -217,6 +260,7 @@ commands:
         from mysql.roles_mapping join mysql.global_priv using (user, host)
         where role = 'muster' and admin_option = 'N' and not json_extract(priv, '$.account_locked') <=> 'true'
         and concat(user, '@', host) not in (''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>)
+    readOnly: true
     check: |
       found=$(echo "select concat(user, '@', host) $FORMER" | mariadb -N)
       [ -z "$found" ] || { echo "not on the list, and not locked:" $found; exit 1; }

@@ -27,6 +27,9 @@
 # `/srv` nor below `/var/www`, add an [SELinux rule](../resources/selinux.md) with the type `httpd_sys_content_t`.
 #
 # The settings with `extra` in their names are copied as they are. Anyone who can set them can do anything on the machine.
+#
+# If nginx is already in use, the installation changes nothing and names what would stop working. Set `nginx_keep_sites` to go on serving
+# the existing sites, which then inherit the options of this `http` block, and `nginx_take_over` to accept the rest.
 description: Serves static sites, redirects and reverse proxies, with TLS
 compatibility:
   - {type: debian, version: "12"}
@@ -130,6 +133,14 @@ parameters:
     description: additional lines outside of all blocks
     value: []
     schema: {type: array, items: {type: string}}
+  - key: nginx_keep_sites
+    description: also serve the hand-made sites in `sites-enabled`, and give them and those in `conf.d` precedence
+    value: false
+    schema: {type: boolean}
+  - key: nginx_take_over
+    description: install even if a hand-made configuration stops working
+    value: false
+    schema: {type: boolean}
   - key: nginx_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -288,6 +299,10 @@ files:
           proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
           proxy_set_header X-Forwarded-Proto $scheme;
       <@lines nginx_extra_http "    "/>
+      <#if nginx_keep_sites>
+          include /etc/nginx/conf.d/*.conf;
+          include /etc/nginx/sites-enabled/*;
+      </#if>
       <#list nginx_upstreams as name, servers>
 
           upstream ${name} {
@@ -367,8 +382,10 @@ files:
       </#if>
           }
       </#list>
+      <#if !nginx_keep_sites>
 
           include /etc/nginx/conf.d/*.conf;
+      </#if>
       }
   - name: page
     each: "${nginx_sites}"
@@ -380,6 +397,36 @@ files:
       <#if item.content??>${item.content}<#else>${item.name} on ${_host.hostname}</#if>
 services: [nginx]
 commands:
+  - name: nginx-in-use
+    guard: true
+    when: "${!nginx_take_over}"
+    environment: {KEEP: "${nginx_keep_sites?c}"}
+    run: |
+      main=/etc/nginx/nginx.conf
+      [ -e $main ] && ! grep -q '^# Managed by Muster' $main || exit 0
+      is_hand_made() {
+        file=$(realpath -eq "$1") && [ -f "$file" ] &&
+          ! grep -qs "^ $file $(md5sum <"$file" | cut -c-32)" /var/lib/dpkg/status &&
+          ! rpm -qf --dump "$file" 2>/dev/null | grep -q " $(sha256sum <"$file" | cut -c-64) "
+      }
+      sites= others=
+      for path in /etc/nginx/sites-enabled/*; do
+        if is_hand_made "$path"; then sites="$sites $path"; fi
+      done
+      if [ -e /etc/nginx/sites-enabled/default ] && ls /var/www/html 2>/dev/null | grep -qv '^index.nginx-'; then sites="$sites /var/www/html"; fi
+      # The sites in conf.d stay, but the first of them would lose the requests for unknown names.
+      for path in /etc/nginx/conf.d/*.conf; do
+        if is_hand_made "$path" && grep -q '^[^#]*listen' "$path" && ! grep -q '^[^#]*default_server' "$path"; then sites="$sites $path"; fi
+      done
+      for path in $main /etc/nginx/default.d/*.conf $([ ! -d /etc/nginx/default.d ] || echo /usr/share/nginx/html/index.html); do
+        if is_hand_made "$path"; then others="$others $path"; fi
+      done
+      [ "$KEEP" = false ] || sites=
+      [ -n "$sites$others" ] || exit 0
+      [ -z "$sites" ] || printf 'these sites would stop answering:%s. Set nginx_keep_sites to keep them. ' "$sites"
+      [ -z "$others" ] || printf 'these hand-made files would lose their effect:%s. Copy what you need into settings. ' "$others"
+      echo 'To install anyway, set nginx_take_over'
+      exit 1
   # nginx has to run before the certificate authority can reach it, and doesn't start without a certificate.
   - name: placeholder
     when: *acme

@@ -7,6 +7,8 @@
 #
 # Without settings, anyone who can reach port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
 # A change restarts the exporter.
+#
+# If the exporter already has flags of its own, the installation changes nothing and names them, until you set `node_exporter_take_over`.
 description: Serves the metrics of the machine to Prometheus
 compatibility:
   - {type: debian, version: "12"}
@@ -53,6 +55,10 @@ parameters:
     description: users who may read the metrics, with the bcrypt hashes of their passwords; if it is empty, anyone can read them
     value: {}
     schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
+  - key: node_exporter_take_over
+    description: install even if hand-made flags are lost
+    value: false
+    schema: {type: boolean}
   - key: node_exporter_system
     description: values that differ between systems; set it if yours differs from the default
     value: "${{'ubuntu 22.04': {'web_flag': 'web.config'}}[_facts.os + ' ' + _facts.osVersion!'']!{'web_flag': 'web.config.file'}}"
@@ -108,3 +114,13 @@ files:
       # Managed by Muster.
       ARGS=@/etc/prometheus/node-exporter.flags
 services: [prometheus-node-exporter]
+commands:
+  - name: node-exporter-in-use
+    guard: true
+    when: "${!node_exporter_take_over}"
+    run: |
+      defaults=/etc/default/prometheus-node-exporter
+      [ -e $defaults ] && ! grep -q '^# Managed by Muster' $defaults || exit 0
+      flags=$(grep -v '^ *#' $defaults | grep -oE -e '(--|@/)[a-z][A-Za-z0-9_./-]*') || exit 0
+      echo "these flags in $defaults would be lost:" $flags"." 'Copy them into settings, and set node_exporter_take_over'
+      exit 1

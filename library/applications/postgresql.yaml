@@ -17,6 +17,9 @@
 # * Users and databases are checked every ten minutes.
 # * Another `postgresql_version` creates a new, empty cluster, and removes the old server but not its data. Upgrade with
 #   `pg_upgradecluster` first.
+#
+# An existing cluster keeps its databases, its `postgresql.conf` and the roles that you don't list. If it would lose an address, an access
+# rule, or a listed role's password, the installation changes nothing and names them, until you set `postgresql_take_over`.
 description: A PostgreSQL server with users, databases and rules of access
 compatibility:
   - {type: debian, version: "12"}
@@ -118,6 +121,10 @@ parameters:
     description: additional packages, such as `postgresql-15-postgis-3`
     value: []
     schema: {type: array, items: {type: string, pattern: '^[a-z0-9][a-z0-9.+-]+$'}}
+  - key: postgresql_take_over
+    description: install even if that changes access to an existing cluster
+    value: false
+    schema: {type: boolean}
 packages:
   - "postgresql-${postgresql_version}"
   - {name: "${item}", each: "${postgresql_packages}"}
@@ -166,7 +173,7 @@ files:
     owner: postgres
     group: postgres
     mode: 640
-    content: |
+    content: &rules |
       # Managed by Muster.
       local all,replication all peer
       host all,replication all 127.0.0.1/32 scram-sha-256
@@ -180,6 +187,45 @@ files:
       </#list>
 services: ["postgresql@${postgresql_version}-main"]
 commands:
+  - name: postgresql-in-use
+    guard: true
+    when: "${!postgresql_take_over}"
+    environment:
+      VERSION: "${postgresql_version}"
+      PORT: "${postgresql_port?c}"
+      ADDRESSES: "${postgresql_addresses?join(' ')}"
+      RULES: *rules
+      ROLES: "${postgresql_users?map(user -> user.name)?join(' ')}"
+      OWNERS: "${postgresql_databases?map(database -> database.name + ':' + (database.owner!'postgres'))?join(' ')}"
+    run: |
+      set -f
+      directory=/etc/postgresql/$VERSION/main
+      command -v pg_lsclusters >/dev/null && ! grep -qs '^# Managed by Muster' $directory/pg_hba.conf || exit 0
+      refuse() { echo "$1. Copy what you need into settings, and set postgresql_take_over"; exit 1; }
+      as_postgres() { setpriv --reuid postgres --regid postgres --init-groups "$@"; }
+      option() { as_postgres /usr/lib/postgresql/$VERSION/bin/postgres -C $1 -c config_file=$directory/postgresql.conf; }
+      # The options of a rule are left out, because they may contain a password.
+      rules() { awk '{ sub(/#.*/, "") } NF { line = $1 " " $2 " " $3 " " $4 ($1 == "local" ? "" : " " $5); sub(/ +$/, "", line); print line }'; }
+      other=$(pg_lsclusters -h | awk -v own=$VERSION/main -v port=$PORT '$1 "/" $2 != own && $3 == port { print $1 "/" $2 }')
+      [ -z "$other" ] || refuse "the cluster $other uses port $PORT: set postgresql_version or postgresql_port"
+      [ -e $directory/pg_hba.conf ] && [ -x /usr/lib/postgresql/$VERSION/bin/postgres ] || exit 0
+      lost=$(
+        port=$(option port)
+        [ "$port" = $PORT ] || echo "port $port"
+        addresses=$(option listen_addresses)
+        for address in $(echo "$addresses" | tr , ' '); do
+          case " localhost 127.0.0.1 ::1 $ADDRESSES " in *" $address "*|*' * '*) ;; *) echo "the address $address";; esac
+        done
+        rules <$directory/pg_hba.conf | grep -vxF "$(echo "$RULES" | rules)" |
+          grep -vxE 'local (all|replication) [^ ]+ peer|host (all|replication) all (127.0.0.1/32|::1/128) scram-sha-256' | sed 's/.*/the rule "&"/'
+        [ -z "$ROLES$OWNERS" ] || as_postgres psql -XAt -p $port -v ON_ERROR_STOP=1 -v roles="$ROLES" -v owners="$OWNERS" <<'END' || echo 'perhaps more (start it to find out)'
+      select 'the password and attributes of the role ' || rolname from pg_roles
+        where rolname = any(string_to_array(:'roles', ' ')) and shobj_description(oid, 'pg_authid') is distinct from 'Managed by Muster';
+      select 'the owner of the database ' || datname from pg_database, unnest(string_to_array(:'owners', ' ')) wanted
+        where datname = split_part(wanted, ':', 1) and pg_get_userbyid(datdba) <> split_part(wanted, ':', 2);
+      END
+      )
+      [ -z "$lost" ] || refuse "the existing cluster would lose: $(echo "$lost" | paste -sd';' | sed 's/;/; /g')"
   - name: postgresql-user
     each: "${postgresql_users}"
     place: after-services
@@ -194,6 +240,7 @@ commands:
         <#function needs user><#return (user.login!true) && (user.authentication!'password') == 'password'></#function><#if needs(item)><#if
         !postgresql_passwords[item.name]?? && postgresql_users?filter(other -> needs(other) && !postgresql_passwords[other.name]??)?size gt 1><#stop
         'two users would share postgresql_password: add theirs to postgresql_passwords'></#if>${postgresql_passwords[item.name]!postgresql_password}</#if>
+    readOnly: true
     check: |
       found=$(psql -XAt -v ON_ERROR_STOP=1 -v name="$NAME" -v attributes="$ATTRIBUTES" -v roles="$ROLES" -v password="${PASSWORD:+t}" <<'END'
       select (rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls, rolcanlogin) =
@@ -227,6 +274,7 @@ commands:
       PGCLUSTER: ${postgresql_version}/main
       NAMES: "${postgresql_users?map(user -> user.name)?sort?join(' ')}"
       FORMER: from pg_roles where rolcanlogin and shobj_description(oid, 'pg_authid') = 'Managed by Muster' and rolname <> all(string_to_array(:'names', ' '))
+    readOnly: true
     check: |
       found=$(echo "select rolname $FORMER" | psql -XAt -v ON_ERROR_STOP=1 -v names="$NAMES")
       [ -z "$found" ] || { echo "these can still log in:" $found; exit 1; }
@@ -243,6 +291,7 @@ commands:
       ENCODING: "${item.encoding!'UTF8'}"
       LOCALE: "${item.locale!'C.UTF-8'}"
       EXTENSIONS: "${(item.extensions![])?join(' ')}"
+    readOnly: true
     check: |
       found=$(psql -XAt -v ON_ERROR_STOP=1 -v owner="$OWNER" -v extensions="$EXTENSIONS" <<'END'
       select pg_get_userbyid(datdba) = :'owner' and string_to_array(:'extensions', ' ') <@ array(select extname::text from pg_extension)

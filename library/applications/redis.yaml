@@ -14,6 +14,9 @@
 # * You can switch `redis_appendonly` on a server with data: the running server writes the new files first.
 # * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
 # * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
+#
+# If Redis is already running or configured, the installation changes nothing until you set `redis_take_over`. Set `redis_password` to what
+# its clients use first.
 description: A Redis server with a password, as a store, a cache or a replica
 compatibility:
   - {type: debian, version: "12"}
@@ -80,6 +83,10 @@ parameters:
       type: object
       propertyNames: {pattern: '^[a-z][a-z0-9-]*$', not: {enum: [appendonly, save, requirepass, unixsocket]}}
       additionalProperties: {type: [string, integer, boolean, array], pattern: '^[^\x00-\x1f]+$', items: {type: string, pattern: '^[^\x00-\x1f]+$'}}
+  - key: redis_take_over
+    description: install even if Redis is already in use
+    value: false
+    schema: {type: boolean}
   - key: redis_system
     description: values that differ between systems; set it if yours differs from the default
     value: "${{'ubuntu 22.04': {'syntax': 6}}[_facts.os + ' ' + _facts.osVersion!'']!{'syntax': 7}}"
@@ -168,3 +175,24 @@ files:
       </#list>
       </#list>
 services: [redis-server]
+commands:
+  - name: redis-in-use
+    guard: true
+    when: "${!redis_take_over}"
+    run: |
+      is_hand_made() {
+        file=$(realpath -eq "$1") && [ -f "$file" ] &&
+          ! grep -qs "^ $file $(md5sum <"$file" | cut -c-32)" /var/lib/dpkg/status &&
+          ! rpm -qf --dump "$file" 2>/dev/null | grep -q " $(sha256sum <"$file" | cut -c-64) "
+      }
+      main=/etc/redis/redis.conf
+      [ -e $main ] && ! grep -q '^# Managed by Muster' $main || exit 0
+      if is_hand_made $main; then
+        lost="the hand-made $main would be replaced, including its addresses, port, password, users, replication and data directory"
+      elif systemctl -q is-active redis-server; then
+        lost='the running Redis would restart, and refuse its clients unless they send redis_password'
+      else
+        exit 0
+      fi
+      echo "$lost. Copy what you need into settings, and set redis_take_over"
+      exit 1

@@ -20,6 +20,9 @@
 #
 # To move the port behind a [firewall](firewall.md), set `ssh_hardening_ports` to the old and the new port first, and then to the new one.
 # Uninstalling removes the server only if this application had installed it.
+#
+# If accounts can log in only with a password, or sshd has options that this application turns off, the first installation changes nothing
+# and names them, until you set `ssh_hardening_take_over`.
 description: An OpenSSH server that accepts only keys, and refuses changes that would lock everyone out
 compatibility:
   - {type: debian, version: "12"}
@@ -126,6 +129,10 @@ parameters:
   - key: ssh_hardening_require_login
     description: refuse a configuration with which no local account can log in; turn it off if yours are in a directory service
     value: true
+    schema: {type: boolean}
+  - key: ssh_hardening_take_over
+    description: install even if some accounts can no longer log in
+    value: false
     schema: {type: boolean}
   - key: ssh_hardening_system
     description: values that differ between systems; set it if yours differs from the default
@@ -257,7 +264,41 @@ files:
 # Where a socket starts sshd, the service stays disabled. Enabling it adds an alias, and systemd can then lose track of the running sshd.
 services: [{name: "${ssh_hardening_system.service}", running: true, enabled: null}]
 commands:
-  # The first two commands only check. The files notify them before the reload, so a refused configuration is never in force.
+  - name: ssh-hardening-in-use
+    guard: true
+    when: "${!ssh_hardening_take_over}"
+    environment:
+      PASSWORDS: "${ssh_hardening_password_authentication?c}"
+      OPTIONS: "${ssh_hardening_options?keys?join(' ')?lower_case}"
+      GET_KEYS: "${(base_admins![])?filter(admin -> admin.keys?has_content)?map(admin -> admin.name)?join(' ')}"
+    run: |
+      [ ! -e /etc/ssh/sshd_config.d/00-muster.conf ] || exit 0
+      config=$({ sshd -G || sshd -T; } 2>/dev/null) || exit 0 # it isn't installed, or has never run
+      set -f
+      value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
+      lost=
+      for keyword in kbdinteractiveauthentication hostbasedauthentication gatewayports permittunnel permituserenvironment; do
+        case $keyword.$(value $keyword).$(value authenticationmethods) in *.no.*|kbd*.any) continue;; esac
+        case " $OPTIONS " in *" $keyword "*) ;; *) lost="$lost the option $keyword,";; esac
+      done
+      if [ $PASSWORDS = false ] && [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] &&
+        [ "$(value authorizedkeyscommand) $(value trustedusercakeys)" = "none none" ]; then
+        while IFS=: read -r user _ uid _ _ home shell; do
+          case $shell in */nologin|*/false|*/sync) continue;; esac
+          case $(getent shadow "$user" | cut -d: -f2) in \$*) ;; *) continue;; esac
+          [ "$uid" != 0 ] || [ "$(value permitrootlogin)" = yes ] || continue
+          case " $GET_KEYS " in *" $user "*) continue;; esac
+          for file in $(value authorizedkeysfile | sed "s|%h|$home|g; s|%u|$user|g; s|%U|$uid|g"); do
+            case $file in /*) ;; *) file=$home/$file;; esac
+            if [ -f "$file" ] && grep -qE '^[^#]*(ssh|ecdsa)-[^ ]+ AAAA' "$file"; then continue 2; fi
+          done
+          lost="$lost the login of $user,"
+        done </etc/passwd
+      fi
+      [ -n "$lost" ] || exit 0
+      echo "these would stop working:${lost%,}. Add keys or ssh_hardening_options, or set ssh_hardening_take_over"
+      exit 1
+  # The next two commands only check. The files notify them before the reload, so a refused configuration is never in force.
   - name: ssh-options-count
     place: after-services
     environment: &system {UNIT: "${ssh_hardening_system.service}", DIRECTORY: "${ssh_hardening_system.directory}"}
@@ -323,6 +364,7 @@ commands:
   - name: ssh-starts-at-boot
     place: after-services
     environment: *system
+    readOnly: true
     check: systemctl -q is-enabled "$UNIT.socket" 2>/dev/null || systemctl is-enabled "$UNIT"
     run: systemctl enable "$UNIT"
   - name: ssh-reload

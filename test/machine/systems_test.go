@@ -116,7 +116,7 @@ func TestLibraryUninstallsAfterAnUndoneInstallation(t *testing.T) {
 func TestLibraryFirewallRefusesOrReplacesFirewalld(t *testing.T) {
 	r := startOn(t, guest.EL)
 	r.createFromLibrary("firewall")
-	r.write("/etc/systemd/system/web.socket", "[Socket]\nListenStream=80\nListenStream=81\nAccept=yes\n"+
+	r.write("/etc/systemd/system/web.socket", "[Socket]\nListenStream=80\nAccept=yes\n"+
 		"[Install]\nWantedBy=sockets.target\n")
 	r.write("/etc/systemd/system/web@.service", "[Service]\nExecStart=/bin/true\n")
 	r.sh("nft delete table inet outward; declare-rpm iproute; systemctl enable --now web.socket")
@@ -140,6 +140,8 @@ func TestLibraryFirewallRefusesOrReplacesFirewalld(t *testing.T) {
 	r.sh("systemctl stop firewalld")
 	r.contains(r.musterFails("rollout", "retry", "--host", host), "(firewalld)")
 	r.sh("systemctl start firewalld")
+	r.sh("sed -i '/^Accept/i ListenStream=81' /etc/systemd/system/web.socket")
+	r.sh("systemctl daemon-reload; systemctl restart web.socket")
 
 	r.contains(r.muster("setting", "set", "firewall_take_over", "true", "--host", host, "--dry-run"), "risky")
 	r.muster("setting", "set", "firewall_take_over", "true", "--host", host)

@@ -1,6 +1,7 @@
 package revisions
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,6 +35,7 @@ type machine struct {
 	waitsForRole bool
 
 	files     map[string]string // contents by path
+	handMade  map[string]string // contents of the files that Muster did not write, by path
 	packages  map[string]bool
 	commands  map[string]string // attributes by resource
 	due       map[string]bool   // handlers that were notified and have not succeeded yet
@@ -54,7 +56,8 @@ func (m *machine) path() string { return org + "/environments/" + m.env + "/host
 // step is a task of an order, with the content of its file.
 type step struct {
 	model.Task
-	content string
+	content    string
+	isObserved bool // the order tells the agent to change nothing
 }
 
 // enroll adds a machine whose enrollment token has the specified labels.
@@ -175,7 +178,7 @@ func (c *cluster) openOrder(m *machine) (id string, steps []step) {
 			c.fatalf("the order of %s refers to missing content for %s", m.name, task.Resource)
 		}
 
-		steps = append(steps, step{task, string(content)})
+		steps = append(steps, step{task, string(content), change.Mode() == model.ModeObserved})
 	}
 
 	return order.ID, steps
@@ -270,6 +273,7 @@ func (m *machine) runStep(s step) error {
 	switch {
 	case s.Fail != "":
 		return errors.New(s.Fail)
+	case s.isObserved:
 	case s.isMigration():
 		return m.migrate(s)
 	case s.Verb == "act":
@@ -373,7 +377,8 @@ type machineReader struct{ server *server }
 
 func (r machineReader) ReadFile(_ context.Context, hostID, path string, _ int64) (api.FilePart, error) {
 	i := slices.IndexFunc(r.server.current.machines, func(m *machine) bool { return m.hostID == hostID })
-	content := r.server.current.machines[i].files[path]
+	m := r.server.current.machines[i]
+	content := cmp.Or(m.handMade[path], m.files[path])
 	return api.FilePart{Data: []byte(content), Size: int64(len(content)), End: true}, nil
 }
 
@@ -381,11 +386,16 @@ func (machineReader) Sensor(context.Context, string, string, string) (json.RawMe
 	return nil, errors.ErrUnsupported
 }
 
-func (machineReader) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
+func (r machineReader) Preview(_ context.Context, hostID string, tasks []model.Task) ([]api.Prediction, error) {
+	at := slices.IndexFunc(r.server.current.machines, func(m *machine) bool { return m.hostID == hostID })
 	predictions := make([]api.Prediction, len(tasks))
 	for i, task := range tasks {
 		if task.Once {
 			predictions[i].Effect = "unchanged" // an agent only stores such a command
+		}
+
+		if content, ok := r.server.current.machines[at].handMade[task.Resource]; ok {
+			predictions[i] = api.Prediction{Effect: "unchanged", Digest: state.Digest([]byte(content)), Foreign: true}
 		}
 	}
 

@@ -8,18 +8,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/executables"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
 // maxOutput is how many bytes of each output of a script are kept, from the beginning and the end.
 const maxOutput = 4 << 10
 
-// Collection implements resource.Collection, Actor, Scheduler and Restorer.
+// Collection implements resource.Collection, Actor, Scheduler, Intrusive and Restorer.
 type Collection struct{ programs *executables.Collection }
 
 // New returns the collection for a machine.
@@ -67,14 +69,29 @@ func (c *Collection) run(ctx context.Context, w collection.Command, attribute, s
 	return out, nil
 }
 
-// check runs the check script, if there is one. A nonzero exit status is a difference. A timeout or a failure to start
-// is an error.
+// runReadOnly is like run, but keeps the script from writing to file systems where the machine supports that.
+func (c *Collection) runReadOnly(ctx context.Context, w collection.Command, attribute, script string) error {
+	return sys.WithReadOnlyMounts(func(tempDir string) error {
+		environment := map[string]string{"TMPDIR": tempDir}
+		maps.Copy(environment, w.Environment)
+		w.Environment = environment
+		_, err := c.run(ctx, w, attribute, script)
+		return err
+	})
+}
+
+// check runs the check script if there is one, or the script of a guard. A nonzero exit status is a difference. A
+// timeout or a failure to start is an error.
 func (c *Collection) check(ctx context.Context, w collection.Command) (d resource.Diff, err error) {
-	if w.Check == "" {
-		return d, nil
+	switch {
+	case w.Guard:
+		err = c.runReadOnly(ctx, w, "guard", w.Run)
+	case w.ReadOnly:
+		err = c.runReadOnly(ctx, w, "check", w.Check)
+	case w.Check != "":
+		_, err = c.run(ctx, w, "check", w.Check)
 	}
 
-	_, err = c.run(ctx, w, "check", w.Check)
 	if _, ended := errors.AsType[*resource.ExitError](err); ended {
 		d.Add(collection.Differs, false, err.Error())
 		return d, nil
@@ -114,7 +131,13 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	return d, wrapError(id, err)
 }
 
-// Apply runs the command if its check fails.
+// IsIntrusive implements resource.Intrusive. A check may do anything, unless it is declared as read-only.
+func (*Collection) IsIntrusive(want json.RawMessage) bool {
+	var w collection.Command
+	return json.Unmarshal(want, &w) != nil || (w.Check != "" && !w.ReadOnly)
+}
+
+// Apply runs the command if its check fails. It returns an error if a guard fails.
 func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	w, err := decode(id, want)
 	if err != nil {
@@ -122,7 +145,11 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	}
 
 	d, err := c.check(ctx, w)
-	if err == nil && !d.Empty() {
+	switch {
+	case err != nil || d.Empty():
+	case w.Guard:
+		err = fmt.Errorf("%v", d.Observed[collection.Differs])
+	default:
 		_, err = c.execute(ctx, w)
 	}
 

@@ -2,8 +2,10 @@ package commands
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -18,6 +20,7 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer m.Close()
 
 	c := New(m)
@@ -55,5 +58,28 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 		[]byte(`{"check": "sleep 600", "run": "touch ran", "timeout": 1}`))
 	if _, ran := m.Lstat("/ran"); !errors.Is(err, context.DeadlineExceeded) || ran == nil {
 		t.Errorf("a check that times out must be an error, and run nothing: %v", err)
+	}
+}
+
+func TestGuardAndReadOnlyCheckCannotWrite(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can make the mounts read-only")
+	}
+
+	m, err := sys.New(sys.Options{Root: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	defer m.Close()
+
+	const script = "mktemp; touch made"
+	for _, w := range []collection.Command{{Run: script, Guard: true}, {Run: "true", Check: script, ReadOnly: true}} {
+		want, _ := json.Marshal(w) // it has only strings and booleans
+		d, err := resource.Check(t.Context(), New(m), w.ID("c"), want)
+		if text := fmt.Sprint(d.Observed); err != nil || !strings.Contains(text, "'made': Read-only file system") {
+			t.Errorf("%s: %s, %v", want, text, err)
+		}
 	}
 }

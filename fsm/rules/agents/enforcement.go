@@ -13,7 +13,7 @@ import (
 )
 
 // HostDrift returns the drift rule that the applications of a host inherit. The host's rule overrides the
-// environment's, which overrides the organization's.
+// environment's, which overrides the organization's. An observed host only reports drift.
 func HostDrift(r state.Reader, h *model.HostRow) model.EffectiveDrift {
 	rule := model.DefaultDrift()
 	if o, ok := state.Get[model.OrganizationRow](r, h.OrgID); ok {
@@ -24,7 +24,12 @@ func HostDrift(r state.Reader, h *model.HostRow) model.EffectiveDrift {
 		rule = rule.With("environment", e.DriftRule)
 	}
 
-	return rule.With("host", h.DriftRule)
+	rule = rule.With("host", h.DriftRule)
+	if h.Observed {
+		return rule.With("host", model.DriftRule{Drift: model.DriftReportOnly})
+	}
+
+	return rule
 }
 
 // ResourceDrift returns the rule of an application's resource on a host.

@@ -56,7 +56,7 @@ func DescribeChange(r state.Reader, c *model.Change) model.HistoryRecord {
 		HostID:  c.HostID,
 		Kind:    model.HistoryChange,
 		Actor:   c.Actor,
-		Message: c.Description,
+		Message: c.ShownDescription(),
 		Result:  changeResult(c),
 		Change:  &c.OrderNum,
 	}

@@ -50,7 +50,8 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 
-	if len(first.Once) > 0 {
+	isObserved := isForObservedHost(tx, first)
+	if len(first.Once) > 0 && !isObserved {
 		if err := claimOnceCommands(tx, first.ID); err != nil {
 			return nil, false, err
 		}
@@ -65,6 +66,12 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		}
 	}
 
+	// An observed host runs no command, so it must not count as having run one for its role.
+	if isObserved {
+		change.Once = nil
+	}
+
+	change.Observed = isObserved
 	change.Order = id
 	change.Started = tx.Now()
 	change.Moves = nil

@@ -48,6 +48,10 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 		return finishOrder(tx, o, c.Done)
 	}
 
+	if err := recordSwitch(tx, c); err != nil {
+		return err
+	}
+
 	if err := PutChange(tx, c); err != nil {
 		return err
 	}

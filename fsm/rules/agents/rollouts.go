@@ -217,7 +217,17 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 		return state.Put(tx, row)
 	}
 
-	// A change is skipped only if planning it again has left nothing to do.
+	// An observed host proves nothing about a change, so it counts like a host with nothing to do. Without a wave, it
+	// doesn't use up the place of the canary.
+	isApplied := func(c *model.Change) bool { return !c.Observed }
+	isObserved := len(changes) > 0 && !slices.ContainsFunc(changes, isApplied)
+	if isObserved && result == model.RolloutSucceeded && row.Retirement == "" {
+		result = model.RolloutSkipped
+		reason = observedReason
+		row.Wave = 0
+	}
+
+	// Otherwise a change is skipped only if planning it again has left nothing to do.
 	row.Needless = result == model.RolloutSkipped && row.Turn == nil
 	return EndRolloutHost(tx, row, result, reason)
 }

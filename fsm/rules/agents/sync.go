@@ -315,6 +315,10 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, held HeldOrder, u
 	o.Answered = true
 	o.Done = !open
 	c.Done = !open
+	if err := recordSwitch(tx, c); err != nil {
+		return false, err
+	}
+
 	if err := PutChange(tx, c); err != nil {
 		return false, err
 	}

@@ -93,6 +93,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		Organization: lookup.OrganizationName(r, h.OrgID),
 		Labels:       h.Labels,
 		Pause:        h.Pause,
+		Observed:     h.Observed,
 		DriftRule:    h.DriftRule,
 		Applications: []string{},
 		Settings:     lookup.Settings(r, lookup.OwnerOf(h), show),

@@ -115,7 +115,11 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
-		if c.Sync == model.SyncDrifted {
+		switch {
+		case c.Sync != model.SyncDrifted:
+		case h.Observed:
+			res.Command = "muster host manage " + host.Arguments()
+		default:
 			res.Command = "muster drift reapply " + host.Arguments()
 		}
 

@@ -187,6 +187,21 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	return state.Put(tx, discovery)
 }
 
+// SetDiscoveryObserves decides whether all machines that an environment accepts become observed hosts. It returns a
+// Conflict error if discovery is off.
+func SetDiscoveryObserves(tx *state.Tx, envID string, observe bool) error {
+	discovery, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	switch {
+	case !ok && !observe, ok && discovery.Observe == observe:
+		return nil
+	case !ok || !discovery.On():
+		return errDiscoveryOff()
+	}
+
+	discovery.Observe = observe
+	return state.Put(tx, discovery)
+}
+
 // SetDiscoveryOwner records in whose name an environment accepts machines automatically. It does nothing if the
 // environment has no such rules.
 func SetDiscoveryOwner(tx *state.Tx, envID string, owner model.JobActor) error {
@@ -241,12 +256,12 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 
 // AcceptMachine enrolls a candidate. If host is "", the candidate becomes a new host with the name that it requested.
 // Otherwise it becomes the named host, and replaces that host's machine if it has one that is offline. The new agent
-// counts as offline until it connects.
+// counts as offline until it connects. With observe, the host is observed.
 //
 // It returns a NotFound error if the candidate is not pending, a Conflict error if the name is taken or the host's
 // machine is online, and an Invalid error if the name is invalid.
-func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
-	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx))
+func AcceptMachine(tx *state.Tx, c Candidate, host string, observe bool) (*model.Agent, error) {
+	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx), observe)
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +276,7 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
 	}
 
-	a, err := enrollCandidate(tx, c, "", " by a rule")
+	a, err := enrollCandidate(tx, c, "", " by a rule", false)
 	if err != nil {
 		return nil, err
 	}
@@ -272,7 +287,9 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 // enrollCandidate enrolls a candidate, which is a machine that has asked to join an environment without a secret token,
 // and returns its new agent. If hostName is empty, the machine becomes a new host with the name that it requested.
 // Otherwise it becomes the named host. acceptedBy is appended to the log line, and says who accepted the machine.
-func enrollCandidate(tx *state.Tx, candidate Candidate, hostName, acceptedBy string) (*model.Agent, error) {
+func enrollCandidate(
+	tx *state.Tx, candidate Candidate, hostName, acceptedBy string, observe bool,
+) (*model.Agent, error) {
 	if !candidate.Pending(tx) {
 		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", candidate.Code)
 	}
@@ -298,6 +315,7 @@ func enrollCandidate(tx *state.Tx, candidate Candidate, hostName, acceptedBy str
 	// Enroll with a temporary token that is never stored. A machine becomes an existing host only if the user named that
 	// host, because a machine can request any name.
 	token := &model.EnrollToken{ID: discovery.TokenID, OrgID: discovery.OrgID, EnvID: discovery.EnvID}
+	token.Observe = observe || discovery.Observe
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(discovery.EnvID, request.Name)); exists {
 		if hostName == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+

@@ -33,7 +33,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 				Name:      "web1",
 				AgentID:   "new",
 				PublicKey: rulestest.KeyOf("new"),
-			}, "web1")
+			}, "web1", false)
 
 		return err
 	}
@@ -106,5 +106,24 @@ func TestRuleAcceptsMachinesOnlyWhileItsOwnerMayDeploy(t *testing.T) {
 	})
 	if candidate.MatchesRule(w.DB.Local()) {
 		t.Error("the rule still matches")
+	}
+}
+
+func TestDiscoveryCanObserveEveryAcceptedMachine(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.Do(func(tx *state.Tx) error {
+		env, _ := state.Get[model.EnvironmentRow](tx, w.Env)
+		return enrollment.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
+	})
+
+	w.Do(func(tx *state.Tx) error { return enrollment.SetDiscoveryObserves(tx, w.Env, true) })
+	w.Do(func(tx *state.Tx) error {
+		c := enrollment.Candidate{Code: "C", EnvID: w.Env, Name: "web1", AgentID: "a", PublicKey: rulestest.KeyOf("a")}
+		return rulestest.Err(enrollment.AcceptMachine(tx, c, "", false))
+	})
+
+	if host, ok := state.Find[model.HostRow](w.DB.Local(), model.ObjectNamed(w.Env, "web1")); !ok || !host.Observed {
+		t.Errorf("the host is %+v", host)
 	}
 }

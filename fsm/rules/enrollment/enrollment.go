@@ -198,6 +198,13 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 		return nil, err
 	}
 
+	// A token can start observe mode, but never end it.
+	if token.Observe || host.Observed {
+		if err := orchestrate.EnrollObserved(tx, host); err != nil {
+			return nil, err
+		}
+	}
+
 	if err := warnOfSharedMachineID(tx, host.ID); err != nil {
 		return nil, err
 	}

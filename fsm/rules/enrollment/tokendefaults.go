@@ -41,6 +41,17 @@ func SetTokenDefaults(
 	return token, state.Put(tx, token)
 }
 
+// SetTokenObserves makes the hosts that enroll with a token observed. It can fail with a NotFound error.
+func SetTokenObserves(tx *state.Tx, orgID, tokenID string) error {
+	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
+	if !ok || token.OrgID != orgID {
+		return model.Errorf(model.NotFound, "unknown enrollment token")
+	}
+
+	token.Observe = true
+	return state.Put(tx, token)
+}
+
 // SetTokenHosts controls which existing hosts a machine may become with a token. If host is not empty, the token works
 // only for that host, and must be single-use. If takeOver is set, a machine may claim any host without a machine, even
 // one with secrets or its own labels. It can fail with an Invalid error, a NotFound error if the token or the host does

@@ -32,6 +32,7 @@ const (
 	keyDrift        = "drift"
 	keyUpdates      = "updates"
 	keyReboot       = "reboot"
+	keyMode         = "mode"
 	keyLabel        = "label"
 	keySetting      = "setting"
 	keyFact         = "fact"
@@ -44,7 +45,7 @@ func plainKeys() []string {
 	return []string{
 		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS,
 		keyPlatform, keyDistribution, keyHostgroup, keyRole,
-		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot,
+		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot, keyMode,
 	}
 }
 
@@ -199,6 +200,9 @@ func (q *query) hostField(key string) *field {
 		f.normalize = q.agentWord
 		f.versions = true
 		f.synonyms = single(func(h *Host) string { return h.Summary.AgentVersion })
+	case keyMode:
+		f.values = single(func(h *Host) string { return string(model.ModeOf(h.Summary.Observed)) })
+		f.choices = func() []string { return []string{string(model.ModeManaged), string(model.ModeObserved)} }
 	case keyUpdates:
 		return q.updatesField()
 	case keyReboot:

@@ -78,6 +78,7 @@ func readRecord(r state.Reader, id string) *record {
 			Name:        row.Name,
 			Description: shorten(row.Description),
 			Labels:      row.Labels,
+			Observed:    row.Observed,
 			Agent:       agentNone,
 		},
 		contexts:  state.List[model.ContextRow](view, model.ContextsOf(id)),
@@ -202,7 +203,7 @@ func (rec *record) readLastChange(r state.Reader) {
 
 	last := &model.LastChange{
 		OrderNum:    c.OrderNum,
-		Description: shorten(c.Description),
+		Description: shorten(c.ShownDescription()),
 		Time:        model.FormatTime(c.Created),
 		Actor:       c.Actor,
 	}
@@ -326,6 +327,10 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Reason = "ahead: it still has the changes of the canceled rollout " + canceled
 	default:
 		summary.Status = model.StatusInSync
+	}
+
+	if summary.Observed {
+		summary.Reason = strings.TrimSuffix("observed; "+summary.Reason, "; ")
 	}
 
 	summary.Reason = shorten(summary.Reason)

@@ -103,3 +103,14 @@ func isJSONString(value json.RawMessage, want string) bool {
 	var text string
 	return json.Unmarshal(value, &text) == nil && text == want
 }
+
+// CheckManaged returns a Conflict error if a host is observed. Call it before work that would change its machine.
+func CheckManaged(h *model.HostRow) error {
+	if !h.Observed {
+		return nil
+	}
+
+	return model.Errorf(model.Conflict,
+		"host %q is observed, so Muster changes nothing on it: run muster host manage %s first",
+		h.Name, model.ShellWord(h.Name))
+}

@@ -46,6 +46,10 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		return orchestrate.DeleteInstance(tx, orgID, hostID)
 	}
 
+	if err := instances.CheckManaged(host); err != nil {
+		return err
+	}
+
 	work := model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall}
 
 	// The new work replaces any earlier one, which must not undo a deletion of the host that was already accepted.

@@ -45,6 +45,10 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 		return err
 	}
 
+	if err := instances.CheckManaged(host); err != nil {
+		return err
+	}
+
 	if instance, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
 		if !instance.Gone {
 			return provisionAgain(tx, host, instance)

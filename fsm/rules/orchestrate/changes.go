@@ -66,6 +66,7 @@ func currentView(tx *state.Tx, hostID string) (revision.View, error) {
 
 // storeDraft stores a change with the tasks of a draft. A change without an ID becomes the host's next one.
 func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft plan.Draft) error {
+	draft = draft.GuardsFirst()
 	if err := storeContents(tx, host.OrgID, draft); err != nil {
 		return err
 	}
@@ -213,7 +214,7 @@ func changeView(r state.Reader, host *model.HostRow, oldestOpen, change *model.C
 		UUID:         change.ID,
 		OrderNum:     change.OrderNum,
 		Key:          change.ID,
-		Description:  change.Description,
+		Description:  change.ShownDescription(),
 		Organization: lookup.OrganizationName(r, host.OrgID),
 		Host:         host.Name,
 		Created:      model.FormatTime(change.Created),

@@ -125,6 +125,11 @@ func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 			key = digestKey(tx, host)
 		}
 
+		// A plan that has promised to change nothing must not apply once the host is managed.
+		if exists && host.Observed {
+			files = append(files, string(model.ModeObserved))
+		}
+
 		if len(tasks) > 0 || otherEffects[id] != "" {
 			digests[key] = state.Digest(model.ToJSON([]any{otherEffects[id], files, tasks}))[:32]
 		}

@@ -89,6 +89,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 
 	out.Environments = slices.Compact(out.Environments)
 	out.Count = len(places)
+	out.Observed = countObserved(tx, places)
 	out.LeftOut = len(places) - len(shown)
 	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
 		return out, err
@@ -285,17 +286,59 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		}
 
 		for _, c := range changes {
-			described := hostPlan.Change(c)
-			noteOnceCommands(tx.Untracked(), place.host, c, described.Tasks)
-			doc.Changes = append(doc.Changes, described)
+			doc.Changes = append(doc.Changes, hostPlan.Change(c))
 		}
 
-		doc.Uninstalls = lostApplications(revision.ViewOf(tx.Before(), place.host.ID), hostPlan.After)
+		if staysObserved(tx, place.host) {
+			markObserved(&doc)
+		} else {
+			for i, c := range changes {
+				noteOnceCommands(tx.Untracked(), place.host, c, doc.Changes[i].Tasks)
+			}
+
+			doc.Uninstalls = lostApplications(revision.ViewOf(tx.Before(), place.host.ID), hostPlan.After)
+		}
+
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 		out.Hosts = append(out.Hosts, doc)
 	}
 
 	return nil
+}
+
+// staysObserved reports whether a host is observed, and no change is going to end that.
+func staysObserved(tx *state.Tx, host *model.HostRow) bool {
+	return host.Observed && agents.NextMode(tx.Untracked(), host) == model.ModeObserved
+}
+
+func countObserved(tx *state.Tx, places []hostPlace) (count int) {
+	for _, place := range places {
+		if staysObserved(tx, place.host) {
+			count++
+		}
+	}
+
+	return count
+}
+
+// observedWarning explains the plan of an observed host.
+const observedWarning = "it is observed, so nothing is changed, and no playbook, script or handler is run; " +
+	"differences are reported as drift"
+
+// markObserved says in a host's plan that its changes are only observed.
+func markObserved(doc *model.PlanHost) {
+	doc.Observed = true
+	for i := range doc.Changes {
+		change := &doc.Changes[i]
+		change.Description = (&model.Change{Description: change.Description, Observed: true}).ShownDescription()
+		change.Warnings = append(slices.Clip(change.Warnings), observedWarning)
+		change.Risk = ""
+		for j, task := range change.Planned {
+			if task.Verb != plan.VerbRelease && (task.Action != "" || task.Once) {
+				change.Tasks[j].Effect = model.EffectNotRun
+			}
+		}
+	}
 }
 
 // lostApplications returns the names of the applications that a host has only in the first of two views.

@@ -24,6 +24,7 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 		Object:      model.NewObject(orgID, envID, doc.Name),
 		Description: doc.Description,
 		Labels:      doc.Labels,
+		Observed:    doc.Observed,
 		DriftRule:   doc.DriftRule,
 	}
 

@@ -119,7 +119,7 @@ func (o *Roster) missingRoles(host *model.HostRow, change *model.Change) []*mode
 // waitReason returns what a waiting change still waits for, or "". Hosts that would wait for each other do not wait.
 func (o *Roster) waitReason(change *model.Change) string {
 	host, ok := state.Get[model.HostRow](o.r, change.HostID)
-	if !ok {
+	if !ok || host.Observed { // an observed host installs nothing
 		return ""
 	}
 

@@ -366,6 +366,7 @@ func replan(
 	task.Fail = fresh.Fail
 	task.Secret = fresh.Secret
 	task.Once = fresh.Once
+	task.Guard = fresh.Guard
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

@@ -171,6 +171,20 @@ func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
 	}
 }
 
+// GuardsFirst returns the draft with its guards moved to the front, so that they can stop it before anything changes.
+func (d *Draft) GuardsFirst() Draft {
+	sorted := *d
+	if !slices.ContainsFunc(d.Tasks, func(task model.Task) bool { return task.Guard }) {
+		return sorted
+	}
+
+	sorted.Tasks = nil
+	sorted.Contents = nil
+	sorted.append(*d, func(task *model.Task) bool { return task.Guard })
+	sorted.append(*d, func(task *model.Task) bool { return !task.Guard })
+	return sorted
+}
+
 // planner returns a planner for an installation in one of the two views.
 func (t *transition) planner(view revision.View, installed *model.ContextRow) *planner {
 	p := newPlanner(view, installed)

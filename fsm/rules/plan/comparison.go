@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -26,6 +27,13 @@ func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
 	}
 
 	return lastTasks(r, a)
+}
+
+// LastApplied returns a function that finds the last task that a host's agent has received for the resource of a task,
+// or nil. The records are read on its first call.
+func LastApplied(r state.Reader, hostID string) func(*model.Task) *model.Task {
+	applied := sync.OnceValue(func() map[resourceKey]*model.Task { return appliedTo(r, hostID) })
+	return func(t *model.Task) *model.Task { return applied()[keyOfTask(t)] }
 }
 
 // lastTasks replays the catalogs in a, and returns the last task that applied each resource that was not released

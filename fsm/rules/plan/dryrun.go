@@ -179,7 +179,8 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 
 	// A rendering error may depend on the value of a secret. A caller who may not see it gets the result of rendering with
 	// masks instead.
-	if !task.Secret || o.See.Secrets(change.Secrets) {
+	doc.HidesSecret = task.Secret && !o.See.Secrets(change.Secrets)
+	if !doc.HidesSecret {
 		doc.Error = task.Fail
 	}
 
@@ -246,7 +247,8 @@ func patchDetails(task *model.Task) string {
 // reads a secret, because it would confirm a guess.
 func (o *HostPlan) hasApplied(task *model.Task) bool {
 	isSent := func(change *model.Change) bool { return change.Order != "" }
-	if o.NewMachine || slices.ContainsFunc(state.List[model.Change](o.Before, model.OpenChangesOf(o.Host.ID)), isSent) {
+	hasNothing := o.NewMachine || o.Host.Observed
+	if hasNothing || slices.ContainsFunc(state.List[model.Change](o.Before, model.OpenChangesOf(o.Host.ID)), isSent) {
 		return false
 	}
 

@@ -208,10 +208,15 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	if e.Collection == collection.Commands {
 		t.Once = want[collection.Once] == true
 		delete(want, collection.Once)
+		t.Guard = want[collection.Guard] == true
 	}
 
 	if t.Once {
 		t.Description += ", which runs once for its role"
+	}
+
+	if t.Guard {
+		t.Description = "Run guard " + model.DeclaredName(t.Origin.Name)
 	}
 
 	if len(e.Templates()) == 0 {

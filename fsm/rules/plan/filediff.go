@@ -70,6 +70,12 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 		versions.applied = version{"as applied", old, ok || last.Content == ""}
 	}
 
+	// Somebody else has written the files of an observed host.
+	if host.Observed {
+		versions.applied.name = versions.desired.name
+		versions.MaskLikelySecrets()
+	}
+
 	versions.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		// A template can transform a secret, so its value is not enough to find it. Render again with masks to see which
@@ -126,9 +132,11 @@ func (v *FileVersions) Diff(onMachine []byte, missing, repair bool) (diff string
 		return "", lines, "the diff is too long"
 	}
 
-	for _, h := range unified.Hunks { // after the comparison, so that a line whose secret changed is shown
+	// Mask after the comparison, so that a line whose secret changed is shown.
+	guess := v.likelySecretMask(onMachine)
+	for _, h := range unified.Hunks {
 		for i := range h.Lines {
-			h.Lines[i].Content = v.mask.apply(h.Lines[i].Content)
+			h.Lines[i].Content = guess(h.Lines[i].Content, v.mask.apply(h.Lines[i].Content))
 		}
 	}
 
@@ -163,11 +171,12 @@ func countLines(text string) int { return len(slices.Collect(strings.Lines(text)
 // alone are not enough, because a template can transform a secret, and someone may have typed a different one on the
 // machine.
 type lineMask struct {
-	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
-	forms  []string        // the known secrets, in each way that programs print them
-	public map[string]bool // the lines that depend on no secret
-	leads  []string        // strings after which a line has a secret
-	all    bool            // the place of a secret is unknown, so only public lines are shown
+	known   map[string]bool // if not nil, the only lines that may be shown, with their masks
+	forms   []string        // the known secrets, in each way that programs print them
+	public  map[string]bool // the lines that depend on no secret
+	leads   []string        // strings after which a line has a secret
+	guesses bool            // see MaskLikelySecrets
+	all     bool            // the place of a secret is unknown, so only public lines are shown
 }
 
 // maxSecretLines is the number of lines with secrets up to which their places are determined.

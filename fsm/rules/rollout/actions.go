@@ -103,6 +103,10 @@ func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (a
 		return nil, instances.ErrAgentless(host)
 	}
 
+	if err := instances.CheckManaged(host); err != nil && def.needsManagedHost() {
+		return nil, err
+	}
+
 	t := &target{HostAction: action, tx: tx, world: w, host: host, singleHost: true}
 	err = t.run(def)
 	return t.result, err
@@ -169,6 +173,8 @@ func (t *target) checkApplies(def Action) error {
 		return skip(model.NoAgent)
 	case def.machine && !orchestrate.HasMachine(t.tx, t.host.ID):
 		return errNoMachine
+	case def.needsManagedHost() && t.host.Observed:
+		return errObserved
 	case lacksApplication && (t.Action == "remove" || t.Action == "unset"):
 		return needless(notInstalled)
 	case lacksApplication:

@@ -33,6 +33,7 @@ type Action struct {
 	driver     bool // it ends when the driver has done its work
 	reversible bool // run sets the undo
 	harmless   bool // it changes no machine, so no gate applies
+	observable bool // on an observed host, it only compares the machine instead of being refused
 }
 
 // Route is an API route that runs an action on one host.
@@ -48,7 +49,7 @@ type Route struct {
 // Actions returns all actions.
 func Actions() []Action {
 	all := slices.Concat(editActions(), agentActions(), commandActions(), patchActions(),
-		driftActions(), hostActions(), machineActions(), []Action{retireAction()})
+		driftActions(), hostActions(), modeActions(), machineActions(), []Action{retireAction()})
 	for i := range all {
 		all[i].addVerb()
 	}
@@ -215,9 +216,10 @@ func agentActions() []Action {
 			{Name: "host.compliance.rebuild", Job: model.JobRebuildHost},
 			{Name: "host.applications.files.update"},
 		},
-		title:   "Reapply",
-		run:     (*target).reapply,
-		machine: true,
+		title:      "Reapply",
+		run:        (*target).reapply,
+		machine:    true,
+		observable: true,
 	}, {
 		ActionDefinition: operate("handler", "Run a handler", application, required("handler", "name of the handler")),
 		Routes:           []Route{{Name: "host.applications.handler.run", Job: model.JobRunHandler}},

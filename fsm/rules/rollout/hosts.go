@@ -79,7 +79,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	var err error
 	var hasActed bool
 	switch {
-	case row.State == model.RolloutFailed && len(row.Changes) > 0 && !isRetiring:
+	case row.State == model.RolloutFailed && len(row.Changes) > 0 && !isRetiring && !isStillObserved(tx, ro, row.HostID):
 		// This is a retry of failed changes. The retries that it queues are the ones to release.
 		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
 		held = orchestrate.OwnChanges(tx)

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -66,6 +67,10 @@ func (t *target) retire() error {
 
 	if t.Destroy && instance.PlatformID == "" {
 		return model.Errorf(model.Conflict, "Muster didn't create the machine, so it can't destroy it. Omit --destroy")
+	}
+
+	if err := instances.CheckManaged(t.host); err != nil && t.Destroy {
+		return err
 	}
 
 	if t.Destroy {
@@ -233,6 +238,10 @@ func (w World) retirementStep(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	if left := leftOn(tx, row.HostID); len(left) > 0 {
 		return model.Errorf(model.Conflict, "resources of application %s are still on its machine. %s",
 			left[0].Origin.Application, skipCleanupHint)
+	}
+
+	if host, ok := state.Get[model.HostRow](tx, row.HostID); ok && host.Observed {
+		return deleteRetired(tx, ro, row, "deleted; it was observed, so nothing was uninstalled from its machine")
 	}
 
 	return deleteRetired(tx, ro, row, "cleaned up and deleted; its machine was not destroyed")

@@ -276,7 +276,7 @@ func startOperation(tx *state.Tx, row *model.RolloutHostRow, op model.RunOperati
 	return agents.StartExecution(tx, row, e)
 }
 
-// enrolledHost returns a host that has a machine with an agent. The error is a skip.
+// enrolledHost returns a managed host that has a machine with an agent. The error is a skip.
 func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	switch {
@@ -286,6 +286,8 @@ func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) 
 		return nil, skip(model.NoAgent)
 	case !orchestrate.HasMachine(r, hostID):
 		return nil, errNoMachine
+	case h.Observed:
+		return nil, errObserved
 	}
 
 	return h, nil

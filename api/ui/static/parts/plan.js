@@ -1,8 +1,8 @@
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { send } from "../api.js";
 import { count, number, sentence } from "../text.js";
-import { Offboarding } from "./offboarding.js";
 import { Diff } from "./diff.js";
+import { Screen } from "./screen.js";
 
 const typingMs = 250;
 const namedHosts = 3;
@@ -59,11 +59,12 @@ export const ApplicationOf = ({ task }) => task.application && html` <span class
 function Step(task, i) {
   const diff = task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`;
   const folded = diff && task.action === "render"; // whole files for a platform would push the button off the screen
-  const remarks = [task.drift && `Now: ${task.drift}`, [task.effect, task.detail].filter(Boolean).join(": "), task.note];
+  const effect = [task.foreign ? `${task.effect} (not created by Muster)` : task.effect, task.detail].filter(Boolean).join(": ");
+  const remarks = [task.drift && `Now: ${task.drift}`, effect, task.note];
   return html`
     <li>
       <p><span class="position">${i + 1}</span>${sentence(task.description)}<${ApplicationOf} task=${task} /></p>
-      ${remarks.filter(Boolean).map((remark) => html`<p class="remark">${sentence(remark)}</p>`)}
+      ${remarks.filter(Boolean).map((remark) => html`<p class="remark ${task.foreign && remark === effect ? "differs" : ""}">${sentence(remark)}</p>`)}
       ${task.error && html`<p class="remark removed">Would fail: ${task.error}</p>`}
       ${folded ? html`<details><summary class="remark">Show the file</summary>${diff}</details>` : diff}
     </li>
@@ -153,21 +154,24 @@ export function Plan({ plan }) {
   if (!plan?.dryRun) return null;
   if (plan.untried)
     return html`<div class="plan"><p class="muted">This request takes effect immediately. The server cannot preview it.</p></div>`;
-  const hosts = affectedHosts(plan);
+  const hosts = affectedHosts(plan) - (plan.observed ?? 0);
   const effect = plan.effect ?? "will change";
   const groups = [...workflowGroupsOf(plan), ...groupsOf(plan)];
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
+  const foreign = new Set(groups.flatMap((group) => group.tasks).flatMap((task) => (task.foreign ? task.resource : [])));
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
     <div class="plan">
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
+      ${plan.observed > 0 && html`<p class="muted">${count(plan.observed, "observed host")} will only be compared with the desired state.</p>`}
+      ${foreign.size > 0 && html`<p class="differs anywhere">This overwrites what Muster did not create: ${[...foreign].join(", ")}</p>`}
       ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${plan.machines?.map(({ host, effect }) => html`<p class="differs">${host}: ${effect}.</p>`)}
       ${plan.newSecrets?.map(({ name, hosts }) => html`<p class="differs">New secrets: ${hostNames(hosts)} ${hosts.length === 1 ? "receives" : "receive"} ${name}</p>`)}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
-      ${plan.offboarding?.map((report) => html`<${Offboarding} report=${report} />`)}
+      ${plan.offboarding?.map((report) => html`<${Screen} file="offboarding" props=${{ report }} />`)}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.missed?.map(exception("removed", "Skips"))}
       ${plan.skipped?.map(exception("muted", "Skips"))}
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}
@@ -175,7 +179,7 @@ export function Plan({ plan }) {
       ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
       ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.title} ...${group} first=${i === 0} />`)}
       ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}
-      ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown.</p>`}
+      ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown. Asked ${plan.asked ?? 0} of ${count(plan.count, "host")} what is on their machines.</p>`}
       ${!plan.id && html`<p class="differs">This plan is too large to lock in, so hosts may also receive later edits.</p>`}
       ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you don't have permission to see will change, too.</p>`}
       ${

@@ -41,6 +41,7 @@ export function Enroll({ org }) {
   const { data, error } = useData(orgPath(org), { on: ["environment"] });
   const { total } = useFleet(org);
   const [chosen, setChosen] = useState("");
+  const [observe, setObserve] = useState(false);
   const [created, setCreated] = useState(undefined);
   if (created) return html`<${InstallLine} org=${org} ...${created} />`;
   if (!data) return html`<${ErrorMessage} error=${error} />`;
@@ -49,12 +50,18 @@ export function Enroll({ org }) {
   const env = chosen || environments[0];
   if (!env)
     return html`<p class="padded muted">To enroll an existing machine, ask someone who can deploy to the environment for the command.</p>`;
-  const request = { method: "POST", path: orgPath(org, "environments", env, "enrolltokens", ""), body: { uses: 0, expires: "24h" } };
+  const request = {
+    method: "POST",
+    path: orgPath(org, "environments", env, "enrolltokens", ""),
+    body: { uses: 0, expires: "24h", observe },
+  };
   return html`
-    <${WriteForm} request=${request} verb="Create command" command=${command("token", "create", { org, env })}
+    <${WriteForm} request=${request} verb="Create command" command=${command("token", "create", { observe, org, env })}
       onDone=${(answer) => setCreated({ token: answer.data, before: total })}>
       <${Field} label="Environment" help="One command installs the agent, and makes each machine a host of this environment."
         options=${environments} value=${env} onInput=${setChosen} />
+      <${Field} type="checkbox" label="Only observe these hosts" help="Muster changes nothing on them, and reports each difference as drift."
+        value=${observe} onInput=${setObserve} />
     <//>
   `;
 }

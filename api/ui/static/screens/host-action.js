@@ -204,6 +204,20 @@ const actions = {
     words: (values) => ["host", "pause", values],
   },
   resume: { verb: "Resume changes", words: () => ["host", "resume"] },
+  observe: {
+    verb: "Observe",
+    effect: "will be observed",
+    on: "",
+    text: "Muster changes nothing on an observed host, and reports each difference as drift. Commands, terminals and updates are refused.",
+    words: () => ["host", "observe"],
+  },
+  manage: {
+    verb: "Manage",
+    on: "",
+    follow: true,
+    text: "Ends observe mode, and applies the whole desired state.",
+    words: () => ["host", "manage"],
+  },
   upgrade: { verb: "Upgrade agent", words: () => ["agent", "upgrade"] },
   provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["machine", "provision"] },
   power: {
@@ -310,7 +324,19 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const request = complete
     ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
-  const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade", "patch", "reboot"].includes(action);
+  const needsAgent = [
+    "reapply-drift",
+    "reapply",
+    "install",
+    "remove",
+    "handler",
+    "set",
+    "upgrade",
+    "patch",
+    "reboot",
+    "observe",
+    "manage",
+  ].includes(action);
   const needsName = action === "destroy" || action === "retire" || (action === "delete" && (targets.total ?? Infinity) > 10);
   const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "No options available" }, ...options];
   const field = ({ optional, options, ...props }) => html`

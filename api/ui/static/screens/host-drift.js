@@ -148,7 +148,8 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
       </div>
-      ${act && found && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}
+      ${act && found && summary.observed && html`<div class="footer-actions">${answers}${edit}</div>`}
+      ${act && found && !summary.observed && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}
       ${!act && found && may("edit", org) && html`<div class="footer-actions">${adopt}</div>`}
       ${
         act &&

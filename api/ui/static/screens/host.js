@@ -33,6 +33,8 @@ const tabCommands = {
   timeline: (host) => ["host", "timeline", host],
 };
 
+const observedRefusal = "The host is observed.";
+
 function OtherEnvironments({ org, env }) {
   const items = useFleet(org).environments.map(({ value, q }) => ({ label: value, href: hostsURL(org, q), current: value === env }));
   return html`<${MenuItems} items=${items} />`;
@@ -63,7 +65,7 @@ function Actions({ org, doc, summary, act, refusal }) {
     hasAgent && item("Install updates", "patch", { refused: refusal("patch") }),
     hasAgent && item("Reboot", "reboot", { refused: refusal("patch") ?? locked }),
     doc.pause ? item("Resume changes", "resume") : item("Pause changes", "pause"),
-    !agentless && item("Upgrade agent", "upgrade", { refused: unchangeable }),
+    !agentless && item("Upgrade agent", "upgrade", { refused: unchangeable ?? (doc.observed && observedRefusal) }),
     !running && power("Start", summary.power === "PAUSED" ? "resume" : "start"),
     running && power("Reboot through the platform", "reboot", locked),
     running && power("Shut down", "stop", locked),
@@ -81,6 +83,7 @@ function Actions({ org, doc, summary, act, refusal }) {
   const changes = [change("Install application", "install"), hasMachine && change("Reapply configuration", "reapply")].filter(Boolean);
   const items = [
     ...(unchangeable ? changes : []),
+    !agentless && !doc.observed && item("Observe", "observe"),
     item("Label", "label"),
     { label: "Drift mode", run: driftMode },
     { label: "Move", run: () => act("move", {}, leave) },
@@ -90,6 +93,7 @@ function Actions({ org, doc, summary, act, refusal }) {
       : { label: "Delete host", danger: true, run: () => act("delete", {}, leave) },
   ];
   return html`
+    ${doc.observed && html`<button class="btn" onClick=${() => act("manage")}>Manage</button>`}
     ${executes && !noTerminal && html`<a class="btn" href=${terminal}>Terminal</a>`}
     ${!unchangeable && changes.map(({ label, run }) => html`<button class="btn" onClick=${run}>${label}</button>`)}
     <${Menu} items=${items} />
@@ -152,6 +156,7 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
       doc.pause &&
       html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
     }
+    ${doc.observed && html`<p class="notice">This host is observed. Muster changes nothing on it, and reports each difference as drift.</p>`}
     ${doc.factReview && html`<${FactReview} org=${org} doc=${doc} />`}
     <${HostRevisions} org=${org} revisions=${doc.revisions} />
     ${summary.status === "no-agent" && html`<p class="notice">This host has no agent, so it gets no applications and reports no drift.</p>`}
@@ -170,7 +175,9 @@ export default function Host({ org, env, host, tab }) {
   const enforcement = useData(doc && `${path}/enforcement?resources=false`).data;
   const q = `${term("environment", env)} ${term("name", host)}`;
   const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find((row) => row.name === host && row.environment === env);
-  const { allowed, refusal } = useAllowed(org, env, host);
+  const { allowed, refusal: ownersRefusal } = useAllowed(org, env, host);
+  const refusal = (permission) =>
+    doc?.observed && ["commands", "sessions", "patch"].includes(permission) ? observedRefusal : ownersRefusal(permission);
   const tabURL = (id) => hostURL(org, env, host, id);
   const known = Object.hasOwn(tabCommands, tab);
   useLayoutEffect(() => {
@@ -186,6 +193,7 @@ export default function Host({ org, env, host, tab }) {
   const note = html`
     ${state && html`<span class="row" role="status"><${StatusTag} kind=${state.kind}>${state.word}<//></span>`}
     ${summary?.locked && html`<span class="tag"><${Icon} name="lock" />Locked</span>`}
+    ${doc?.observed && html`<span class="tag">Observed</span>`}
     <${SiteTag} site=${doc?.site} />
     ${summary?.status === "updating" && html`<span class="muted truncate grow">${sentence(summary.reason)}</span>`}
   `;

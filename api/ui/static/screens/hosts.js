@@ -88,6 +88,8 @@ function Actions({ org, selection, answer }) {
     { label: "Move", run: open("move") },
     { label: "Pause changes", run: open("pause") },
     { label: "Resume changes", run: open("resume") },
+    { label: "Observe", run: open("observe") },
+    { label: "Manage", run: open("manage") },
     { label: "Upgrade agent", run: open("upgrade") },
     { label: "Provision", run: open("provision") },
     { label: "Power", run: open("power") },

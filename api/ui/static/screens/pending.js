@@ -18,15 +18,17 @@ const maxCodes = 200;
 
 const discoveryPath = (org, env, ...verb) => orgPath(org, "environments", env, "discovery", ...verb);
 
+const observeField = { type: "boolean", pretty: "Only observe", description: "Muster changes nothing on an observed host." };
+
 function acceptOne(org, { code, name, environment: env, duplicate }, onDone) {
   const description = `It calls itself ${name}${duplicate ? `, and ${duplicate}` : ""}. A host that you name here is taken over, with its secrets.`;
   openForm({
     title: `Accept ${code}`,
     verb: "Accept machine",
-    fields: { host: textField("Host", { description }) },
+    fields: { host: textField("Host", { description }), observe: observeField },
     note: () => html`<p>Compare the code with the one that the machine shows. A machine can claim any name.</p>`,
-    request: ({ host }) => ({ method: "POST", path: discoveryPath(org, env, "_accept"), body: { codes: [code], host } }),
-    command: ({ host }) => command("agent", "accept", code, { host, org, env }),
+    request: ({ host, observe }) => ({ method: "POST", path: discoveryPath(org, env, "_accept"), body: { codes: [code], host, observe } }),
+    command: ({ host, observe }) => command("agent", "accept", code, { host, observe, org, env }),
     onDone,
   });
 }
@@ -36,13 +38,14 @@ function decision(org, verb, machines, onDone) {
   const [word, env] = [verb.toLowerCase(), machines[0].environment];
   const codes = machines.map(({ code }) => code);
   const run = () =>
-    confirmWrite({
+    openForm({
       title: `${verb} ${count(codes.length, "machine")} in ${env}`,
       verb: `${verb} ${count(codes.length, "machine")}`,
       danger: verb === "Reject",
-      text: machines.map(({ code, name }) => `${name} (${code})`).join(", "),
-      request: { method: "POST", path: discoveryPath(org, env, `_${word}`), body: { codes } },
-      command: command("agent", word, ...codes, { org, env }),
+      fields: verb === "Accept" ? { observe: observeField } : {},
+      note: () => html`<p>${machines.map(({ code, name }) => `${name} (${code})`).join(", ")}</p>`,
+      request: ({ observe }) => ({ method: "POST", path: discoveryPath(org, env, `_${word}`), body: { codes, observe } }),
+      command: ({ observe }) => command("agent", word, ...codes, { observe, org, env }),
       onDone,
     });
   return { label: verb, run };
@@ -83,6 +86,14 @@ function Discovery({ org, env }) {
       request: ({ autoAccept = [] }) => ({ method: "PUT", path, body: { autoAccept } }),
       command: ({ autoAccept = [] }) => line({ "auto-accept": autoAccept.join(",") || "none" }),
     });
+  const editMode = () =>
+    openForm({
+      title: `Mode of accepted machines in ${env}`,
+      fields: { observe: observeField },
+      initial: { observe: data.observe },
+      request: ({ observe = false }) => ({ method: "PUT", path, body: { observe } }),
+      command: ({ observe = false }) => line({ [`observe=${observe}`]: true }),
+    });
   const undo = () =>
     openForm({
       title: `Let a rejected machine ask again in ${env}`,
@@ -98,6 +109,7 @@ function Discovery({ org, env }) {
       ${data.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     </div>
     <${Option} title="Accepted automatically" action=${{ label: "Edit networks", run: editRules }}>${data.autoAccept.join(", ") || "None"}<//>
+    <${Option} title="Mode of new hosts" action=${{ label: "Change", run: editMode }}>${data.observe ? "Observed" : "Managed"}<//>
     <${Option} title="Rejected" action=${data.rejected.length > 0 && { label: "Undo", run: undo }}>${count(data.rejected.length, "machine")}<//>
   `;
   return html`

@@ -54,6 +54,7 @@ machines that have a duplicate name.
 					pendingFlags(f)
 					f.String("host", "", "accept the machine as the host with this `NAME`; if that host exists and its agent is "+
 						"not connected, the machine takes it over, including its secrets")
+					f.Bool("observe", false, "accept the machines in observe mode, so that Muster changes nothing on them")
 				},
 				writes: true,
 			},
@@ -148,6 +149,7 @@ list until someone accepts it, unless it matches --auto-accept.`,
 		flags: func(f *pflag.FlagSet) {
 			f.StringSlice("auto-accept", nil, "automatically accept machines that connect from this `NETWORK`; may be "+
 				"repeated, and replaces the current list; none clears the list")
+			f.Bool("observe", false, "put every accepted machine into observe mode; --observe=false turns that off")
 		},
 	}
 }
@@ -169,6 +171,10 @@ func discovery(s *session) error {
 		change.AutoAccept = &[]string{}
 	} else if len(networks) > 0 {
 		change.AutoAccept = &networks
+	}
+
+	if observe := s.on("observe"); s.cmd.Flags().Changed("observe") {
+		change.Observe = &observe
 	}
 
 	op := client.Op{Name: "discovery.show"}
@@ -198,6 +204,10 @@ func discovery(s *session) error {
 	s.noteWarnings(d.Warnings)
 	s.note("# Discovery is on. Networks that are accepted automatically: %s.",
 		cmp.Or(strings.Join(d.AutoAccept, ", "), "none"))
+	if d.Observe {
+		s.note("# Accepted machines are observed, so Muster changes nothing on them.")
+	}
+
 	if d.OwnerProblem != "" {
 		s.note("warning: no machine is accepted automatically, because %s", oneLine(d.OwnerProblem))
 	}
@@ -369,6 +379,7 @@ func (s *session) noteDecisions(org, env, done string, machines []spec.Decision)
 }
 
 func acceptMachines(s *session) error {
+	observe := s.on("observe")
 	host := s.text("host")
 	if host != "" && len(s.args) != 1 {
 		return usagef("--host works for only one machine: specify exactly one code")
@@ -380,7 +391,7 @@ func acceptMachines(s *session) error {
 	}
 
 	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any {
-		return spec.AcceptRequest{Codes: codes, Host: host}
+		return spec.AcceptRequest{Codes: codes, Host: host, Observe: observe}
 	})
 }
 

@@ -20,7 +20,7 @@ func TestAcceptedHostSaysWhyItsAgentIsNotConnectedYet(t *testing.T) {
 	})
 
 	candidate := enrollment.Candidate{Code: "C", EnvID: site.Env, Name: "new", AgentID: "a", PublicKey: rulestest.KeyOf("a")}
-	site.Do(func(tx *state.Tx) error { return rulestest.Err(enrollment.AcceptMachine(tx, candidate, "")) })
+	site.Do(func(tx *state.Tx) error { return rulestest.Err(enrollment.AcceptMachine(tx, candidate, "", false)) })
 	expectPrinted(e.shell, "host list", "accepted; its agent may take a minute to connect")
 
 	for _, isUp := range []bool{true, false} {

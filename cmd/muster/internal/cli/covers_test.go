@@ -260,6 +260,8 @@ func hostLines(lines map[string]string, file string) {
 		"hosts.resume":                       "host resume h",
 		"host.compliance.rebuild":            "host reapply h",
 		"hosts.patch":                        "patch h",
+		"hosts.observe":                      "host observe h",
+		"hosts.manage":                       "host manage h --yes",
 		"hosts.retire":                       "host retire h --yes",
 		"hosts.reboot":                       "reboot h",
 		"host.instance.set":                  "machine provision h",

@@ -259,6 +259,10 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 		s.note("%s", oneLine("not applied yet on "+someHosts(slices.Sorted(maps.Values(hosts.updating)))))
 	}
 
+	if len(hosts.observed) > 0 {
+		s.note("%s%s", observedNote, someHosts(hosts.observed))
+	}
+
 	if hosts.isHiddenUpdating {
 		s.note("not applied yet on %s", hiddenHost)
 	}
@@ -317,9 +321,13 @@ type hostSurvey struct {
 	updating map[string]string // names of the hosts that have an open change, by ID
 	behind   []string          // descriptions of the hosts that have failed or lack a change
 	offline  []string          // names of the offline hosts without an open change
+	observed []string          // names of the observed hosts, which are not expected to be in their desired state
 
 	isHiddenUpdating bool // a host that the user may not see has an open change
 }
+
+// observedNote introduces the names of hosts that lack the desired state on purpose.
+const observedNote = "observed, so the desired state is not applied: "
 
 // hiddenHost stands for the names of the hosts that the user may not read.
 const hiddenHost = "a host that you may not see"
@@ -362,6 +370,8 @@ func (s *session) surveyExpected(ctx context.Context, inRoles map[string]bool) (
 			survey.updating[h.UUID] = name
 		case h.Status == model.StatusFailed && h.Failure != nil:
 			survey.behind = append(survey.behind, fmt.Sprintf("%s is failed: %s", name, h.Failure))
+		case h.Observed && !h.LacksChange():
+			survey.observed = append(survey.observed, name)
 		case h.LacksChange(), h.Status == model.StatusDrifted && expected.withDrift:
 			survey.behind = append(survey.behind,
 				strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
@@ -429,6 +439,7 @@ func (s *session) checkExpected(
 	}
 
 	r.offline = hosts.offline
+	r.observed = hosts.observed
 	if hosts.behind != nil {
 		return true, failedf("not all hosts are in their desired state: %s; see muster host show", someHosts(hosts.behind))
 	}

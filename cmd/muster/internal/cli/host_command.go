@@ -72,6 +72,8 @@ and see muster role --help.`,
 			create.or(cloneHostVariant()),
 			hosts.edit().or(assignVariant("platform"), assignVariant("distribution")),
 			remove,
+			hostObserveCommand(),
+			hostManageCommand(),
 			hostRetireCommand(),
 			hostLabel(),
 			{
@@ -257,7 +259,7 @@ func showHost(s *session, op client.Op) error {
 	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, columns("STATUS", "status")...)
 
 	// Show these columns only if the host has a value for them.
-	optionalColumns := columns("ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels",
+	optionalColumns := columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels",
 		"LABELS BY RULES", "ruleLabels")
 	for _, optional := range optionalColumns {
 		if field(parse(doc), optional.Field) != "" {

@@ -144,7 +144,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
 	}
 
-	fmt.Fprintf(b, "%s would receive changes.\n", hostCount(p.Count))
+	writePlanCounts(b, p)
 	if p.Waves != (model.Waves{}) {
 		fmt.Fprintln(b, wavesText(p.Waves, p.ByEnvironment))
 	}
@@ -181,6 +181,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 		writePlanGroups(b, groups, p.Hosts)
 	}
 
+	writeForeign(b, p.Hosts)
 	writePlanOperations(b, p.Operations)
 	for _, g := range p.Skipped {
 		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
@@ -200,6 +201,48 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 
 	if p.NoAccessToAllResources {
 		b.WriteString("\nand hosts that you may not read\n")
+	}
+}
+
+// writePlanCounts says how many hosts would change, and how many of them the plan is based on.
+func writePlanCounts(b *strings.Builder, p *model.Plan) {
+	fmt.Fprintf(b, "%s would receive changes.\n", hostCount(max(p.Count-p.Observed, 0)))
+	if p.Observed > 0 {
+		fmt.Fprintf(b, "%s would only be compared with the desired state.\n", model.Quantity(p.Observed, "observed host"))
+	}
+
+	if p.Asked > 0 && p.LeftOut > 0 {
+		fmt.Fprintf(b, "Asked %d of %d hosts what is on their machines. The others may differ.\n", p.Asked, p.Count)
+	}
+}
+
+// writeForeign lists everything that a plan would alter although Muster did not create it.
+func writeForeign(b *strings.Builder, hosts []model.PlanHost) {
+	var lines []string
+	hostsOfLine := map[string][]string{}
+	for _, host := range hosts {
+		for _, change := range host.Changes {
+			for _, task := range change.Tasks {
+				if !task.Foreign {
+					continue
+				}
+
+				line := task.Effect + " " + model.ResourceRef{Type: task.Collection, Key: task.Resource}.Label()
+				if hostsOfLine[line] == nil {
+					lines = append(lines, line)
+				}
+
+				hostsOfLine[line] = append(hostsOfLine[line], host.Environment+"/"+host.Host)
+			}
+		}
+	}
+
+	if len(lines) > 0 {
+		b.WriteString("\nThis overwrites what Muster did not create:\n")
+	}
+
+	for _, line := range lines {
+		fmt.Fprintf(b, "  %s on %s\n", oneLine(line), someHosts(slices.Compact(hostsOfLine[line])))
 	}
 }
 
@@ -269,13 +312,23 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 		}
 	}
 
+	writeHostWarnings(b, names, hosts)
+}
+
+// writeHostWarnings formats the warnings about the named hosts, each of them once.
+func writeHostWarnings(b *strings.Builder, names []string, hosts []model.PlanHost) {
+	var warned []model.PlanGroup
 	for _, h := range hosts {
-		switch name := h.Environment + "/" + h.Host; {
-		case h.Warning == "" || !slices.Contains(names, name):
-		case len(names) == 1:
-			fmt.Fprintf(b, "  warning: %s\n", oneLine(h.Warning))
-		default:
-			fmt.Fprintf(b, "  warning: %s\n", oneLine(name+": "+h.Warning))
+		if name := h.Environment + "/" + h.Host; h.Warning != "" && slices.Contains(names, name) {
+			warned = append(warned, model.PlanGroup{Reason: h.Warning, Hosts: []string{name}})
+		}
+	}
+
+	for _, same := range groupsBy(warned, func(g model.PlanGroup) string { return g.Reason }) {
+		if len(names) == 1 {
+			fmt.Fprintf(b, "  warning: %s\n", oneLine(same[0].Reason))
+		} else {
+			fmt.Fprintf(b, "  warning: %s: %s\n", someHosts(hostsOfGroups(same)), oneLine(same[0].Reason))
 		}
 	}
 }
@@ -319,14 +372,27 @@ func withApplication(description, application string) string {
 	return description + " (" + application + ")"
 }
 
+// plannedEffectText says what a task would do to the machine, or returns "" if the diff of its file says it all.
+func plannedEffectText(t *model.PlanTask) string {
+	isPlain := t.Effect == model.EffectCreated || t.Effect == model.EffectChanged
+	switch {
+	case t.Foreign:
+		return strings.TrimSuffix(t.Effect+" (not created by Muster): "+t.Detail, ": ")
+	case t.Collection == model.TypeFiles && isPlain && t.Diff != "" && t.Detail == "":
+		return ""
+	}
+
+	return strings.TrimSuffix(t.Effect+": "+t.Detail, ": ")
+}
+
 func taskDetails(t *model.PlanTask) string {
 	b := new(strings.Builder)
 	if t.Error != "" {
 		fmt.Fprintf(b, "     would fail: %s\n", oneLine(t.Error))
 	}
 
-	if t.Effect != "" {
-		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(t.Effect+": "+t.Detail, ": ")))
+	if effect := plannedEffectText(t); effect != "" {
+		fmt.Fprintf(b, "     %s\n", oneLine(effect))
 	}
 
 	if t.Drift != "" {

@@ -34,6 +34,7 @@ type report struct {
 	progress model.RolloutProgress // result of the last poll
 	hosts    []model.RolloutHost   // result of the last readHosts
 	offline  []string              // offline hosts that the command concerns, although they have nothing to do
+	observed []string              // observed hosts that the command concerns
 	// unchecked is the ID of a rollout that the wait could not follow, or "".
 	unchecked string
 
@@ -260,11 +261,15 @@ func (r *report) finish(outcome error) {
 		r.note("warning: offline, so known only from their last report: %s", someHosts(r.offline))
 	}
 
+	if len(r.observed) > 0 {
+		r.note("%s%s", observedNote, someHosts(r.observed))
+	}
+
 	switch {
 	case r.progress.ID != "":
 		r.note("%s", r.summary(outcome))
 		r.noteNextSteps()
-	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused) > 0, r.s.awaitsMachines():
+	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused)+len(r.observed) > 0, r.s.awaitsMachines():
 	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
 		r.note("No host needed a change.")
 	}

@@ -250,6 +250,7 @@ It is a list of terms, and a host must match all of them:
   drift:site.conf          a resource that has drifted; drift:* matches any drift
   updates:security         updates: unfinished, security, any, held, none or unknown
   reboot:required          a pending reboot
+  mode:observed            observed or managed
   setting.port:8443        the effective value of a setting, unless it is a secret; setting.python<v3.9
                            compares versions
   fact.os:debian           a fact; fact.cpus>=8 compares numbers

@@ -148,6 +148,7 @@ existing host has secrets or different labels, you must allow this with --host o
 			f.String("host", "", "enroll one server as the existing host with this `NAME`, regardless of its hostname")
 			f.Bool("take-over", false,
 				"let servers become existing hosts with the same name, even hosts that have secrets or different labels")
+			f.Bool("observe", false, "enroll the hosts in observe mode, so that Muster changes nothing on them")
 			tokenOnlyFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -169,6 +170,7 @@ existing host has secrets or different labels, you must allow this with --host o
 				Applications: s.list("app"),
 				Host:         s.text("host"),
 				TakeOver:     s.on("take-over"),
+				Observe:      s.on("observe"),
 			}
 
 			return err

@@ -13,12 +13,16 @@ prepare: |
   ip -n outside address add 192.0.2.2/24 dev lan
   ip -n outside address add 192.0.2.3/24 dev lan
   ip -n outside link set lan up
-  for port in 80 5432; do systemd-run --unit listener$port nc -lk $port; done
   systemd-run --unit listener443 ip netns exec outside nc -lk 443
   echo 'ip netns exec outside nc -z -w 1 -s 192.0.2.$1 192.0.2.1 $2' >/usr/local/bin/open
   echo 'nc -z 127.0.0.1 $2 && ! open $1 $2' >/usr/local/bin/closed
   chmod +x /usr/local/bin/open /usr/local/bin/closed
 answers: |
+  # Ports that are in use before the installation would stop it.
+  for port in 80 5432; do
+    systemctl -q is-active listener$port || systemd-run --unit listener$port nc -lk $port
+    timeout 10 sh -c "until nc -z 127.0.0.1 $port; do sleep 0.1; done"
+  done
   open 2 22; closed 2 80
   ip netns exec outside ping -c 1 192.0.2.1
   nc -z -w 1 192.0.2.2 443
