@@ -36,10 +36,12 @@ require (
 	github.com/insomniacslk/dhcp v0.0.0-20260901064844-234b97448fae
 	github.com/kdomanski/iso9660 v0.4.0
 	github.com/klauspost/compress v1.21.0
+	github.com/knqyf263/go-apk-version v0.0.0-20200609155635-041fdbb8563f
 	github.com/mattn/go-runewidth v0.0.33
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/netresearch/go-cron v0.19.0
 	github.com/ohler55/ojg v1.28.5
+	github.com/pandatix/go-cvss v0.6.4
 	github.com/pin/tftp/v3 v3.1.0
 	github.com/pires/go-proxyproto v0.12.0
 	github.com/pkg/sftp v1.13.12

@@ -21,6 +21,10 @@ type Patcher interface {
 	SetDeclared(func() map[string]json.RawMessage)
 	// Read returns the pending updates, for the inventory document "updates".
 	Read(ctx context.Context, refresh bool) patch.Updates
+	// AddOldCode adds the replaced versions that services still run to the inventory document "sources".
+	AddOldCode(ctx context.Context, doc *patch.Sources) error
+	// StaleUnits returns the services that run replaced files of some packages.
+	StaleUnits(ctx context.Context, packages []string) ([]string, error)
 	// Upgrade installs updates. It calls begin before it changes anything, and returns the versions also after an error.
 	Upgrade(
 		ctx context.Context, wanted []patch.Upgrade, begin func(expected []patch.Upgrade) error,
@@ -276,7 +280,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 	case begun != nil:
 		err = json.Unmarshal(begun.Note, &note)
 	default:
-		note.Why = strings.Join(a.patcher.RebootReasons(), "; ")
+		note.Why = strings.Join(a.rebootReasons(ctx, args), "; ")
 		if args.IfNeeded && note.Why == "" {
 			r.Output = asJSON(resource.Output{Stdout: "no reboot is needed"}, r)
 			return nil
@@ -308,6 +312,22 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 	}
 
 	return nil
+}
+
+// rebootReasons returns why the machine needs a reboot, including the old code of the packages in args.
+func (a *Agent) rebootReasons(ctx context.Context, args patch.Reboot) []string {
+	reasons := a.patcher.RebootReasons()
+	if len(args.Packages) == 0 {
+		return reasons
+	}
+
+	// After an error, the host is not rebooted for this reason, and remains listed as affected.
+	units, _ := a.patcher.StaleUnits(ctx, args.Packages)
+	if i := slices.IndexFunc(units, patch.NeedsReboot); i >= 0 {
+		reasons = append(reasons, units[i]+" runs vulnerable code, and cannot be restarted")
+	}
+
+	return reasons
 }
 
 // requestReboot journals the id of this boot, and asks for a reboot.

@@ -26,6 +26,9 @@ func (*FakePatcher) Verify(context.Context) (string, error)        { return "", 
 func (*FakePatcher) RebootReasons() []string                       { return nil }
 func (*FakePatcher) WaitForBoot(context.Context)                   {}
 
+func (*FakePatcher) AddOldCode(context.Context, *patch.Sources) error       { return nil }
+func (*FakePatcher) StaleUnits(context.Context, []string) ([]string, error) { return nil, nil }
+
 func (*FakePatcher) RestartStale(context.Context, patch.Restart) (restarted, skipped []string, err error) {
 	return nil, nil, nil
 }

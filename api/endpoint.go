@@ -211,7 +211,7 @@ func endpoints() map[string]endpoint {
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
 		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
-		quotaEndpoints(), documentationEndpoints(), reportEndpoints(),
+		quotaEndpoints(), documentationEndpoints(), reportEndpoints(), vulnerabilityEndpoints(),
 		bootEndpoints(), consoleEndpoints(), driftResolutionEndpoints(),
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
 		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),

@@ -37,6 +37,7 @@ func commonNames() names {
 		"sensor": "cpu",
 		"flavor": "debian",
 		"link":   "links",
+		"cve":    "CVE-2024-0001",
 		"status": "done",
 		"K":      "applications",
 	}
@@ -169,6 +170,8 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.acme, s.seedSession())
+	s.seedAdvisories()
+	s.reportTLS("acme", "web1", "1")
 	maps.Copy(w.ours, names{"run": "-", "command": "-", "design": "-", "view": "-"})
 	w.callers = w.people()
 	w.settle(w.callers)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/advisory"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -27,13 +28,18 @@ func OrganizationMetrics() []Metric {
 		{"muster_hosts", "Hosts by environment and status.", []string{"environment", "status"}},
 		{"muster_changes_open", "Host changes that have not finished.", nil},
 		{"muster_rollouts", "Open rollouts of actions or in waves, by state: running, paused or stopped.", []string{"state"}},
+		{
+			"muster_vulnerable_hosts",
+			"Hosts that have a vulnerability of each severity. The severity unknown counts the hosts that can't be judged.",
+			[]string{"severity"},
+		},
 		{"muster_quota_used", "How much of a resource the organization uses.", []string{"resource"}},
 		{"muster_quota_limit", "How much of a resource the organization may use.", []string{"resource"}},
 	}
 }
 
 // organizationMetrics returns an organization's gauges in the Prometheus text format: hosts by environment and status,
-// open changes, active rollouts, and quota usage. It counts only what the caller may see.
+// open changes, active rollouts, vulnerable hosts, and quota usage. It counts only what the caller may see.
 func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	// This visits every host, so wait for the organization's share of the CPU.
 	state.Admit(r, at.org.ID)
@@ -73,6 +79,8 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	for _, s := range []model.RolloutState{model.RolloutRunning, model.RolloutPaused, model.RolloutStopped} {
 		out.add(int64(rollouts[s]), string(s))
 	}
+
+	out.addVulnerable(advisory.NewJudge(r, at.org.ID), visible.Hosts)
 
 	// The quota describes the whole organization, so access to only some environments or hosts is not enough.
 	if at.permissions.Has(model.PermView) {

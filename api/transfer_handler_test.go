@@ -225,8 +225,8 @@ func inFile() map[string]string {
 		"auditexport": own, "auditcursor": own, "formeraccess": work,
 		"runanswers": work, "design": "loaded from a separate directory",
 		"enrolltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
-		"loginpolicy": own,
-		"user":        people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
+		"loginpolicy": own, "advisories": "advisories belong to the cluster",
+		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}
 }
 

@@ -184,6 +184,11 @@ func TestImportTable(t *testing.T) {
 			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema",
 				"internal/pattern", "internal/selector", "internal/typo")
 
+			// judge the inventory by security advisories
+			if slices.Contains(may, "fsm/rules/inventory") || slices.Contains(may, "fsm") {
+				may = append(may, "fsm/rules/advisory", "internal/vuln")
+			}
+
 			// test helpers may ask for ports and wait
 			if strings.HasSuffix(p, "test") {
 				may = append(may, "internal/freeport", "internal/poll")
@@ -218,6 +223,12 @@ func TestAgentHasNoDatabase(t *testing.T) {
 	if deps := dependencies(t)["cmd/muster-agent"]; !slices.Contains(deps, "fsm/state") ||
 		slices.Contains(deps, "fsm/state/disk") {
 		t.Errorf("the agent depends on %v", deps)
+	}
+}
+
+func TestAgentHasNoMatcherForAdvisories(t *testing.T) {
+	if slices.Contains(dependencies(t)["cmd/muster-agent"], "internal/vuln") {
+		t.Error("the agent depends on internal/vuln, but should only report its packages")
 	}
 }
 

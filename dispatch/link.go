@@ -424,6 +424,7 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
 	d.requestNative(ctx, l, a, wire.CommandUpdates, p.Inventory.Updates)
+	d.requestNative(ctx, l, a, wire.CommandSources, p.Inventory.Sources)
 }
 
 // onReply passes a message from the queue of agents' replies to the handler for its kind. The kind is read without

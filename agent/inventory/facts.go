@@ -23,13 +23,7 @@ const maxInterfaces = 64
 // and omits the ones that it cannot determine. Values that change all the time, such as free memory, are deliberately
 // not facts, because the agent reports the facts again after every change.
 func (l Linux) Facts() map[string]any {
-	release := osrelease.Read(l.Root)
-
-	// The directory that an agent is confined to may have no os-release, so fall back on the machine's.
-	if len(release) == 0 {
-		release = osrelease.Read("")
-	}
-
+	release := l.release()
 	cpus := readText("/proc/cpuinfo")
 	memory := readText("/proc/meminfo")
 	vendor := readText("/sys/class/dmi/id/sys_vendor")
@@ -50,7 +44,7 @@ func (l Linux) Facts() map[string]any {
 		"cpuModel":        valueOf(cpus, "model name", ":"),
 		"memoryBytes":     leadingNumber(valueOf(memory, "MemTotal", ":")) << 10,
 		"swapBytes":       leadingNumber(valueOf(memory, "SwapTotal", ":")) << 10,
-		"virtualization":  cmp.Or(container(), hypervisor(vendor+" "+product, valueOf(cpus, "flags", ":"))),
+		"virtualization":  cmp.Or(container(""), hypervisor(vendor+" "+product, valueOf(cpus, "flags", ":"))),
 		"vendor":          vendor,
 		"product":         product,
 		"hypervisor":      l.Hypervisor,
@@ -73,6 +67,16 @@ func (l Linux) Facts() map[string]any {
 	addMountFacts(facts, readText("/proc/self/mounts"))
 	maps.DeleteFunc(facts, func(_ string, value any) bool { return value == "" })
 	return facts
+}
+
+// release returns the system's os-release. The directory that an agent is confined to may have none, so it falls back
+// on the machine's.
+func (l Linux) release() osrelease.Release {
+	if release := osrelease.Read(l.Root); len(release) > 0 {
+		return release
+	}
+
+	return osrelease.Read("")
 }
 
 // readText returns the trimmed content of a file, or "".
@@ -124,13 +128,18 @@ func firewallManager(root string) string {
 	return "none"
 }
 
-// container returns the kind of container that the agent runs in, or "".
-func container() string {
-	if _, err := os.Stat("/.dockerenv"); err == nil {
-		return cmp.Or(readText("/run/systemd/container"), "docker")
+// container returns the kind of container that the system below the directory root runs in, or "".
+func container(root string) string {
+	kind := readText(root + "/run/systemd/container")
+	if _, err := os.Stat(root + "/.dockerenv"); err == nil {
+		return cmp.Or(kind, "docker")
 	}
 
-	return readText("/run/systemd/container")
+	if _, err := os.Stat(root + "/run/.containerenv"); err == nil {
+		return cmp.Or(kind, "podman")
+	}
+
+	return kind
 }
 
 // hypervisor returns the kind of virtual machine that has the given vendor and product, or "physical". Only x86

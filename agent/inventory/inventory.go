@@ -20,6 +20,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // Machine is a real or simulated machine. Its methods may be called concurrently.
@@ -28,6 +29,8 @@ type Machine interface {
 	Facts() map[string]any
 	// Packages returns the versions of the installed packages by name. Spaces separate several versions.
 	Packages(ctx context.Context) (map[string]string, error)
+	// Sources returns the document "sources" without its old code. It changes only when the packages do.
+	Sources(ctx context.Context) (patch.Sources, error)
 	// PackagesStamp cheaply returns a string that changes when packages do.
 	PackagesStamp() string
 	// Plugins returns the plugin directory.
@@ -64,6 +67,7 @@ type Inventory struct {
 	updates        UpdateReader // may be nil
 	refreshUpdates chan struct{}
 	packageFacts   packageFacts
+	readingSources sync.Mutex
 
 	mu       sync.Mutex
 	digests  map[string]string // of the native documents, by command
@@ -106,6 +110,7 @@ func (v *Inventory) Digests() wire.NativeDigests {
 		Packages: short(wire.CommandPackages),
 		Commands: short(wire.CommandCommands),
 		Updates:  short(wire.CommandUpdates),
+		Sources:  short(wire.CommandSources),
 	}
 }
 
@@ -210,16 +215,7 @@ func (v *Inventory) cachedFor(run string) (wire.Document, bool) {
 // changes or the last attempt failed. watch also expires the cached responses.
 func (v *Inventory) watch(ctx context.Context) {
 	announced := map[string]string{}
-	announce := func(command string) (ok bool) {
-		d := v.Collect(ctx, command)
-		if outcome := d.Digest + d.Error; announced[command] != outcome {
-			announced[command] = outcome
-			d.Value = nil
-			v.send(ctx, d)
-		}
-
-		return d.Error == ""
-	}
+	announce := func(command string) (ok bool) { return v.announce(ctx, announced, command) }
 
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
@@ -250,6 +246,9 @@ func (v *Inventory) watch(ctx context.Context) {
 		if stamp := v.machine.PackagesStamp(); stamp != packagesStamp || (factsDue && !packagesRead) {
 			packagesRead = announce(wire.CommandPackages)
 			packagesStamp = stamp
+			if v.updates == nil { // otherwise watchUpdates does it
+				packagesRead = announce(wire.CommandSources) && packagesRead
+			}
 		}
 
 		announce(wire.CommandCommands)
@@ -263,6 +262,19 @@ func (v *Inventory) watch(ctx context.Context) {
 		case <-v.refresh:
 		}
 	}
+}
+
+// announce reads a native document, and sends its digest unless announced already has that outcome for the command. It
+// reports whether the document could be read.
+func (v *Inventory) announce(ctx context.Context, announced map[string]string, command string) (ok bool) {
+	d := v.collect(ctx, command, false)
+	if outcome := d.Digest + d.Error; announced[command] != outcome {
+		announced[command] = outcome
+		d.Value = nil
+		v.send(ctx, d)
+	}
+
+	return d.Error == ""
 }
 
 // Collect executes a command by its name or alias.
@@ -287,6 +299,8 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 		value = v.loadCommands()
 	case wire.CommandUpdates:
 		value, err = v.readUpdates(ctx, requested)
+	case wire.CommandSources:
+		value, err = v.readSources(ctx)
 	default:
 		return v.collectPlugin(ctx, command)
 	}

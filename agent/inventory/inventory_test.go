@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 func writeFile(t *testing.T, path, text string) {
@@ -244,7 +245,9 @@ func FuzzCommandOutput(f *testing.F) {
 	f.Add(`{'a': [1, None]}`)
 	f.Add("P:a\nV:1\n")
 	f.Fuzz(func(t *testing.T, output string) {
-		_ = packageList{}.addStanzas(strings.NewReader(output), "P", "V")
+		_ = readStanzas(strings.NewReader(output), func(map[string]string) {})
+		addRPMSources(&patch.Sources{InstallTimes: map[string]time.Time{}}, nil, output)
+		parseOrigins(parseRepositories(nil, output), output)
 		for _, format := range []string{"output", "json", "yaml", "pydict"} {
 			if value, err := parserOf(format)(output); err == nil {
 				if _, err := json.Marshal(value); err != nil {

@@ -38,6 +38,7 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	if err != nil {
 		return sys.Result{}, err
 	}
+
 	defer m.Close()
 
 	// Look the program up in the agent's own PATH, which may differ from the fixed one that m.Run searches.
@@ -99,13 +100,9 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 		{pkgmgr.DpkgStatus, "Package", "Version"},
 		{pkgmgr.ApkInstalled, "P", "V"},
 	} {
-		f, err := os.Open(l.Root + db.path)
-		if err == nil {
-			err = errors.Join(all.addStanzas(f, db.name, db.version), f.Close())
-		}
-
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("read %s: %w", db.path, err)
+		err := l.readDatabase(db.path, func(fields map[string]string) { all.add(fields[db.name], fields[db.version]) })
+		if err != nil {
+			return nil, err
 		}
 	}
 
@@ -121,64 +118,63 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 	return all, l.addRPMs(ctx, all)
 }
 
-// addRPMs adds the packages that rpm lists to all, without the gpg-pubkey entries that stand for imported keys. It is
-// not an error if rpm is not installed.
+// addRPMs adds the packages that rpm lists to all, without the gpg-pubkey entries that stand for imported keys.
 func (l Linux) addRPMs(ctx context.Context, all packageList) error {
-	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
-	defer cancel()
-
-	r, err := l.Execute(ctx, []string{
-		"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`,
-	})
-	if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
-		return nil
-	}
-
-	if err != nil {
-		return fmt.Errorf("list the packages of rpm: %w", err)
-	}
-
-	if r.ExitCode != 0 {
-		return fmt.Errorf("rpm -qa: exit status %d: %.200s", r.ExitCode, r.Stderr)
-	}
-
-	for line := range strings.Lines(r.Stdout) {
+	text, err := l.queryRPM(ctx, `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`)
+	for line := range strings.Lines(text) {
 		if name, version, _ := strings.Cut(strings.TrimSpace(line), " "); name != "gpg-pubkey" {
 			all.add(name, version)
 		}
 	}
 
-	return nil
+	return err
 }
 
-// addStanzas adds the packages from a dpkg or apk database, which has one paragraph of KEY:VALUE lines per package.
-// nameKey and versionKey select the fields. It skips packages that dpkg lists but has removed, even if their
-// configuration files remain.
-func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
+// queryRPM lists all packages of rpm in a format. It is not an error if rpm is not installed.
+func (l Linux) queryRPM(ctx context.Context, format string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
+	defer cancel()
+
+	r, err := l.Execute(ctx, []string{"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", format})
+	if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
+		return "", nil
+	}
+
+	if err != nil {
+		return "", fmt.Errorf("list the packages of rpm: %w", err)
+	}
+
+	if r.ExitCode != 0 {
+		return "", fmt.Errorf("rpm -qa: exit status %d: %.200s", r.ExitCode, r.Stderr)
+	}
+
+	return r.Stdout, nil
+}
+
+// readStanzas calls each with the fields of the packages in a dpkg or apk database, which has one paragraph of
+// KEY:VALUE lines per package. It skips packages that dpkg lists but has removed, even if their configuration files
+// remain. The map is reused.
+func readStanzas(r io.Reader, each func(fields map[string]string)) error {
 	// An empty line ends a paragraph, so add one after the last.
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, 1<<20)
-	name := ""
-	version := ""
-	removed := false
+	fields := map[string]string{}
 	for lines.Scan() {
 		key, value, _ := strings.Cut(lines.Text(), ":")
-		switch key {
-		case nameKey:
-			name = strings.TrimSpace(value)
-		case versionKey:
-			version = strings.TrimSpace(value)
-		case "Status":
-			removed = strings.HasSuffix(value, "config-files") || strings.HasSuffix(value, "not-installed")
-		case "":
-			if !removed {
-				p.add(name, version)
+		if key != "" {
+			if key[0] != ' ' { // otherwise the line continues a value
+				fields[key] = strings.TrimSpace(value)
 			}
 
-			name = ""
-			version = ""
-			removed = false
+			continue
 		}
+
+		status := fields["Status"]
+		if len(fields) > 0 && !strings.HasSuffix(status, "config-files") && !strings.HasSuffix(status, "not-installed") {
+			each(fields)
+		}
+
+		clear(fields)
 	}
 
 	return lines.Err()

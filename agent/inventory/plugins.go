@@ -62,6 +62,12 @@ func Load(dir fs.FS) Commands {
 				Allowed:     true,
 			},
 			{
+				Name:        wire.CommandSources,
+				Description: "Source packages, and the old versions that services still run",
+				Format:      "json",
+				Allowed:     true,
+			},
+			{
 				Name:        wire.CommandCommands,
 				Description: "Inventory commands, and mistakes in their files",
 				Format:      "json",

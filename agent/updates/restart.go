@@ -21,7 +21,14 @@ import (
 func (m *Machine) RestartStale(ctx context.Context, args patch.Restart) (restarted, skipped []string, err error) {
 	defer m.rescan()
 	root := os.DirFS("/")
-	restartable, skipped, err := splitRestartable(ctx, m.sys, root, staleServices(root))
+	stale := staleServices(root)
+	if len(args.Packages) > 0 {
+		if stale, err = m.StaleUnits(ctx, args.Packages); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	restartable, skipped, err := splitRestartable(ctx, m.sys, root, stale)
 	for _, name := range restartable {
 		if args.Excludes(name) {
 			skipped = append(skipped, name)

@@ -14,30 +14,43 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// deletedCode matches an executable mapping of a deleted file. Programs that generate code map files outside these
-// directories.
-var deletedCode = regexp.MustCompile(`(?m)^\S+ ..x. \S+ \S+ \d+ +/(usr|lib\w*|s?bin|opt|srv)/.* \(deleted\)$`)
+// deletedCode matches an executable mapping of a deleted file, and captures its path. Programs that generate code map
+// files outside these directories.
+var deletedCode = regexp.MustCompile(`(?m)^\S+ ..x. \S+ \S+ \d+ +(/(?:usr|lib\w*|s?bin|opt|srv)/.*) \(deleted\)$`)
 
 // staleServices returns the sorted units of systemd whose processes run deleted programs or libraries. root is the root
 // directory.
 func staleServices(root fs.FS) (units []string) {
-	processes, _ := fs.Glob(root, "proc/[0-9]*") // the pattern is valid
-	own, _ := fs.ReadLink(root, "proc/self/ns/pid")
-	for _, dir := range processes {
-		unit := unitOf(root, dir)
-
-		// Processes in another PID namespace belong to containers, and are skipped.
-		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit == "" || namespace != own || slices.Contains(units, unit) {
-			continue
-		}
-
-		if deletedCode.MatchString(readText(root, dir+"/maps")) {
-			units = append(units, unit)
+	for _, p := range serviceProcesses(root) {
+		if !slices.Contains(units, p.unit) && deletedCode.MatchString(readText(root, p.dir+"/maps")) {
+			units = append(units, p.unit)
 		}
 	}
 
 	slices.Sort(units)
 	return units
+}
+
+// process is a process of a system service.
+type process struct {
+	dir  string // below the root directory
+	unit string
+}
+
+// serviceProcesses returns the processes of the system services. root is the root directory.
+func serviceProcesses(root fs.FS) (processes []process) {
+	dirs, _ := fs.Glob(root, "proc/[0-9]*") // the pattern is valid
+	own, _ := fs.ReadLink(root, "proc/self/ns/pid")
+	for _, dir := range dirs {
+		unit := unitOf(root, dir)
+
+		// Processes in another PID namespace belong to containers, and are skipped.
+		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit != "" && namespace == own {
+			processes = append(processes, process{dir, unit})
+		}
+	}
+
+	return processes
 }
 
 var serviceGroup = regexp.MustCompile(`(?m):/system\.slice/(?:[^/\n]+\.slice/)*([\w:.@\\-]+\.service)(/|$)`)

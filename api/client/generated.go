@@ -4668,6 +4668,45 @@ func (c *Client) ListDeletedHosts(ctx context.Context, org string, opts ...Optio
 	return items[model.DeletedHost](ctx, c.request("reports.deletedhosts.list", "", opts, org))
 }
 
+// ListVulnerabilities returns the vulnerable source packages of the hosts that a selector matches.
+//
+//	GET /organizations/{org}/vulnerabilities
+//
+// Options:
+//   - [WithQ]: Only the hosts that this selector matches.
+//   - [WithAll]: Include the vulnerabilities that have no fix or are unimportant.
+//   - [WithPackage]: List each CVE of this source package.
+func (c *Client) ListVulnerabilities(ctx context.Context, org string, opts ...Option) (spec.VulnerabilityList, error) {
+	return result[spec.VulnerabilityList](ctx, c.request("vulnerabilities.list", "", opts, org))
+}
+
+// GetVulnerability returns which of the hosts that a selector matches have a vulnerability.
+//
+//	GET /organizations/{org}/vulnerabilities/{cve}
+//
+// Options:
+//   - [WithQ]: Only the hosts that this selector matches.
+func (c *Client) GetVulnerability(ctx context.Context, org string, cve string, opts ...Option) (spec.Vulnerability, error) {
+	return result[spec.Vulnerability](ctx, c.request("vulnerabilities.show", "", opts, org, cve))
+}
+
+// ListAdvisories returns the releases that hosts run or that have advisories. It is for cluster administrators.
+//
+//	GET /advisories
+func (c *Client) ListAdvisories(ctx context.Context, opts ...Option) ([]spec.AdvisoryTable, error) {
+	return items[spec.AdvisoryTable](ctx, c.request("advisories.list", "", opts))
+}
+
+// UpdateAdvisories replaces the advisories for the releases in a file that muster vuln update --save has written. It is for cluster administrators.
+//
+//	POST /advisories
+//
+// Options:
+//   - [WithForce]: Accept advisories that are older, or have lost a fifth of their rows.
+func (c *Client) UpdateAdvisories(ctx context.Context, content []byte, opts ...Option) ([]spec.AdvisoryTable, error) {
+	return items[spec.AdvisoryTable](ctx, c.request("advisories.update", "", opts).form(content))
+}
+
 // ListWorkflows returns every workflow that the caller may see.
 //
 //	GET /organizations/{org}/workflows
@@ -5436,6 +5475,9 @@ func WithOther(value string) Option { return withQuery("other", value) }
 
 // WithOverride sets the query parameter override.
 func WithOverride(value string) Option { return withQuery("override", value) }
+
+// WithPackage sets the query parameter package.
+func WithPackage(value string) Option { return withQuery("package", value) }
 
 // WithParts sets the query parameter parts.
 func WithParts(value bool) Option { return withQuery("parts", value) }

@@ -119,6 +119,7 @@ func (r Route) PathParams() []Param {
 		"flavor": "Name of the flavor.", "run": "ID of the run.",
 		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.",
 		"request": "ID of the stored request.",
+		"cve":     "ID of the CVE or advisory.",
 		"command": "Name of the inventory command.", "design": "Name of the design document.", "view": "Name of the view.",
 		"uuid": "ID or name of the application.", "token": "Secret of the link.",
 		"link":   "Secret of the machine's installer.",

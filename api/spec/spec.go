@@ -66,7 +66,7 @@ type Section struct {
 // Sections returns the whole table, in the order of the contract.
 func Sections() []Section {
 	return slices.Concat(core(), extended(), own(), rollouts(), revisions(), storedRequests(), driftResponses(), fleet(),
-		inventory(), factReviews(), hostSessions(), reports(), ownSiteRoutes(), account(), shares())
+		inventory(), factReviews(), hostSessions(), reports(), vulnerabilities(), ownSiteRoutes(), account(), shares())
 }
 
 const (

@@ -17,6 +17,7 @@ const (
 	CommandPackages = "packages"
 	CommandCommands = "commands"
 	CommandUpdates  = "updates"
+	CommandSources  = "sources"
 )
 
 // MaxDocument is the maximum size of Document.Value in bytes.
@@ -53,4 +54,5 @@ type NativeDigests struct {
 	Packages string `json:"packages,omitempty"`
 	Commands string `json:"commands,omitempty"`
 	Updates  string `json:"updates,omitempty"`
+	Sources  string `json:"sources,omitempty"`
 }

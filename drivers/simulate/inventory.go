@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -97,6 +98,17 @@ func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) 
 	}
 
 	return all, nil
+}
+
+// Sources implements inventory.Machine.
+func (m *inventoryMachine) Sources(ctx context.Context) (doc patch.Sources, err error) {
+	versions, err := m.Packages(ctx)
+	sources := map[string]string{"libc6": "glibc", "openssh-server": "openssh"}
+	for _, name := range slices.Sorted(maps.Keys(versions)) {
+		doc.Packages = append(doc.Packages, patch.Package{Name: name, Version: versions[name], Source: sources[name]})
+	}
+
+	return doc, err
 }
 
 // PackagesStamp implements inventory.Machine.

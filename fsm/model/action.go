@@ -34,6 +34,7 @@ type HostAction struct {
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
 	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
+	CVE      string `json:"cve,omitempty"`      // patching fixes only this CVE or advisory
 	// Except has comma-separated names or patterns of the services that patching must not restart.
 	Except string `json:"except,omitempty"`
 	// SkipCleanup retires a host without uninstalling its applications.

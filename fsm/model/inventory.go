@@ -13,6 +13,7 @@ const (
 	DocumentPackages = "packages"
 	DocumentCommands = "commands"
 	DocumentUpdates  = "updates"
+	DocumentSources  = "sources"
 )
 
 // UpdatesState is the most urgent kind of update that is available for a host.

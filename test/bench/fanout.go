@@ -51,6 +51,10 @@ func (*benchMachine) Packages(context.Context) (map[string]string, error) {
 	return map[string]string{"openssl": "3.0.15-1"}, nil
 }
 
+func (*benchMachine) Sources(context.Context) (patch.Sources, error) {
+	return patch.Sources{Packages: []patch.Package{{Name: "openssl", Version: "3.0.15-1"}}}, nil
+}
+
 func (*benchMachine) PackagesStamp() string { return "" }
 
 func (*benchMachine) Plugins() fs.FS {

@@ -159,7 +159,7 @@ func fullParts() []part {
 		{
 			name:    "services",
 			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, Prometheus, full disks",
-			setup:   []string{setupLab, "zsh fish"},
+			setup:   []string{setupLab, "zsh fish", "--conda osv-scanner"},
 			tests:   []selector{lab("./..."), untagged("./cmd/muster/internal/cli", "TestCompletionScripts")},
 		},
 		{

@@ -27,21 +27,22 @@ type Network struct {
 }
 
 const (
-	subnet     = "10.89.0."
-	ownAddress = subnet + "254"
+	subnet = "10.89.0."
+	// OwnAddress is the Address of every Network.
+	OwnAddress = subnet + "254"
 )
 
 // NewNetwork creates a network that is removed after the test. It skips the test as Boot does.
 func NewNetwork(t testing.TB) *Network {
 	t.Helper()
 	Require(t)
-	n := &Network{Name: uniqueName("s"), Address: ownAddress}
+	n := &Network{Name: uniqueName("s"), Address: OwnAddress}
 	t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", n.Name).Run() })
 	err := ip(
 		"netns add "+n.Name,
 		"-n "+n.Name+" link set lo up",
 		"-n "+n.Name+" link add br0 type bridge forward_delay 0",
-		"-n "+n.Name+" addr add "+ownAddress+"/24 dev br0",
+		"-n "+n.Name+" addr add "+OwnAddress+"/24 dev br0",
 		"-n "+n.Name+" link set br0 up",
 	)
 	if err != nil {
@@ -107,7 +108,7 @@ func (n *Network) addHost(h *Host) error {
 		"-n "+h.Name+" addr add "+h.Address+"/24 brd + dev eth0",
 		"-n "+h.Name+" link set eth0 up",
 		"-n "+h.Name+" link set lo up",
-		"-n "+h.Name+" route add default via "+ownAddress,
+		"-n "+h.Name+" route add default via "+OwnAddress,
 	)
 }
 

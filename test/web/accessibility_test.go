@@ -37,6 +37,7 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		{"/inventory/packages?name=nginx", "web2"},
 		{"/inventory/facts?fact=hostname", "web2"},
 		{"/inventory/updates", "with unknown updates"},
+		{"/vulnerabilities", "can't be judged"},
 		{host + "updates", "The updates are unknown"},
 		{host + "facts", "osVersion"},
 		{host + "files", "listen 80;"},

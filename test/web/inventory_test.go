@@ -31,7 +31,7 @@ type fakeMachine struct {
 }
 
 func (m *fakeMachine) Facts() map[string]any {
-	return map[string]any{"os": "debian", "osName": "Debian 13", "osFamily": "debian", "kernel": m.kernel}
+	return map[string]any{"os": "debian", "osVersion": "13", "osName": "Debian 13", "osFamily": "debian", "kernel": m.kernel}
 }
 
 func (m *fakeMachine) Packages(context.Context) (map[string]string, error) {
@@ -53,6 +53,17 @@ func (m *fakeMachine) Read(_ context.Context, refresh bool) patch.Updates {
 
 	return doc
 }
+
+func (m *fakeMachine) Sources(context.Context) (patch.Sources, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return patch.Sources{Packages: []patch.Package{
+		{Name: "curl", Version: m.installed["curl"]}, {Name: "openssl", Version: m.installed["openssl"]},
+	}}, nil
+}
+
+func (*fakeMachine) AddOldCode(context.Context, *patch.Sources) error       { return nil }
+func (*fakeMachine) StaleUnits(context.Context, []string) ([]string, error) { return nil, nil }
 
 func (*fakeMachine) RestartStale(context.Context, patch.Restart) (restarted, skipped []string, err error) {
 	return nil, nil, nil

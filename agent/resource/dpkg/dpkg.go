@@ -152,6 +152,20 @@ func (d *Database) Owners(ctx context.Context, c resource.Change, name string) (
 	return all.(map[string][]File)[usrMergedPath(name)], nil
 }
 
+// PackageNames looks up some paths, and returns a function that returns the names of the packages that contain one of
+// them. The names have no architecture.
+func (d *Database) PackageNames(ctx context.Context, paths []string) (func(path string) []string, error) {
+	byPath, err := d.owners(ctx, paths)
+	return func(path string) (names []string) {
+		for _, f := range byPath[usrMergedPath(path)] {
+			name, _, _ := strings.Cut(f.Package, ":")
+			names = append(names, name)
+		}
+
+		return names
+	}, err
+}
+
 // owners returns the packages that contain each of the paths, from dpkg's file lists and from the other package
 // managers. The keys are normalized with usrMergedPath, because a package may list /bin/x for /usr/bin/x.
 func (d *Database) owners(ctx context.Context, paths []string) (map[string][]File, error) {
@@ -232,6 +246,7 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	if err != nil {
 		return err
 	}
+
 	defer os.RemoveAll(dir)
 
 	// run runs a tool in the temporary directory, and returns the first line of its output.

@@ -133,7 +133,7 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 	switch family {
 	case "":
 		return true
-	case keyRole, keyPackage, keyDrift, keyReason:
+	case keyRole, keyPackage, keyDrift, keyReason, keyCVE:
 		return false
 	case keyLabel:
 		return t.Operator == selector.Equal && q.someHostHas(keyLabel, name)
@@ -158,7 +158,8 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 		q.rechecking = false
 	}()
 
-	hasFixedValues := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
+	hasFixedValues := family == keyState || family == keyVulns || canonicalKey(t.Key) == keyAgent ||
+		q.objectField(family) != nil
 	known := q.identifiersFor(t, family)
 	for i, v := range t.Values {
 		// Values that no case below checks get the benefit of the doubt.

@@ -73,7 +73,10 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 // are compared by the rules of each host's OS family. It warns if no host has the package, or if hosts have not
 // reported their packages yet.
 func (q *query) packageField(f *field, name string) {
-	versions := func(h *Host) []string { return inventory.PackagesIn(q.own, h.packages).Versions(name) }
+	versions := func(h *Host) []string {
+		return q.orSourceVersions(inventory.PackagesIn(q.own, h.packages).Versions(name), h, name)
+	}
+
 	installed := func(h *Host) bool { return versions(h) != nil }
 	if q.isFromCaller() && !slices.ContainsFunc(q.hosts, installed) {
 		q.warn(fmt.Sprintf("no host has the package %.80q", name))

@@ -33,6 +33,8 @@ const (
 	keyUpdates      = "updates"
 	keyReboot       = "reboot"
 	keyMode         = "mode"
+	keyCVE          = "cve"
+	keyVulns        = "vulns"
 	keyLabel        = "label"
 	keySetting      = "setting"
 	keyFact         = "fact"
@@ -45,7 +47,7 @@ func plainKeys() []string {
 	return []string{
 		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS,
 		keyPlatform, keyDistribution, keyHostgroup, keyRole,
-		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot, keyMode,
+		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot, keyMode, keyCVE, keyVulns,
 	}
 }
 
@@ -125,6 +127,10 @@ func (q *query) field(key string) (*field, error) {
 	switch {
 	case family == keyRole:
 		return nil, fmt.Errorf("a role can only be selected: write %s:NAME", keyRole)
+	case family == keyCVE:
+		return nil, fmt.Errorf("a vulnerability can only be selected: write %s:ID", keyCVE)
+	case family == keyVulns && !dotted:
+		return q.vulnsField()
 	case !slices.Contains(families(), family):
 		return nil, q.unknownKey(key)
 	case !dotted:

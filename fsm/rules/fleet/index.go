@@ -125,6 +125,7 @@ func (f *Fleet) decodePackages(ctx context.Context) {
 		}
 
 		inventory.PackagesIn(f.view, h.packages)
+		inventory.DecodeSources(f.view, h.documents)
 	}
 }
 

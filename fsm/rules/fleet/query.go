@@ -153,6 +153,8 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	case t.Operator != selector.Equal:
 	case key == keyRole:
 		each = q.role
+	case key == keyCVE:
+		each = q.cve
 	case key == keyPackage || key == keyFact || key == keySetting || key == keyLabel:
 		each = func(v selector.Value) (predicate, error) { return q.has(key, v) }
 	default:

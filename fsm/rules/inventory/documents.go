@@ -19,8 +19,12 @@ import (
 // Native reports whether a command is built into the agent, as opposed to provided by a plugin. The documents of native
 // commands contain no secrets, but all others may.
 func Native(command string) bool {
-	return command == model.DocumentFacts || command == model.DocumentPackages ||
-		command == model.DocumentCommands || command == model.DocumentUpdates
+	switch command {
+	case model.DocumentFacts, model.DocumentPackages, model.DocumentCommands, model.DocumentUpdates, model.DocumentSources:
+		return true
+	}
+
+	return false
 }
 
 // Get returns a host's document, or false if the command has never returned a value.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // Limits of documents.
@@ -53,11 +54,11 @@ func isShortText(s string) bool {
 }
 
 // validateValue returns an error unless value, the result of an inventory command, is a single JSON value within the
-// limits for size and nesting. For the built-in facts, packages and updates documents it also checks the structure, so
+// limits for size and nesting. For most built-in documents it also checks the structure, so
 // that readers can decode stored values without handling errors.
 func validateValue(command string, value []byte) error {
 	limit := maxValue
-	if command == model.DocumentPackages || command == model.DocumentUpdates {
+	if command == model.DocumentPackages || command == model.DocumentUpdates || command == model.DocumentSources {
 		limit = maxPackagesSize
 	} else if Native(command) {
 		limit = maxNativeSize
@@ -90,6 +91,9 @@ func validateValue(command string, value []byte) error {
 		return new(Packages).UnmarshalJSON(value)
 	case model.DocumentUpdates:
 		return new(updateCounts).UnmarshalJSON(value)
+	case model.DocumentSources:
+		_, err := patch.ParseSources(value)
+		return err
 	}
 
 	return nil

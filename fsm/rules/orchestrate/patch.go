@@ -21,6 +21,45 @@ type Patching struct {
 	Restart  bool          // restart stale services afterwards
 	Except   string        // comma-separated patterns of the services not to restart
 	Reboot   *patch.Reboot // nil means no reboot
+	Scope    *PatchScope   // nil means all packages
+}
+
+// PatchScope limits a patch to the packages that a vulnerability is in.
+type PatchScope struct {
+	Name        string   // of the vulnerability
+	Upgrade     []string // the packages whose updates are installed
+	Packages    []string // the packages whose old code causes a restart or reboot; includes Upgrade
+	Services    []string // that are known to run such code
+	RunsOldCode bool     // a service or the kernel does so even without an upgrade
+}
+
+// limit returns the options and the updates that remain within the scope.
+func (s *PatchScope) limit(opts Patching, updates patch.Updates) (Patching, patch.Updates) {
+	// Partly installed packages stay in the list, but are only completed.
+	updates.Packages = slices.Clone(updates.Packages)
+	hasUpgrade := false
+	for i, update := range updates.Packages {
+		if update.IsIn(s.Upgrade) {
+			hasUpgrade = hasUpgrade || (update.IsNewer() && update.Held == "")
+		} else {
+			updates.Packages[i].Offered = update.Installed
+			updates.Packages[i].Successor = ""
+		}
+	}
+
+	updates.Restart = slices.DeleteFunc(slices.Clone(updates.Restart), func(unit string) bool {
+		return !slices.Contains(s.Services, unit)
+	})
+
+	switch {
+	case !hasUpgrade && !s.RunsOldCode: // neither a restart nor a reboot would help
+		opts.Restart = false
+		opts.Reboot = nil
+	case opts.Reboot != nil && opts.Reboot.IfNeeded:
+		opts.Reboot = &patch.Reboot{IfNeeded: true, Seconds: opts.Reboot.Seconds, Packages: s.Packages}
+	}
+
+	return opts, updates
 }
 
 // updatesResource is the resource of all tasks that patch, so that a later successful patch resolves a failure.
@@ -35,13 +74,25 @@ const maxOpenUpdates = 10
 // It returns nil if there is nothing to do. It returns a Conflict error if the host has no agent, its updates are
 // unknown, its machine does not allow patching, or a reboot is requested while it is locked.
 func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, error) {
+	// Use the list from when the patch was requested, not a newer one. The read is untracked, so that a new inventory
+	// report does not conflict with this transaction.
+	updates := inventory.UpdatesAt(tx.Untracked(), host.ID, opts.Planned)
+
+	// A host that an earlier patch has broken has nothing left to install. Skipping it would let the rollout continue,
+	// and break the next host in the same way.
+	isSuspect := len(updates.Broken) > 0 || hasFailedPatch(tx.Untracked(), host.ID)
+	if opts.Scope != nil {
+		if len(opts.Scope.Packages) == 0 && !isSuspect {
+			return nil, nil
+		}
+
+		opts, updates = opts.Scope.limit(opts, updates)
+	}
+
 	if err := checkPatchable(tx, host, opts.Reboot != nil); err != nil {
 		return nil, err
 	}
 
-	// Use the list from when the patch was requested, not a newer one. The read is untracked, so that a new inventory
-	// report does not conflict with this transaction.
-	updates := inventory.UpdatesAt(tx.Untracked(), host.ID, opts.Planned)
 	if updates.Error != "" {
 		return nil, model.Errorf(model.Conflict, "its updates are unknown: %s; correct that, and patch again", updates.Error)
 	}
@@ -54,10 +105,6 @@ func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, err
 
 	upgrades, held := selectUpdates(updates.Packages, opts.Security)
 	tasks := opts.tasks(upgrades, updates.Restart)
-
-	// A host that an earlier patch has broken has nothing left to install. Skipping it would let the rollout continue,
-	// and break the next host in the same way.
-	isSuspect := len(updates.Broken) > 0 || hasFailedPatch(tx.Untracked(), host.ID)
 	if len(tasks) > 0 || len(held) > 0 || isSuspect {
 		tasks = append(tasks, verifyTask(held))
 	}
@@ -65,6 +112,8 @@ func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, err
 	description := "Install updates"
 	if opts.Security {
 		description = "Install security updates"
+	} else if opts.Scope != nil {
+		description = "Fix " + opts.Scope.Name
 	}
 
 	return queuePatchTasks(tx, host, description, tasks)
@@ -100,6 +149,10 @@ func (p Patching) tasks(upgrades []patch.Upgrade, stale []string) (tasks []model
 
 	if p.Restart {
 		args := patch.Restart{Except: p.Except}
+		if p.Scope != nil {
+			args.Packages = p.Scope.Packages
+		}
+
 		args.Known = slices.DeleteFunc(slices.Clone(stale), args.Excludes)
 		tasks = append(tasks, patchTask("Restart stale services", updatesResource, patch.VerbRestart, args))
 	}

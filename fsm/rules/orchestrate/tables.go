@@ -92,6 +92,9 @@ func tables() []state.TableDef {
 		}),
 		define(plaintext, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
 
+		// Advisories are public, but only an encrypted row keeps a content from being collected.
+		define(sealed, state.TableOptions[model.AdvisoryRow]{}),
+
 		// Logins produce no events.
 		define(plaintext, state.TableOptions[model.UserRow]{Event: userEvent, Audit: state.AuditContent}),
 		define(hashed, state.TableOptions[model.SessionRow]{}),

@@ -2,14 +2,17 @@ package rollout
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/advisory"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/vuln"
 )
 
 // The values of the argument "reboot".
@@ -26,7 +29,8 @@ func patchActions() []Action {
 	reboot.Values = []string{rebootNever, rebootIfNeeded, rebootAlways}
 	return []Action{{
 		ActionDefinition: operate("patch", "Install updates",
-			typed(model.ArgumentBoolean, optional("security", "only security updates")), reboot,
+			typed(model.ArgumentBoolean, optional("security", "only security updates")),
+			optional("cve", "only the packages that this CVE or advisory is about"), reboot,
 			typed(model.ArgumentBoolean, optional("restart", "restart the services that run replaced programs or libraries")),
 			optional("except", "comma-separated names or patterns of the services not to restart"),
 			timeout),
@@ -48,6 +52,8 @@ func patchTitle(a *model.HostAction) string {
 	title := "Install updates"
 	if a.Security {
 		title = "Install security updates"
+	} else if a.CVE != "" {
+		title = fmt.Sprintf("Fix %.60s", vuln.NormalizeID(a.CVE))
 	}
 
 	if a.Restart {
@@ -78,6 +84,10 @@ func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 		return nil, nil
 	}
 
+	if a.CVE != "" && a.Security {
+		return nil, model.Errorf(model.Invalid, "cve and security each select the updates: specify only one of them")
+	}
+
 	if err := checkRestartArguments(a); err != nil {
 		return nil, err
 	}
@@ -105,18 +115,77 @@ func (t *target) patch() error {
 		return err
 	}
 
-	c, err := orchestrate.Patch(t.tx, t.host, orchestrate.Patching{
+	opts := orchestrate.Patching{
 		Planned:  cmp.Or(t.planned, t.tx.Now()),
 		Security: t.Security,
 		Restart:  t.Restart,
 		Except:   t.Except,
 		Reboot:   reboot,
-	})
+	}
+
+	if t.CVE != "" {
+		return t.patchVulnerability(opts)
+	}
+
+	c, err := orchestrate.Patch(t.tx, t.host, opts)
 	if err == nil && c == nil && !t.singleHost {
 		return needless("it has no such updates")
 	}
 
 	return t.queued(c, err)
+}
+
+// patchVulnerability patches only what the action's CVE or advisory requires on the host. A host that stays affected,
+// or can't be judged, is skipped as one that lacks the change.
+func (t *target) patchVulnerability(opts orchestrate.Patching) error {
+	// The reads are untracked, so that new reports and advisories don't conflict with this transaction.
+	judge := advisory.NewJudge(t.tx.Untracked(), t.host.OrgID)
+	filter, err := judge.Filter(t.CVE)
+	if err != nil {
+		return err
+	}
+
+	fix := judge.PlanFix(t.host.ID, filter, opts.Planned)
+	opts.Scope = &orchestrate.PatchScope{
+		Name:        filter.ID,
+		Upgrade:     fix.Upgrade,
+		Packages:    fix.Packages,
+		Services:    fix.Services,
+		RunsOldCode: fix.RunsOldCode,
+	}
+
+	c, err := orchestrate.Patch(t.tx, t.host, opts)
+	switch {
+	case err != nil || c != nil:
+		return t.queued(c, err)
+	case fix.Verdict == vuln.Unknown:
+		return t.unfixed("it can't be judged: " + fix.Reason)
+	case fix.Verdict == vuln.Affected:
+		return t.unfixed("it stays affected: " + fix.Reason)
+	case t.singleHost:
+		return t.queued(nil, nil)
+	}
+
+	return needless("it lacks no fix for " + filter.ID)
+}
+
+// unfixed returns the error for a host on which patching can do nothing about a vulnerability.
+func (t *target) unfixed(reason string) error {
+	if t.singleHost {
+		return model.Errorf(model.Conflict, "there is nothing to patch on %s, and %s", t.host.Name, reason)
+	}
+
+	return skip(reason)
+}
+
+// checkCVE returns an Invalid error if an action names a CVE or advisory that is unknown.
+func checkCVE(r state.Reader, orgID string, a *model.HostAction) error {
+	if a.CVE == "" {
+		return nil
+	}
+
+	_, err := advisory.NewJudge(r, orgID).Filter(a.CVE)
+	return err
 }
 
 func (t *target) reboot() error {

@@ -479,6 +479,10 @@ func validate(r state.Reader, orgID string, action *model.HostAction) error {
 		return err
 	}
 
+	if err := checkCVE(r, orgID, action); err != nil {
+		return err
+	}
+
 	origin := model.Origin{Application: action.Application}
 	if action.Resource != "" {
 		var err error

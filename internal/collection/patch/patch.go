@@ -232,6 +232,8 @@ const (
 type Reboot struct {
 	IfNeeded bool `json:"ifNeeded,omitempty"`
 	Seconds  int  `json:"seconds"` // within which the machine must be back
+	// Packages adds a reason for IfNeeded: a service that only a reboot replaces runs old code of one of them.
+	Packages []string `json:"packages,omitempty"`
 }
 
 // ParseReboot decodes the arguments of a step that reboots.
@@ -256,6 +258,8 @@ type Restart struct {
 	Except string `json:"except,omitempty"`
 	// Known has the units that were stale at the time of the plan. It is only shown, because the updates add more.
 	Known []string `json:"known,omitempty"`
+	// Packages, unless it is empty, limits the restart to the units that run old code of these packages.
+	Packages []string `json:"packages,omitempty"`
 }
 
 var unitPatterns = regexp.MustCompile(`^[\w:.@*-]+(,[\w:.@*-]+)*$`)

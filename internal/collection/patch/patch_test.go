@@ -1,9 +1,11 @@
 package patch
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
 )
 
 func FuzzParse(f *testing.F) {
@@ -36,6 +38,17 @@ func FuzzParse(f *testing.F) {
 
 		if r, err := ParseReboot([]byte(text)); err == nil && (r.Timeout() < MinTimeout || r.Timeout() > MaxTimeout) {
 			t.Errorf("accepted %+v", r)
+		}
+	})
+}
+
+func FuzzParseSources(f *testing.F) {
+	f.Add(`{"packages": [{"name": "libc6", "version": "2.36-9", "source": "glibc"}], "kernel": {"release": "6.1"}}`)
+	f.Add(`{"oldCode": [{"package": {"name": "a"}, "units": ["\u001b[2J"]}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		doc, err := ParseSources([]byte(text))
+		if shown := fmt.Sprint(doc, doc.Kernel); err == nil && strings.ContainsFunc(shown, unicode.IsControl) {
+			t.Errorf("%q was accepted", shown)
 		}
 	})
 }

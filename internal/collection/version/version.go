@@ -29,6 +29,13 @@ func Debian(a, b string) int {
 	return cmp.Or(compareDigits(epochA, epochB), debianPart(upstreamA, upstreamB), debianPart(releaseA, releaseB))
 }
 
+// RPM compares two versions as rpm-version(7) describes. A missing epoch is 0.
+func RPM(a, b string) int {
+	epochA, upstreamA, releaseA := split(a)
+	epochB, upstreamB, releaseB := split(b)
+	return cmp.Or(compareDigits(epochA, epochB), rpmPart(upstreamA, upstreamB), rpmPart(releaseA, releaseB))
+}
+
 // Installed compares an installed version with a version that a user specified, by the rules of an operating system
 // family. The epoch and the release are compared only if given includes them, so 1:9.2-3 equals 9.2.
 func Installed(family, installed, given string) int {

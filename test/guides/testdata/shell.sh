@@ -209,7 +209,7 @@ lead_with() {
 }
 
 # publish_package SUITE NAME VERSION [PATH CONTENT]... adds a small package to a suite of the mirror in $TEST_DIR.
-# The path DEBIAN/postinst is the script that runs after its installation.
+# The path DEBIAN/postinst is the script that runs after its installation. The content @FILE is a copy of that file.
 publish_package() (
 	suite=$1 tree=$(mktemp -d -p "$TEST_DIR")
 	mkdir -p "$tree/DEBIAN" "$TEST_DIR/mirror/$suite"
@@ -217,7 +217,7 @@ publish_package() (
 		>"$tree/DEBIAN/control"
 	shift 3
 	while [ $# -gt 0 ]; do
-		printf '%b\n' "$2" | install -D /dev/stdin "$tree/$1"
+		if [[ $2 == @* ]]; then cat "${2#@}"; else printf '%b\n' "$2"; fi | install -D /dev/stdin "$tree/$1"
 		shift 2
 	done
 
@@ -235,4 +235,18 @@ use_mirror() {
 	# shellcheck disable=SC2016 # the guest expands it
 	tar -C "$TEST_DIR" -c mirror | on_host "$1" 'tar -C /srv -x; rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
 		for suite in /srv/mirror/*; do echo "deb [trusted=yes] file:$suite ./"; done >/etc/apt/sources.list'
+}
+
+# publish_advisory CVE PACKAGE FIXED serves a dump of OSV with one record for Debian 12, where muster vuln update finds it.
+publish_advisory() {
+	local dir=$TEST_DIR/osv/Debian address=127.0.0.1:8098 # the shell of a page with guests has a network of its own
+	mkdir -p "$dir"
+	cat >"$dir/record.json" <<END
+{"id": "DEBIAN-$1", "affected": [{"package": {"ecosystem": "Debian:12", "name": "$2"},
+	"ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "0"}, {"fixed": "$3"}]}]}]}
+END
+	zip -qj "$dir/all.zip" "$dir/record.json"
+	busybox httpd -f -p $address -h "$TEST_DIR/osv" &
+	export MUSTER_ADVISORIES_URL=http://$address
+	wait_until curl -f $MUSTER_ADVISORIES_URL/Debian/record.json
 }

@@ -10,6 +10,7 @@ const paths = {
   rollouts: "M2 8h3l2-5 3 10 2-5h2",
   approvals: circle(8, 8, 5.8) + "M5.5 8.2l1.8 1.8 3.2-3.8",
   inventory: "M2.5 3h11v3h-11zM3.5 6v7.5h9V6M6.5 8.8h3",
+  vulnerabilities: "M8 2 13 4v4c0 3-2 5-5 6-3-1-5-3-5-6V4z",
   applications: "M8 2 13.5 5v6L8 14l-5.5-3V5zM2.7 5.1 8 8l5.3-2.9M8 8v6",
   roles: "M2.5 2.5h5l6 6-5 5-6-6zM5.5 5.5h.01",
   settings: "M2.5 4.5h6M11.5 4.5h2M2.5 11.5h2M7.5 11.5h6" + circle(10, 4.5, 1.5) + circle(6, 11.5, 1.5),

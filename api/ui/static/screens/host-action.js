@@ -142,7 +142,9 @@ const actions = {
     follow: true,
     text: "Installs the versions of the plan, and then checks the services. Held packages stay as they are.",
     fields: ({ values }) => [
-      { name: "security", label: "Only security updates", type: "checkbox", optional: true },
+      "cve" in values
+        ? { name: "cve", label: "Only the fix for" }
+        : { name: "security", label: "Only security updates", type: "checkbox", optional: true },
       { name: "restart", label: "Restart services that run old code", type: "checkbox", optional: true },
       ...(values.restart ? [{ name: "except", label: "Except these services", placeholder: "mysql,php*", optional: true }] : []),
       { name: "reboot", label: "Reboot", options: rebootModes, optional: true },

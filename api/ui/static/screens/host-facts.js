@@ -12,7 +12,7 @@ import { Table } from "../parts/table.js";
 import { Time } from "../parts/time.js";
 import { confirmWrite } from "../parts/write.js";
 
-const nativeDocuments = ["facts", "packages", "commands", "updates"];
+const nativeDocuments = ["facts", "packages", "commands", "updates", "sources"];
 const polled = { on: ["machine", "run"], every: 10_000 }; // sensors and documents have no events
 
 const text = (value) => (typeof value === "string" ? value : JSON.stringify(value));

@@ -152,7 +152,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 
 	// The plan fixes the package versions, so the hosts must report their updates first.
 	if action == "patch" {
-		if err := s.refreshUpdates(op.Params["org"], req.Q); err != nil {
+		if err := s.preparePatch(op.Params["org"], req.Q, selection.Items); err != nil {
 			return err
 		}
 	}

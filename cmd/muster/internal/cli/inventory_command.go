@@ -21,7 +21,7 @@ const documentHelp = `Query the facts, packages and other data that hosts report
 Ansible inventory: for that, use muster host list.
 
 A document is one host's output for one inventory command. Muster stores a new version whenever the
-output changes. Agents keep the documents facts, packages, updates and commands up to date
+output changes. Agents keep the documents facts, packages, sources, updates and commands current
 automatically. To collect any other document, use muster inventory run.
 
 Flags that take WHEN accept a version number, yesterday, a date such as 2026-01-31, a time such as

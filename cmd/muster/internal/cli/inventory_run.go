@@ -21,9 +21,9 @@ import (
 const runHelp = `Run an inventory command on hosts, and show their output as it arrives. The output is stored, so you
 can read it later with muster inventory show.
 
-Muster sends only the command's name. The commands facts, packages, updates and commands are built
-in. You define others on each machine, with a file in /etc/muster-agent/plugins. To see which
-commands a host has, run muster inventory show HOST commands. To run an arbitrary program, use
+Muster sends only the command's name. The commands facts, packages, sources, updates and commands
+are built in. You define others on each machine, with a file in /etc/muster-agent/plugins. To see
+which commands a host has, run muster inventory show HOST commands. To run an arbitrary program, use
 muster run.
 
 The command returns when all connected hosts have responded. It lists the offline hosts, which

@@ -29,6 +29,10 @@ A host fails if a service that ran before doesn't run afterward, and it fails ag
 patch until you repair that service. If a host reboots, the next wave waits until it is back. A
 host is not rebooted while a package is partly installed.
 
+With --cve, only the packages that have that vulnerability are upgraded, and --restart restarts only
+the services that run their old code. The command then names each host that is still affected or
+can't be judged, and fails if there is one.
+
 To list the versions before and after, run muster rollout hosts -o csv.
 
 To patch on a schedule, such as once a month, see muster workflow create --help.`
@@ -50,9 +54,11 @@ func patchCommand() command {
 		asks:    true,
 		timeout: 4 * time.Hour,
 		example: `  muster patch web1 --dry-run
-  muster patch -l env:Prod --security --reboot if-needed --canary web1 --batch 10%`,
+  muster patch -l env:Prod --security --reboot if-needed --canary web1 --batch 10%
+  muster patch -l cve:CVE-2024-6387 --cve CVE-2024-6387 --restart`,
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("security", false, "install only security updates")
+			f.String("cve", "", "install only the fix for the CVE or advisory with this `ID`")
 			f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
 			f.Bool("restart", false, "restart the services that still run old versions of updated programs or libraries")
 			f.String("except", "", "with --restart, don't restart these `SERVICES`, such as mysql,php*")
@@ -62,8 +68,8 @@ func patchCommand() command {
 			a := model.HostAction{Action: "patch"}
 			readPatchArguments(s, &a)
 			op.Body = a
-			return s.refreshUpdates(op.Params["org"],
-				model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
+			return s.preparePatch(op.Params["org"],
+				model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]), nil)
 		},
 		variants: []command{
 			onePackage,
@@ -83,28 +89,51 @@ func readPatchArguments(s *session, a *model.HostAction) {
 
 	if a.Action == "patch" {
 		a.Security = s.on("security")
+		a.CVE = s.text("cve")
 		a.Reboot = s.text("reboot")
 		a.Restart = s.on("restart")
 		a.Except = s.text("except")
 	}
 }
 
-// refreshUpdates asks the hosts that match the selector query to refresh their package index, and waits for the
-// connected ones for up to refreshWait. Hosts that don't respond are named in a note, but don't cause an error.
-func (s *session) refreshUpdates(org, query string) error {
+// preparePatch has the hosts that match the selector query refresh what the plan of a patch depends on. hosts are the
+// matching hosts, or nil for a single host.
+func (s *session) preparePatch(org, query string, hosts []model.HostSummary) error {
+	if err := s.refreshUpdates(org, query); err != nil {
+		return err
+	}
+
+	return s.prepareCVEPatch(org, query, hosts)
+}
+
+// refreshUpdates asks the hosts that match the selector query to refresh their package index. Hosts that don't respond
+// are named in a note, but don't cause an error.
+func (s *session) refreshUpdates(org, query string) (err error) {
+	s.unrefreshed, err = s.refreshDocument(org, query, model.DocumentUpdates, "the package index")
+	if len(s.unrefreshed) > 0 {
+		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s",
+			someHosts(s.unrefreshed))
+	}
+
+	return err
+}
+
+// refreshDocument runs an inventory command on the hosts that match the selector query, and waits for the connected
+// ones for up to refreshWait. It returns the hosts that have not responded. what describes the document.
+func (s *session) refreshDocument(org, query, command, what string) (stale []string, err error) {
 	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
 	cl := s.cl.Direct()
 	var run spec.Run
-	err := cl.Call(s.ctx, client.Op{
+	err = cl.Call(s.ctx, client.Op{
 		Name:   "inventory.runs.create",
 		Params: map[string]string{"org": org},
-		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: query},
+		Body:   spec.RunRequest{Command: command, Q: query},
 	}, &run)
 
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
-		return nil // the caller's next request fails too, with a clearer error
+		return nil, nil // the caller's next request fails too, with a clearer error
 	} else if err != nil {
-		return fmt.Errorf("refresh the package indexes: %w", err)
+		return nil, fmt.Errorf("refresh %s: %w", what, err)
 	}
 
 	ctx, cancel := context.WithTimeout(s.ctx, refreshWait)
@@ -114,7 +143,7 @@ func (s *session) refreshUpdates(org, query string) error {
 	var last spec.RunProgress
 	err = cl.FollowRun(ctx, org, run.ID, false, func(p spec.RunProgress) (bool, error) {
 		last = p
-		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
+		status.set(fmt.Sprintf("refreshing %s: %d of %d hosts", what, p.Answered, p.Hosts))
 
 		// Keep following while a connected host has yet to respond.
 		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
@@ -122,20 +151,14 @@ func (s *session) refreshUpdates(org, query string) error {
 
 	status.clear()
 	if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("refresh the package indexes: %w", err)
+		return nil, fmt.Errorf("refresh %s: %w", what, err)
 	}
 
-	var stale []string
 	for _, h := range last.Waiting {
 		stale = append(stale, h.Environment+"/"+h.Host)
 	}
 
-	s.unrefreshed = stale
-	if len(stale) > 0 {
-		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s", someHosts(stale))
-	}
-
-	return nil
+	return stale, nil
 }
 
 // unrefreshedError returns an error if a patch has skipped hosts only because of the updates that they reported

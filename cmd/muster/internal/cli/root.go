@@ -41,7 +41,7 @@ func tree() []section {
 		}},
 		{"Operate", []command{
 			runCommand(), sshCommand(), logsCommand(), patchCommand(), rebootCommand(), searchCommand(), hostCommand(),
-			driftCommand(), sessionCommand(), inventoryCommand(), reportCommand(),
+			driftCommand(), sessionCommand(), inventoryCommand(), vulnCommand(), reportCommand(),
 		}},
 		{"Add hosts", []command{
 			tokenCommand(), agentCommand(), machineCommand(), platformCommand(), distributionCommand(),

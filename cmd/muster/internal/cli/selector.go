@@ -251,10 +251,14 @@ It is a list of terms, and a host must match all of them:
   updates:security         updates: unfinished, security, any, held, none or unknown
   reboot:required          a pending reboot
   mode:observed            observed or managed
+  cve:CVE-2024-6387        a vulnerability, by the ID of a CVE or an advisory; see muster vuln
+  vulns:critical           a vulnerability that is critical, high, medium, low, unrated, unimportant or
+                           fixable; also unknown, and uncovered for third-party packages
   setting.port:8443        the effective value of a setting, unless it is a secret; setting.python<v3.9
                            compares versions
   fact.os:debian           a fact; fact.cpus>=8 compares numbers
-  package:nginx            an installed package; package.openssl<3.0.15 compares versions as dpkg or rpm does
+  package:nginx            an installed package or its source; package.openssl<3.0.15 compares versions as
+                           dpkg or rpm does
   document.facter.a.b:x    a value in the output of an inventory command; document:facter matches any output
 
 To exclude hosts, write -TERM. To match either of two values, write key:a,b. You can combine terms

@@ -40,7 +40,8 @@ type session struct {
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
-	unrefreshed []string // names of the hosts that have not refreshed their package index for a patch
+	unrefreshed []string  // names of the hosts that have not refreshed their package index for a patch
+	cvePatch    *cvePatch // nil unless the command patches one vulnerability
 
 	warnings sync.Map // the server's warnings that were printed, as keys
 

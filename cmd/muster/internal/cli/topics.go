@@ -190,6 +190,7 @@ muster.yaml in the current directory takes precedence over MUSTER_ORG. In CI, se
   MUSTER_API_KEY_FILE    file that contains the token of an API key; the same as --api-key-file
   MUSTER_USER            name of the user; the same as --user
   MUSTER_PASSWORD_FILE   file that contains the user's password; the same as --password-file
+  MUSTER_ADVISORIES_URL  mirror from which muster vuln update downloads; the same as --url
   XDG_CONFIG_HOME        directory in which muster/contexts.yaml stores your logins (default: ~/.config)
   VISUAL, EDITOR         editor that the edit commands open (default: vi)
 

@@ -102,7 +102,7 @@ func (s *session) waitForHosts() error {
 	}, r.continuation)
 
 	r.finish(err)
-	return err
+	return s.checkCVEPatch(err)
 }
 
 // waitForRollout waits for the command's rollouts, and returns their outcome.

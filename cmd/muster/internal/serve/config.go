@@ -68,6 +68,8 @@ type config struct {
 	RecordingMiB int
 	WebhookAllow string
 
+	AdvisoriesURL string
+
 	PlatformAllow, DriverDir string
 	PXE                      pxeConfig
 	Connections              connectionLimits
@@ -155,6 +157,7 @@ func (c *config) define(s *settings) {
 	c.defineUnlock(s)
 	c.defineWeb(s)
 	c.defineDuties(s)
+	c.defineAdvisories(s)
 	c.Connections.define(s)
 	c.PXE.define(s)
 	c.Backup.define(s)

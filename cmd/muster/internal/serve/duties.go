@@ -112,6 +112,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "changes", Run: d.cleanChanges},
 		{Name: "backups", Run: d.onNode(d.uploadBackups)},
 		{Name: "audit export", Run: d.onNode(d.exportAudit)},
+		{Name: "advisories", Run: d.updateAdvisories},
 		{Name: "webhooks", Run: d.webhooks},
 		{Name: "metrics", Run: d.onNode(d.metrics.countChanges)},
 	}

@@ -1,0 +1,119 @@
+package inventory
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/osrelease"
+)
+
+// foreignOrigin returns the name of an apt repository with an origin and a codename, or "" if the repository has the
+// packages of this release. A repository that names no origin is taken for a local copy of the distribution's.
+func foreignOrigin(release osrelease.Release, origin, codename string) string {
+	isOwn := strings.EqualFold(origin, release["ID"]) || strings.HasPrefix(origin, "UbuntuESM")
+	switch {
+	case origin == "":
+		return ""
+	case !isOwn:
+		return originText(origin)
+	case codename != "" && !strings.HasPrefix(codename, release["VERSION_CODENAME"]):
+		return originText(origin + " " + codename)
+	}
+
+	return ""
+}
+
+// hasForeignRepository reports whether apt has the index of a repository that is not the distribution's.
+func (l Linux) hasForeignRepository(release osrelease.Release) bool {
+	files, _ := filepath.Glob(l.Root + "/var/lib/apt/lists/*Release") // the pattern is valid
+	return slices.ContainsFunc(files, func(name string) bool {
+		text := readText(name)
+		return foreignOrigin(release, valueOf(text, "Origin", ":"), valueOf(text, "Codename", ":")) != ""
+	})
+}
+
+// addAptOrigins sets the origin of the packages whose installed version only foreign repositories offer. A version that
+// no repository offers is usually just outdated, so it counts as the distribution's.
+func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, packages []patch.Package) error {
+	// Asking apt takes a second, and most machines can be spared that.
+	if len(packages) == 0 || !l.hasForeignRepository(release) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
+	defer cancel()
+
+	names := []string{"--"}
+	for _, p := range packages {
+		names = append(names, p.Name)
+	}
+
+	// Without names, apt-cache policy lists the repositories.
+	var outputs []string
+	for _, args := range [][]string{nil, names} {
+		argv := []string{"env", "LC_ALL=C", "apt-cache", "policy", "-oDir=" + l.Root + "/", apt.NoStatusCache}
+		r, err := l.Execute(ctx, append(argv, args...))
+		if err == nil && r.ExitCode != 0 {
+			err = fmt.Errorf("exit status %d", r.ExitCode) // its message may have the password of a repository
+		}
+
+		if err != nil {
+			return fmt.Errorf("find the origins of the packages with apt-cache policy: %w", err)
+		}
+
+		outputs = append(outputs, r.Stdout)
+	}
+
+	origins := parseOrigins(parseRepositories(release, outputs[0]), outputs[1])
+	for i := range packages {
+		packages[i].Origin = origins[packages[i].Name]
+	}
+
+	return nil
+}
+
+// parseRepositories returns the foreignOrigin of each index in the output of apt-cache policy.
+func parseRepositories(release osrelease.Release, text string) map[string]string {
+	repositories := map[string]string{}
+	index := ""
+	for line := range strings.Lines(text) {
+		first, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if first != "release" {
+			index = rest
+			continue
+		}
+
+		// The line looks like "release v=12.15,o=Debian,a=oldstable,n=bookworm".
+		fields := strings.ReplaceAll(rest, ",", "\n")
+		repositories[index] = foreignOrigin(release, valueOf(fields, "o", "="), valueOf(fields, "n", "="))
+	}
+
+	return repositories
+}
+
+// parseOrigins returns the origins of the installed versions in the output of apt-cache policy, by package name.
+func parseOrigins(repositories map[string]string, text string) map[string]string {
+	origins := map[string]string{}
+	name := ""
+	isInstalled := false
+	for line := range strings.Lines(text) {
+		_, index, _ := strings.Cut(strings.TrimSpace(line), " ")
+		switch _, hasOrigin := origins[name]; {
+		case !strings.HasPrefix(line, " "):
+			name, _, _ = strings.Cut(line, ":")
+			isInstalled = false
+		case !strings.HasPrefix(line, "      "): // a version, which is followed by its indexes
+			isInstalled = strings.HasPrefix(line, " *** ")
+		case !isInstalled || strings.HasSuffix(index, "/dpkg/status"):
+		case !hasOrigin || repositories[index] == "":
+			origins[name] = repositories[index]
+		}
+	}
+
+	return origins
+}

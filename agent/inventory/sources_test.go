@@ -1,0 +1,118 @@
+package inventory
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/osrelease"
+)
+
+func TestSourcesOfDpkgHaveTheirNamesVersionsAndTheRunningKernel(t *testing.T) {
+	t.Parallel()
+	m := Linux{Root: t.TempDir()}
+	writeFile(t, m.Root+"/etc/os-release", "ID=debian\n")
+	writeFile(t, m.Root+"/proc/sys/kernel/osrelease", "6.1.0-9-amd64\n")
+	writeFile(t, m.Root+"/proc/sys/kernel/version", "#1 SMP PREEMPT_DYNAMIC Debian 6.1.27-1 (2023-05-08)\n")
+	writeFile(t, m.Root+"/var/lib/dpkg/info/libc6:amd64.list", "")
+	writeFile(t, m.Root+pkgmgr.DpkgStatus, strings.Join([]string{
+		"Package: libc6\nArchitecture: amd64\nSource: glibc\nVersion: 2.36-9\nDescription: x\n Source: no\n",
+		"Package: libc6\nArchitecture: amd64\nSource: glibc\nVersion: 2.36-9\n",
+		"Package: bsdutils\nSource: util-linux (2.38.1-5)\nVersion: 1:2.38.1-5\n",
+		"Package: removed\nStatus: deinstall ok config-files\nVersion: 1\n",
+		"Package: linux-image-6.1.0-9-amd64\nSource: linux-signed-amd64 (6.1.27+2)\nVersion: 6.1.27-2\n",
+	}, "\n"))
+
+	doc, err := m.Sources(t.Context())
+	const want = "[{bsdutils 1:2.38.1-5 util-linux 2.38.1-5  } {libc6 2.36-9 glibc   }] " +
+		"&{6.1.0-9-amd64 {linux-image-6.1.0-9-amd64 6.1.27-1 linux-signed-amd64   }}"
+	if err != nil || len(doc.Packages) != 3 || fmt.Sprint(doc.Packages[:2], doc.Kernel) != want {
+		t.Fatalf("got %v %v: %v", doc.Packages, doc.Kernel, err)
+	}
+
+	if doc.InstallTimes["libc6"].IsZero() {
+		t.Error("the time of the installation is missing")
+	}
+
+	writeFile(t, m.Root+"/run/systemd/container", "lxc\n")
+	if kernel := m.runningKernel(doc.Packages); kernel != nil {
+		t.Errorf("a container has the kernel %v", kernel)
+	}
+}
+
+func TestRunningKernelIsFoundAmongThePackages(t *testing.T) {
+	t.Parallel()
+	packages := []patch.Package{
+		{Name: "kernel", Version: "5.14.0-70.el9"}, {Name: "kernel-core", Version: "5.14.0-70.el9"},
+		{Name: "kernel-core", Version: "5.14.0-70.1.el9"}, {Name: "kernel-modules-core", Version: "5.14.0-70.el9"},
+		{Name: "kernel-rt-core", Version: "5.14.0-70.el9"}, {Name: "linux-lts", Version: "6.6.60-r0"},
+		{Name: "linux-image-unsigned-5.15.0-1071-aws", Version: "5.15.0-1071.77"},
+	}
+
+	for release, want := range map[string]string{
+		"5.14.0-70.el9.x86_64":    "kernel-core 5.14.0-70.el9",
+		"5.14.0-70.el9.x86_64+rt": "kernel-rt-core 5.14.0-70.el9",
+		"6.6.52-0-lts":            "linux-lts 6.6.52-r0",
+		"5.15.0-1071-aws":         "linux-image-unsigned-5.15.0-1071-aws 5.15.0-1071.77",
+		"6.12.0-custom":           " ",
+	} {
+		m := Linux{Root: t.TempDir()}
+		writeFile(t, m.Root+"/proc/sys/kernel/osrelease", release)
+		if p := m.runningKernel(packages).Package; p.Name+" "+p.Version != want {
+			t.Errorf("%s: got %+v, want %q", release, p, want)
+		}
+	}
+}
+
+func TestSourcesOfRPMHaveTheirVendorsAndStreams(t *testing.T) {
+	t.Parallel()
+	doc := patch.Sources{InstallTimes: map[string]time.Time{}}
+	addRPMSources(&doc, osrelease.Release{"NAME": "Rocky Linux"}, strings.Join([]string{
+		"openssl-libs\t1:3.0.7-27.el9\topenssl-3.0.7-27.el9.src.rpm\t5\tRocky Enterprise Software Foundation\t",
+		"npm\t1:10.5-1.20.12\tnodejs-20.12-1.src.rpm\t5\tRocky\tnodejs:20:904:rhel9",
+		"nginx\t1.27-1\tnginx-1.27-1.src.rpm\t5\tNGINX Packaging\t",
+		"own\t1-1\town-1-1.src.rpm\t5\t(none)\t",
+		"gpg-pubkey\t1-1\t(none)\t5\t(none)\t",
+	}, "\n"))
+
+	const want = "[{openssl-libs 1:3.0.7-27.el9 openssl   } {npm 1:10.5-1.20.12 nodejs 20.12-1  nodejs:20} " +
+		"{nginx 1.27-1   NGINX Packaging } {own 1-1   no vendor }]"
+	if got := fmt.Sprint(doc.Packages); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestOnlyAVersionFromForeignRepositoriesAloneHasAnOrigin(t *testing.T) {
+	t.Parallel()
+	repositories := parseRepositories(osrelease.Release{"ID": "debian", "VERSION_CODENAME": "bookworm"}, `Package files:
+ 100 /var/lib/dpkg/status
+     release a=now
+ 500 http://own bookworm-security/main amd64 Packages
+     release v=12,o=Debian,a=oldstable-security,n=bookworm-security
+     origin own
+ 500 http://next trixie/main amd64 Packages
+     release o=Debian,n=trixie
+ 500 http://nginx bookworm/nginx amd64 Packages
+     release o=nginx,n=bookworm
+ 500 file:/srv/copy ./ Packages
+     release c=
+`)
+	const status = "        100 /var/lib/dpkg/status\n"
+	const own = "        500 http://own bookworm-security/main amd64 Packages\n"
+	const nginx = "        500 http://nginx bookworm/nginx amd64 Packages\n"
+	for table, want := range map[string]string{
+		" *** 2 500\n" + nginx + status + "     1 500\n" + own:             "nginx",
+		" *** 2 500\n" + nginx + own + status:                              "",
+		" *** 2 500\n" + own + nginx + status:                              "",
+		"     3 500\n" + nginx + " *** 2 100\n" + status:                   "",
+		" *** 2 500\n        500 file:/srv/copy ./ Packages\n":             "",
+		" *** 2 500\n        500 http://next trixie/main amd64 Packages\n": "Debian trixie",
+	} {
+		if got := parseOrigins(repositories, "web:\n  Installed: 2\n  Version table:\n"+table)["web"]; got != want {
+			t.Errorf("got %q, want %q for\n%s", got, want, table)
+		}
+	}
+}

@@ -1,0 +1,189 @@
+package updates
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource/dpkg"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// staleFile is a deleted program or library that a service runs.
+type staleFile struct {
+	unit, path string
+	started    time.Time // when the service's oldest process with this file started
+	owners     []string  // the packages that now have the path
+}
+
+// isOrphan reports whether the file was probably part of a package, although none has its path now. The package may
+// have been removed, or may have its version in the path.
+func (f staleFile) isOrphan() bool {
+	isPackaged := !strings.HasPrefix(f.path, "/usr/local/") && !strings.HasPrefix(f.path, "/opt/") &&
+		!strings.HasPrefix(f.path, "/srv/")
+	return len(f.owners) == 0 && isPackaged
+}
+
+// temporarySuffix matches what dpkg and rpm append to the name of a file while they replace it.
+var temporarySuffix = regexp.MustCompile(`(\.dpkg-\w+|;[0-9a-f]{8})$`)
+
+// staleFiles returns the deleted files that services run, without their owners. boot is the time of the boot.
+func staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
+	positions := map[string]int{}
+	for _, p := range serviceProcesses(root) {
+		maps := readText(root, p.dir+"/maps")
+		if !strings.Contains(maps, "(deleted)") { // this is much faster than the pattern
+			continue
+		}
+
+		for _, m := range deletedCode.FindAllStringSubmatch(maps, -1) {
+			f := staleFile{unit: p.unit, path: temporarySuffix.ReplaceAllString(m[1], ""), started: startOf(root, p.dir, boot)}
+
+			// A worker has the code that its parent loaded, so the oldest process counts.
+			if i, ok := positions[f.unit+f.path]; !ok {
+				positions[f.unit+f.path] = len(files)
+				files = append(files, f)
+			} else if f.started.Before(files[i].started) {
+				files[i] = f
+			}
+		}
+	}
+
+	return files
+}
+
+// startOf returns when a process started, or the zero time if it has ended.
+func startOf(root fs.FS, dir string, boot time.Time) time.Time {
+	const (
+		startField = 19 // counted after the program's name, which may contain spaces
+		tick       = 10 * time.Millisecond
+	)
+
+	stat := readText(root, dir+"/stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= startField {
+		return time.Time{}
+	}
+
+	ticks, _ := strconv.ParseInt(fields[startField], 10, 64) // the kernel prints a number
+	return boot.Add(time.Duration(ticks) * tick)
+}
+
+// libraryVersion matches the end of a library's name that often changes with an upgrade, as in libssl.so.3.0.7.
+var libraryVersion = regexp.MustCompile(`(\.so\.\d+)(\.\w+)+$`)
+
+// ownedStaleFiles returns the deleted files that services run, with their owners.
+func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
+	files := staleFiles(os.DirFS("/"), time.Now().Add(-sys.SinceBoot()))
+	if len(files) == 0 {
+		return nil, nil
+	}
+
+	// The link with the library's short name belongs to the same package, and outlasts upgrades.
+	link := func(f staleFile) string { return libraryVersion.ReplaceAllString(f.path, "$1") }
+	var paths []string
+	for _, f := range files {
+		paths = append(paths, f.path, link(f))
+	}
+
+	slices.Sort(paths)
+	ownersOf, err := dpkg.New(m.sys).PackageNames(ctx, slices.Compact(paths))
+	if err != nil {
+		return nil, fmt.Errorf("find the packages of the files that services run: %w", err)
+	}
+
+	for i, f := range files {
+		files[i].owners = append(ownersOf(f.path), ownersOf(link(f))...)
+	}
+
+	return files, nil
+}
+
+// AddOldCode adds to doc the replaced versions of packages that services still run, and remembers the versions in doc
+// for later calls. It must not be called concurrently.
+func (m *Machine) AddOldCode(ctx context.Context, doc *patch.Sources) error {
+	file := ""
+	if m.file != "" {
+		file = strings.TrimSuffix(m.file, ".json") + "-versions.json"
+	}
+
+	h := readHistory(file)
+	if now := time.Now(); h.update(doc, now.Add(-sys.SinceBoot()), now) {
+		h.write(file)
+	}
+
+	files, err := m.ownedStaleFiles(ctx)
+	doc.OldCode = h.oldCode(files, doc.InstallTimes)
+	return err
+}
+
+// oldCode returns the versions that stale files came from, sorted by package.
+func (h history) oldCode(files []staleFile, installTimes map[string]time.Time) (all []patch.OldCode) {
+	for _, f := range files {
+		for _, old := range h.versionsOf(f, installTimes) {
+			i, ok := slices.BinarySearchFunc(all, old, compareOldCode)
+			if !ok {
+				all = slices.Insert(all, i, old)
+			}
+
+			if j, ok := slices.BinarySearch(all[i].Units, f.unit); !ok {
+				all[i].Units = slices.Insert(all[i].Units, j, f.unit)
+			}
+		}
+	}
+
+	return all
+}
+
+func compareOldCode(a, b patch.OldCode) int {
+	key := func(old patch.OldCode) string {
+		return old.Package.Name + " " + old.Package.Version + " " + strconv.FormatBool(old.Unsure)
+	}
+
+	return strings.Compare(key(a), key(b))
+}
+
+// versionsOf returns the replaced versions that a stale file may have come from, without their units.
+func (h history) versionsOf(f staleFile, installTimes map[string]time.Time) (all []patch.OldCode) {
+	for _, name := range f.owners {
+		// A process that started after the last installation has inherited the file from one that has ended.
+		if p, ok := h.versionAt(name, f.started); !ok || f.started.After(installTimes[name]) {
+			all = append(all, patch.OldCode{Package: patch.Package{Name: name}})
+		} else if !h.isCurrent(p) {
+			all = append(all, patch.OldCode{Package: p})
+		}
+	}
+
+	if !f.isOrphan() {
+		return all
+	}
+
+	// Any package that was replaced since the process started may have had the file.
+	for name := range h {
+		if p, ok := h.versionAt(name, f.started); ok && !h.isCurrent(p) {
+			all = append(all, patch.OldCode{Package: p, Unsure: true})
+		}
+	}
+
+	return all
+}
+
+// StaleUnits returns the sorted services that run, or may run, a replaced file of one of the packages.
+func (m *Machine) StaleUnits(ctx context.Context, packages []string) (units []string, err error) {
+	files, err := m.ownedStaleFiles(ctx)
+	for _, f := range files {
+		if f.isOrphan() || slices.ContainsFunc(f.owners, func(name string) bool { return slices.Contains(packages, name) }) {
+			units = append(units, f.unit)
+		}
+	}
+
+	slices.Sort(units)
+	return slices.Compact(units), err
+}

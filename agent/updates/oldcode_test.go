@@ -1,0 +1,86 @@
+package updates
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+func TestOldCodeHasTheVersionFromTheStartOfItsProcess(t *testing.T) {
+	t.Parallel()
+	at := func(second int64) time.Time { return time.Unix(1000+second, 0) }
+	file := filepath.Join(t.TempDir(), "versions.json")
+	var doc *patch.Sources
+	for i, state := range []string{"tls=1@-50 db=1@-50 gone=1@-50", "tls=2@10 db=1@-50 gone=1@-50", "tls=3@20 db=1@20 new=1@20"} {
+		doc = &patch.Sources{InstallTimes: map[string]time.Time{}}
+		for text := range strings.FieldsSeq(state) {
+			var p patch.Package
+			var second int64
+			_, _ = fmt.Sscan(strings.NewReplacer("=", " ", "@", " ").Replace(text), &p.Name, &p.Version, &second)
+			doc.Packages = append(doc.Packages, p)
+			doc.InstallTimes[p.Name] = at(second)
+		}
+
+		// The agent notices each change late, and restarts in between.
+		if h := readHistory(file); h.update(doc, at(0), at(int64(10*i+5))) {
+			h.write(file)
+		}
+	}
+
+	h := readHistory(file)
+	if h.update(doc, at(0), at(99)) {
+		t.Error("the history has changed although the packages have not")
+	}
+
+	for _, c := range []struct {
+		path, owner string
+		second      int64
+		want        string
+	}{
+		{"/usr/lib/libtls.so", "tls", 5, "tls 1;"},
+		{"/usr/lib/libtls.so", "tls", 11, "tls 2;"},
+		{"/usr/lib/libtls.so", "tls", 21, "tls ;"},
+		{"/usr/bin/db", "db", 5, ""}, // it was only reinstalled
+		{"/usr/bin/new", "new", 5, "new ;"},
+		{"/usr/lib/jvm-1/libjvm.so", "", 11, "gone 1?;tls 2?;"},
+		{"/opt/app", "", 11, ""},
+	} {
+		got := ""
+		f := staleFile{unit: "web.service", path: c.path, started: at(c.second), owners: strings.Fields(c.owner)}
+		for _, old := range h.oldCode([]staleFile{f, f}, doc.InstallTimes) {
+			got += old.Package.Name + " " + old.Package.Version + map[bool]string{true: "?"}[old.Unsure] + ";"
+			if len(old.Units) != 1 {
+				t.Errorf("%+v: the units are %q", c, old.Units)
+			}
+		}
+
+		if got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+
+	if h.update(doc, at(100), at(101)); len(h["tls"]) != 1 || h["gone"] != nil {
+		t.Errorf("after a reboot, the history is still %v", h)
+	}
+}
+
+func TestOldestProcessOfAServiceDatesItsStaleFile(t *testing.T) {
+	t.Parallel()
+	root := fstest.MapFS{}
+	for pid, ticks := range map[string]int{"1": 900, "2": 300, "3": 700} {
+		root["proc/"+pid+"/cgroup"] = &fstest.MapFile{Data: []byte("0::/system.slice/web.service\n")}
+		root["proc/"+pid+"/maps"] = &fstest.MapFile{Data: []byte("1-2 r-xp 0 08:01 7  /usr/lib/libtls.so;65a1b2c3 (deleted)\n")}
+		root["proc/"+pid+"/stat"] = &fstest.MapFile{Data: fmt.Appendf(nil, "1 (a) b) S%s %d 1 1", strings.Repeat(" 0", 18), ticks)}
+	}
+
+	boot := time.Unix(1000, 0)
+	got := staleFiles(root, boot)
+	if len(got) != 1 || got[0].path != "/usr/lib/libtls.so" || got[0].started.Sub(boot) != 3*time.Second {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// cvePatch is what "muster patch --cve" checks after its rollout.
+type cvePatch struct {
+	id, org string
+	query   string                 // selects the patched hosts, even though patching has changed them
+	hosts   map[spec.HostName]bool // the same hosts; nil for a single host
+}
+
+// maxQueryInURL is the length up to which a selector fits into a URL.
+const maxQueryInURL = 4000
+
+// prepareCVEPatch makes the plan of a patch with --cve start from the hosts' current packages, and arranges for the
+// result to be checked. hosts are the hosts that query matches, or nil for a single host.
+func (s *session) prepareCVEPatch(org, query string, hosts []model.HostSummary) error {
+	if s.text("cve") == "" {
+		return nil
+	}
+
+	p := &cvePatch{id: s.text("cve"), org: org, query: query}
+	if hosts != nil {
+		p.hosts = map[spec.HostName]bool{}
+		var ids []string
+		for _, h := range hosts {
+			ids = append(ids, h.UUID)
+			p.hosts[spec.HostName{Host: h.Name, Environment: h.Environment}] = true
+		}
+
+		p.query = model.Term("id", ids...)
+	}
+
+	s.cvePatch = p
+	return s.refreshSources()
+}
+
+func (s *session) refreshSources() error {
+	_, err := s.refreshDocument(s.cvePatch.org, s.cvePatch.query, model.DocumentSources, "the source packages")
+	return err
+}
+
+// checkCVEPatch names the hosts that still have the vulnerability, or can't be judged. outcome is the result of the
+// rollout, and checkCVEPatch returns the result of the command.
+//
+// These hosts don't fail the rollout itself, because a held package or a pending reboot is no reason to stop its waves.
+func (s *session) checkCVEPatch(outcome error) error {
+	p := s.cvePatch
+	if p == nil || (outcome != nil && exitStatus(outcome) != exitTasksFailed) {
+		return outcome
+	}
+
+	doc, err := s.readPatchedHosts()
+	if err != nil && outcome != nil {
+		return outcome
+	} else if err != nil {
+		return unfinishedf("the result was not checked: %v; see muster vuln show %s", err, p.id)
+	}
+
+	reasons := map[spec.HostName][]string{}
+	var remaining []spec.HostName
+	add := func(host spec.HostName, reason string) {
+		if p.hosts != nil && !p.hosts[host] {
+			return
+		}
+
+		if reasons[host] == nil {
+			remaining = append(remaining, host)
+		}
+
+		reasons[host] = append(reasons[host], reason)
+	}
+
+	for _, f := range doc.Findings {
+		add(f.HostName, f.Package+": "+f.Status)
+	}
+
+	for _, h := range doc.Unknown {
+		if reasons[h.HostName] == nil {
+			add(h.HostName, "unknown: "+h.Reason)
+		}
+	}
+
+	if len(remaining) == 0 {
+		s.note("None of these hosts has %s now.", doc.ID)
+		return outcome
+	}
+
+	s.note("Not fixed:")
+	var names []string
+	for _, host := range remaining {
+		names = append(names, host.Environment+"/"+host.Host)
+		s.note("  %s/%s  %s", host.Environment, host.Host, oneLine(strings.Join(reasons[host], "; ")))
+	}
+
+	if outcome != nil {
+		return outcome
+	}
+
+	return failedf("%s is not fixed on %s", doc.ID, someHosts(names))
+}
+
+// readPatchedHosts returns the current findings for the patched hosts, and possibly for others.
+func (s *session) readPatchedHosts() (spec.Vulnerability, error) {
+	if err := s.refreshSources(); err != nil {
+		return spec.Vulnerability{}, err
+	}
+
+	query := s.cvePatch.query
+	if len(query) > maxQueryInURL {
+		query = ""
+	}
+
+	return s.readVulnerability(s.cvePatch.id, query)
+}

@@ -1,0 +1,308 @@
+package vuln
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// maxMatchedBytes limits the rows that one machine is compared with. A desktop needs less than a tenth of it.
+const maxMatchedBytes = 16 << 20
+
+// Assessment is the result of matching one machine against a table. It never changes.
+type Assessment struct {
+	// Problem says why the machine could not be assessed. It then has no findings, but may well be affected.
+	Problem string
+	Totals
+
+	table     *Table
+	exposures []*exposure // sorted by source
+	oldCode   []patch.OldCode
+}
+
+// Totals summarizes findings.
+type Totals struct {
+	severities uint8 // a bit for each
+	// IsFixable means that a fix for some vulnerability has been released.
+	IsFixable bool
+	// HasUncovered means that some package or the kernel is not the distribution's own. IsIncomplete also means that the
+	// distribution's package with that name has advisories.
+	HasUncovered, IsIncomplete bool
+}
+
+// Has reports whether there is a vulnerability with exactly this severity.
+func (t Totals) Has(severity Severity) bool { return t.severities&(1<<severity) != 0 }
+
+func (t *Totals) add(other Totals) {
+	t.severities |= other.severities
+	t.IsFixable = t.IsFixable || other.IsFixable
+	t.HasUncovered = t.HasUncovered || other.HasUncovered
+	t.IsIncomplete = t.IsIncomplete || other.IsIncomplete
+}
+
+// exposure is everything that a machine has of one source package. Machines with equal versions share it.
+type exposure struct {
+	table     *Table
+	source    string
+	installed []patch.Package
+	members   []member
+	totals    Totals
+}
+
+// member is a binary package that is matched against the table.
+type member struct {
+	pkg     patch.Package
+	role    role
+	subject subject
+	matches []match
+}
+
+// role says why a package is matched.
+type role uint8
+
+const (
+	installed       role = iota
+	runningKernel        // of all kernels, only this one counts
+	oldCode              // a service runs it
+	possibleOldCode      // a service may run it
+	uncovered            // the distribution's advisories don't apply to it
+)
+
+// unpackagedKernel is the origin of a running kernel that belongs to no package.
+const unpackagedKernel = "no package has the running kernel"
+
+// originOf returns where a package comes from, or "" if it is the distribution's own.
+func originOf(p patch.Package) string {
+	if strings.Contains(p.Version, "~bpo") {
+		return "backports"
+	}
+
+	return p.Origin
+}
+
+// Assess matches a machine's document of sources against the table. digest identifies the document, and read returns
+// it. Results are cached, so read is usually not called.
+func (t *Table) Assess(digest string, read func() patch.Sources) *Assessment {
+	type documentKey string
+	return cached(&t.cache, documentKey(digest), func() (*Assessment, int) {
+		a := t.assess(read())
+		size := 8 * len(a.exposures)
+		for _, old := range a.oldCode {
+			size += packageBytes + 64*len(old.Units)
+		}
+
+		return a, size
+	})
+}
+
+// Estimates for the cache.
+const (
+	packageBytes = 400
+	matchBytes   = 100
+)
+
+func (t *Table) assess(doc patch.Sources) *Assessment {
+	a := &Assessment{table: t}
+	if len(doc.Packages) == 0 {
+		a.Problem = "its agent has found no packages"
+		return a
+	}
+
+	bySource := t.group(doc)
+	work := 0
+	for source, e := range bySource {
+		isRelevant := false
+		for _, m := range e.members {
+			work += len(t.sections[m.subject.name])
+			isRelevant = isRelevant || m.role == uncovered || t.sections[m.subject.name] != ""
+		}
+
+		if !isRelevant {
+			delete(bySource, source)
+		}
+	}
+
+	if work > maxMatchedBytes {
+		a.Problem = "it has reported too many packages"
+		return a
+	}
+
+	a.oldCode = doc.OldCode
+	for _, source := range slices.Sorted(maps.Keys(bySource)) {
+		if e := t.complete(bySource[source]); e.totals != (Totals{}) {
+			a.exposures = append(a.exposures, e)
+			a.add(e.totals)
+		}
+	}
+
+	return a
+}
+
+// group returns the exposures of a machine by source, without their matches.
+func (t *Table) group(doc patch.Sources) map[string]*exposure {
+	bySource := map[string]*exposure{}
+	exposureOf := func(p patch.Package) (e *exposure, isKernel bool) {
+		source, isKernel := kernelSource(p)
+		if bySource[source] == nil {
+			bySource[source] = &exposure{table: t, source: source}
+		}
+
+		return bySource[source], isKernel
+	}
+
+	byName := make(map[string]patch.Package, len(doc.Packages))
+	for _, p := range doc.Packages {
+		byName[p.Name] = p
+		e, isKernel := exposureOf(p)
+		e.installed = append(e.installed, p)
+		if !isKernel {
+			e.addMember(p, installed)
+		}
+	}
+
+	if doc.Kernel != nil {
+		p := doc.Kernel.Package
+		if p.Name == "" || originOf(p) != "" {
+			// A foreign kernel may have any name, so look for the vulnerabilities of the distribution's kernel.
+			origin := cmp.Or(originOf(p), unpackagedKernel)
+			p = patch.Package{Name: t.distribution.kernel, Version: doc.Kernel.Release, Origin: origin}
+		}
+
+		e, _ := exposureOf(p)
+		e.addMember(p, runningKernel)
+	}
+
+	for _, old := range doc.OldCode {
+		// Old code of an unknown version has only a name, and gets its source from the installed package.
+		p := old.Package
+		if p.Version == "" {
+			p = byName[p.Name]
+		}
+
+		if e, isKernel := exposureOf(p); !isKernel {
+			e.addOldCode(old)
+		}
+	}
+
+	return bySource
+}
+
+func (e *exposure) addMember(p patch.Package, role role) {
+	m := member{pkg: p, role: role, subject: e.table.subjectOf(p)}
+	if originOf(p) != "" {
+		m.role = uncovered
+		m.subject = subject{name: m.subject.name, scope: anyVersion}
+	}
+
+	e.members = append(e.members, m)
+}
+
+func (e *exposure) addOldCode(old patch.OldCode) {
+	switch current, isInstalled := e.find(old.Package.Name); {
+	case old.Package.Version != "" && old.Unsure:
+		e.addMember(old.Package, possibleOldCode)
+	case old.Package.Version != "":
+		e.addMember(old.Package, oldCode)
+	case isInstalled && originOf(current) == "":
+		// The service may lack any fix that the installed version has.
+		m := member{pkg: old.Package, role: possibleOldCode, subject: e.table.subjectOf(current)}
+		m.subject.scope = earlierVersions
+		e.members = append(e.members, m)
+	}
+}
+
+// find returns the installed package with a name.
+func (e *exposure) find(name string) (patch.Package, bool) {
+	i := slices.IndexFunc(e.installed, func(p patch.Package) bool { return p.Name == name })
+	if i < 0 {
+		return patch.Package{}, false
+	}
+
+	return e.installed[i], true
+}
+
+// complete returns an exposure that equals e, and has its matches and totals.
+func (t *Table) complete(e *exposure) *exposure {
+	var key strings.Builder
+	addToKey := func(p patch.Package) {
+		for _, text := range [...]string{p.Name, p.Version, p.Source, p.SourceVersion, p.Origin, p.Module} {
+			key.WriteString(text)
+			key.WriteByte(0)
+		}
+	}
+
+	for _, p := range e.installed {
+		addToKey(p)
+	}
+
+	for _, m := range e.members {
+		if m.role != installed {
+			fmt.Fprintf(&key, "\n%d", m.role)
+			addToKey(m.pkg)
+		}
+	}
+
+	type exposureKey string
+	return cached(&t.cache, exposureKey(key.String()), func() (*exposure, int) {
+		return e, e.matchMembers() + 2*key.Len() + packageBytes*len(e.installed)
+	})
+}
+
+// matchMembers sets the matches and the totals, and returns the size of the matches that no other exposure shares.
+func (e *exposure) matchMembers() (size int) {
+	t := e.table
+	isInInstalled := map[string]bool{} // by CVE; the members for installed packages come first
+	for i := range e.members {
+		m := &e.members[i]
+		m.matches = cached(&t.cache, m.subject, func() ([]match, int) {
+			matches := t.match(m.subject)
+			return matches, matchBytes * len(matches)
+		})
+
+		switch m.role {
+		case uncovered:
+			e.totals.add(Totals{HasUncovered: true, IsIncomplete: len(m.matches) > 0})
+			continue
+		case oldCode, possibleOldCode:
+			// A restart doesn't help against a vulnerability that the installed version has too.
+			m.matches = slices.DeleteFunc(slices.Clone(m.matches), func(m match) bool { return isInInstalled[m.cve] })
+			size += matchBytes * cap(m.matches)
+		}
+
+		for _, match := range m.matches {
+			e.totals.add(Totals{severities: 1 << match.severity, IsFixable: e.remedy(m, match) != RemedyWait})
+			if m.role == installed {
+				isInInstalled[match.cve] = true
+			}
+		}
+	}
+
+	return size
+}
+
+// Size returns a measure of the work that judging the machine takes.
+func (a *Assessment) Size() int { return len(a.exposures) }
+
+// PackagesOf returns the names of the installed and the still running packages of a source that has findings.
+func (a *Assessment) PackagesOf(source string) (names []string) {
+	for _, e := range a.exposures {
+		if e.source != source {
+			continue
+		}
+
+		for _, p := range e.installed {
+			names = append(names, p.Name)
+		}
+
+		for _, m := range e.members {
+			names = append(names, m.pkg.Name)
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}

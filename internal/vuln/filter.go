@@ -1,0 +1,110 @@
+package vuln
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+)
+
+// Verdict says whether a machine has a vulnerability. A greater value is worse.
+type Verdict uint8
+
+// The verdicts.
+const (
+	NotAffected Verdict = iota
+	NoAdvisory          // the distribution publishes only fixes, and has none that the machine lacks
+	Unknown
+	Affected
+)
+
+// Filter selects the findings for one CVE or advisory. It is not safe for concurrent use.
+type Filter struct {
+	ID      string
+	CVEs    []string // sorted
+	Summary string
+
+	verdicts map[*exposure]Verdict
+}
+
+// NewFilter returns the filter for the ID of a CVE or an advisory, or false if none of the tables has that ID.
+func NewFilter(id string, tables []*Table) (*Filter, bool) {
+	f := &Filter{ID: NormalizeID(id), verdicts: map[*exposure]Verdict{}}
+	for _, t := range tables {
+		if summary, ok := t.summaries[f.ID]; ok {
+			f.CVEs = append(f.CVEs, f.ID)
+			if t.hasOwnRecords {
+				f.Summary = cmp.Or(summary, f.Summary) // it is about this CVE alone
+			} else {
+				f.Summary = cmp.Or(f.Summary, summary)
+			}
+		} else if rec, ok := t.records[f.ID]; ok {
+			f.CVEs = slices.Concat(f.CVEs, rec.cves, rec.named)
+			f.Summary = rec.summary
+		}
+	}
+
+	slices.Sort(f.CVEs)
+	f.CVEs = slices.Compact(f.CVEs)
+	return f, len(f.CVEs) > 0
+}
+
+// matches yields the matches of a member that the filter selects. A nil filter selects all.
+//
+// In a release that an advisory was published for, only that advisory's packages match. In other releases, its CVEs do.
+func (f *Filter) matches(t *Table, m *member) iter.Seq[match] {
+	if f == nil {
+		return slices.Values(m.matches)
+	}
+
+	_, isPublished := t.records[f.ID]
+	needsAdvisory := isPublished && !isCVE(f.ID)
+	return func(yield func(match) bool) {
+		for _, cve := range f.CVEs {
+			i, ok := findMatch(m.matches, cve)
+			if !ok || (needsAdvisory && !slices.Contains(m.matches[i].advisories, f.ID)) {
+				continue
+			}
+
+			if !yield(m.matches[i]) {
+				return
+			}
+		}
+	}
+}
+
+// Verdict says whether an assessed machine has the filter's vulnerability.
+func (f *Filter) Verdict(a *Assessment) Verdict {
+	verdict := NotAffected
+	switch {
+	case a.Problem != "":
+		return Unknown
+	case !a.table.listsUnfixed():
+		verdict = NoAdvisory
+	}
+
+	for _, e := range a.exposures {
+		verdict = max(verdict, f.verdictOf(e))
+	}
+
+	return verdict
+}
+
+func (f *Filter) verdictOf(e *exposure) Verdict {
+	verdict, ok := f.verdicts[e]
+	if ok {
+		return verdict
+	}
+
+	for i := range e.members {
+		for range f.matches(e.table, &e.members[i]) {
+			if e.members[i].role == uncovered {
+				verdict = max(verdict, Unknown)
+			} else {
+				verdict = Affected
+			}
+		}
+	}
+
+	f.verdicts[e] = verdict
+	return verdict
+}
