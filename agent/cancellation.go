@@ -18,7 +18,7 @@ func resolveCanceledStep(ctx context.Context, call caller, s step, begun *journa
 	var err error
 	if s.Verb == wire.VerbAct {
 		tookEffect, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
-	} else if s.Verb == wire.VerbApply {
+	} else if s.Verb == wire.VerbApply && !isRunner(call.c) {
 		var d resource.Diff
 		d, err = call.check(ctx, s.Resource, s.Want)
 		tookEffect = d.Empty()

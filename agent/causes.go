@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/cause"
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
 )
 
 // changeTimes narrows down when a resource changed.
@@ -62,14 +63,21 @@ func (t *changeTimes) reported() {
 	}
 }
 
-// likelyCause returns the likely cause of the latest change of a resource, or "".
-func (w *watch) likelyCause(ctx context.Context, id string) string {
+// likelyCause returns the likely cause of the latest change of a resource, or "". subject is zero, or the
+// resource that has changed in its place, such as a file of a playbook.
+func (w *watch) likelyCause(ctx context.Context, id string, subject resource.Ref) string {
+	if rival := w.a.rivalOf(ctx, subject); rival != "" {
+		return rival
+	}
+
+	subject = cmp.Or(subject, resource.Ref{Collection: w.c.Name(), ID: id})
+
 	w.mu.Lock()
 	t := w.times[id]
 	w.mu.Unlock()
 	return w.a.causes.Find(ctx, cause.Drift{
-		Collection: w.c.Name(),
-		ID:         id,
+		Collection: subject.Collection,
+		ID:         subject.ID,
 		Since:      cmp.Or(t.known, w.a.lastActive),
 		Event:      t.first,
 	})

@@ -297,7 +297,18 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 		}
 	}
 
-	return steps, a.contents.missing(digests), nil
+	missing = a.contents.missing(digests)
+	if len(missing) > 0 {
+		return steps, missing, nil
+	}
+
+	// Only the manifest of a playbook's tree reveals the files that it needs.
+	var treeFiles []string
+	for _, s := range steps {
+		treeFiles = append(treeFiles, a.treeContents(s.Collection, s.Content)...)
+	}
+
+	return steps, a.contents.missing(treeFiles), nil
 }
 
 // readCatalogs decodes an order's catalogs (step lists, stored by digest) and returns their steps as one list, numbered
@@ -498,7 +509,7 @@ func (ex *execution) storeResult(ctx context.Context) error {
 
 	// Delete unused downloads, unless another order is waiting: nothing refers to its downloads yet.
 	if _, more := a.journal.Next(); !more {
-		if err := a.contents.collect(a.store.references()); err != nil {
+		if err := a.contents.collect(a.neededContents()); err != nil {
 			a.log.Warn("could not delete old contents", "error", err)
 		}
 	}

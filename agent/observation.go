@@ -177,8 +177,8 @@ func observeStep(s step, r *wire.StepResult) {
 // observedUpdates is a source of pending updates that leaves an observed machine alone. Listing updates requires a
 // refresh of the package index, which writes to the machine and runs the package manager's hooks.
 type observedUpdates struct {
-	agent   *Agent
-	patcher Patcher
+	Patcher
+	agent *Agent
 }
 
 // Read returns the inventory document "updates".
@@ -190,5 +190,5 @@ func (u observedUpdates) Read(ctx context.Context, refresh bool) patch.Updates {
 		}
 	}
 
-	return u.patcher.Read(ctx, refresh)
+	return u.Patcher.Read(ctx, refresh)
 }

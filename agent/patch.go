@@ -57,7 +57,7 @@ func (a *Agent) setPatcher(p Patcher) {
 
 	p.SetDeclared(a.declaredPackages)
 	if a.inventory != nil {
-		a.inventory.SetUpdates(observedUpdates{a, p})
+		a.inventory.SetUpdates(observedUpdates{Patcher: p, agent: a})
 	}
 }
 

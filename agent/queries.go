@@ -291,6 +291,9 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
 	declared, secrets := collection.CutSecrets(want)
+	if isRunner(c) && err == nil {
+		return a.describeRunner(ctx, resource.Ref{Collection: kind, ID: name}, found, secrets)
+	}
 
 	// Resource types that can edit any file do not reveal its lines in Read. For a managed resource, a check can still
 	// show the values of the declared attributes.

@@ -206,6 +206,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		predictions[num] = p.record(s, prediction, err)
 	}
 
+	a.addPathWarnings(ctx, steps, predictions)
 	return predictions, nil
 }
 
@@ -234,6 +235,8 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 		return wire.Prediction{Effect: effectNotRun}, true
 	case collection.IsGuard(s.Collection, s.Want) && p.agent.hasPassedGuard(s.Collection, s.Resource):
 		return wire.Prediction{Effect: effectUnchanged}, true
+	case isRunner(c):
+		return wire.Prediction{Effect: effectUnknown, Detail: "a dry run runs no playbook, not even with --check"}, true
 	case p.agent.hasNewCheck(s):
 		return wire.Prediction{
 			Effect: effectUnknown,

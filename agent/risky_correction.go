@@ -98,7 +98,7 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	call := caller{
 		log:           a.log,
 		c:             a.collections.Get(r.collection),
-		limit:         a.stepTimeout,
+		limit:         a.applyLimit(a.collections.Get(r.collection), want),
 		interruptible: risky.IsAgent(r.collection, r.id), // restarting the agent's own service waits for it to exit
 	}
 

@@ -28,9 +28,16 @@ type stepNote struct {
 // apply runs a step that brings a resource to its desired state, unless it is already there. If the resource is a
 // running service whose files have changed, apply then restarts it.
 //
-// Applying is idempotent, so a step that a crash interrupted (begun is non-nil) is repeated. A failure of the step goes
-// into r. A returned error means that the step has no outcome, for example because the agent is stopping.
+// Applying is idempotent, so a step that a crash interrupted (begun is non-nil) is repeated, unless it belongs to a
+// resource.Runner. A failure of the step goes into r. A returned error means that the step has no outcome, for example
+// because the agent is stopping.
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
+	if begun != nil && isRunner(call.c) {
+		r.Status = wire.StatusInterrupted
+		r.Error = "interrupted: the agent stopped while this was running; retry the change to run it again"
+		return nil
+	}
+
 	// A restart may also be left over from a drift correction or an earlier order that failed.
 	_, restartFailed := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
 	needsRestart := restartFailed || ex.dependencyChanged(s) ||
@@ -65,6 +72,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		return nil
 	}
 
+	ex.addApplyOutput(ctx, s, diff.Summary, r)
 	if note.Starts {
 		ex.noteStart(s)
 	}
@@ -94,7 +102,7 @@ func (ex *execution) prepareApply(
 
 	// A check that fails does not fail the step. The apply is attempted anyway, and reports its own error.
 	diff, err := call.check(ctx, s.Resource, s.Want)
-	note.Changes = err != nil || !diff.Empty()
+	note.Changes = err != nil || !diff.Empty() || isRunner(call.c)
 	if !note.Changes && !needsRestart {
 		// Nothing has to change, but some resource types must still record that this resource declares an item, such as an
 		// SSH key, so that other resources do not remove it.

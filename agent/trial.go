@@ -94,7 +94,7 @@ func (ex *execution) stopsAgent(s step) bool {
 
 // caller returns the caller for a step.
 func (ex *execution) caller(c resource.Collection, s step) caller {
-	call := caller{log: ex.a.log, c: c, limit: ex.a.stepTimeout, interruptible: ex.stopsAgent(s)}
+	call := caller{log: ex.a.log, c: c, limit: ex.a.applyLimit(c, s.Want), interruptible: ex.stopsAgent(s)}
 	if ex.trial != nil {
 		call.limit = min(call.limit, cmp.Or(ex.trial.Limit(s.Step), call.limit))
 	}

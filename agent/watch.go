@@ -450,7 +450,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 	}
 
 	if !alert.Compliant {
-		alert.Cause = w.likelyCause(ctx, x.Resource) // not part of the digest
+		alert.Cause = w.likelyCause(ctx, x.Resource, d.Subject) // not part of the digest
 	}
 
 	if _, err := w.a.journal.Alert(alert, digest); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Agents asks the agents of machines, and changes nothing. Error codes: Conflict (the agent is disconnected, or the
@@ -198,7 +199,25 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 		value = plan.MaskState(view, at.host.ID, value)
 	}
 
+	if c.params["coll"] == collection.Playbooks {
+		if value, err = guardPlaybookDiffs(c, at, value); err != nil {
+			return nil, err
+		}
+	}
+
 	return spec.SensorStatus{Status: map[string]json.RawMessage{name: value}}, nil
+}
+
+// guardPlaybookDiffs removes the diffs from the state of a playbook, unless the request asks for them. They quote the
+// machine's files, so asking is audited like reading a file.
+func guardPlaybookDiffs(c *call, at scope, value json.RawMessage) (json.RawMessage, error) {
+	if c.flag("diff", false) {
+		return value, auditFileRead(c, at, " of playbook "+c.params["sensor"])
+	}
+
+	fields, _ := collection.ParseObject(value) // anything but an object has nothing to show
+	delete(fields, "diffs")
+	return model.ToJSON(fields), nil
 }
 
 // showsContents reports whether the state of a resource type can include parts of files. The type hosts is exempt,

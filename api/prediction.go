@@ -107,12 +107,14 @@ func predict(c *call, r state.Reader, hostID string, inquiry *orchestrate.Inquir
 		return errors.New("the answer of the agent does not fit the question")
 	}
 
-	// Collect each prediction's detail and error in turn, so that one call masks all of them.
+	// Collect each prediction's detail, error and warning in turn, so that one call masks all of them.
 	var texts []string
 	size := 0
 	for _, p := range predictions {
-		size += len(p.Effect) + len(p.Detail) + len(p.Error)
-		texts = append(texts, agents.Truncate(p.Detail, plan.MaxMasked), agents.Truncate(p.Error, plan.MaxMasked))
+		size += len(p.Effect) + len(p.Detail) + len(p.Error) + len(p.Warning)
+		for _, text := range []string{p.Detail, p.Error, p.Warning} {
+			texts = append(texts, agents.Truncate(text, plan.MaxMasked))
+		}
 	}
 
 	if size > maxPredictions {
@@ -125,8 +127,9 @@ func predict(c *call, r state.Reader, hostID string, inquiry *orchestrate.Inquir
 	}
 
 	for i := range predictions {
-		predictions[i].Detail = texts[2*i]
-		predictions[i].Error = texts[2*i+1]
+		predictions[i].Detail = texts[3*i]
+		predictions[i].Error = texts[3*i+1]
+		predictions[i].Warning = texts[3*i+2]
 	}
 
 	inquiry.Record(predictions)

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // digestsOf returns the digests of all contents that a change needs: its catalogs, then the files in them.
@@ -24,8 +25,29 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 			if t.Content != "" && !yield(t.Content) {
 				return
 			}
+
+			for _, digest := range treeContents(r, c.OrgID, &t) {
+				if !yield(digest) {
+					return
+				}
+			}
 		}
 	}
+}
+
+// treeContents returns the digests of the files that a playbook's task needs, or nil for other tasks. Its content is
+// the manifest of its tree. The files of Ansible Vault are not included, so no agent can request them.
+func treeContents(r state.Reader, orgID string, t *model.Task) []string {
+	if t.Collection != collection.Playbooks || t.Content == "" {
+		return nil
+	}
+
+	entries, err := state.DecodedContent[[]model.TreeEntry](r, orgID, t.Content)
+	if err != nil {
+		return nil // the caller notices that the manifest is missing
+	}
+
+	return collection.PlaybookContents(*entries)
 }
 
 // smallContents returns the catalogs and files of a change, without duplicates, so that they can be sent along with its

@@ -44,7 +44,15 @@ type Diff struct {
 	// Settle is set while the resource is in a transitional state, such as a service that is starting. The difference
 	// counts as drift only after it has lasted this long.
 	Settle time.Duration `json:"-"`
+	// Subject is the resource of another collection that differs, if this resource only stands for it. The agent
+	// searches the logs for the cause of that resource's change.
+	Subject Ref `json:"-"`
+	// Summary is what a Runner's Apply reports as the output of its step.
+	Summary string `json:"-"`
 }
+
+// Ref names a resource.
+type Ref struct{ Collection, ID string }
 
 // Empty reports whether nothing differs.
 func (d Diff) Empty() bool { return len(d.Expected) == 0 }
@@ -79,6 +87,14 @@ type Watcher interface {
 type Scheduler interface {
 	// Schedule returns the longest time between two checks of a resource, and how long one may take.
 	Schedule(want json.RawMessage) (interval, timeout time.Duration)
+}
+
+// Runner is a collection whose Apply runs a program of the user, and whose Check sees only some of its effects. A step
+// therefore calls Apply even if Check finds nothing. An interrupted step is reported instead of repeated, and a dry run
+// calls neither method.
+type Runner interface {
+	// TimeLimit returns how long Apply may take.
+	TimeLimit(want json.RawMessage) time.Duration
 }
 
 // BootObserver is a collection that knows when the machine's services start and stop together.

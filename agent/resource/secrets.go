@@ -16,13 +16,19 @@ import (
 type secretsKey struct{}
 
 func withSecrets(ctx context.Context, s collection.Secrets) context.Context {
-	return context.WithValue(ctx, secretsKey{}, s.Attributes)
+	return context.WithValue(ctx, secretsKey{}, s)
 }
 
 // IsSecret reports whether an attribute passed to Check, Apply or Preview was rendered from a secret setting.
 func IsSecret(ctx context.Context, attribute string) bool {
-	attributes, _ := ctx.Value(secretsKey{}).([]string)
-	return slices.Contains(attributes, attribute)
+	return slices.Contains(SecretsOf(ctx).Attributes, attribute)
+}
+
+// SecretsOf returns the secrets of the attributes passed to Check, Apply or Preview. A collection needs them only to
+// mask what it stores.
+func SecretsOf(ctx context.Context) collection.Secrets {
+	secrets, _ := ctx.Value(secretsKey{}).(collection.Secrets)
+	return secrets
 }
 
 // Check calls c.Check and masks secrets. If nothing else differs, it also compares the SELinux labels of a FileOwner.

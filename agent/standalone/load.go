@@ -233,6 +233,11 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 		d.rows.AddContent(content)
 	}
 
+	if d.app.Manifests == nil {
+		d.app.Manifests = map[string]model.FileState{}
+	}
+
+	d.app.Manifests[t.Name] = model.FileState{Content: d.rows.AddContent(model.ToJSON(tree.Entries))}
 	d.app.ExpandTree(t, tree.Entries)
 	for _, r := range t.Resources() {
 		if f, ok := r.(*model.File); ok && !f.Verbatim() { // a verbatim file is not a template

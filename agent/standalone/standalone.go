@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Options configures Apply.
@@ -352,6 +353,9 @@ func (r *run) plan(ctx context.Context) error {
 		}
 
 		r.contents[task.Content] = content
+		if task.Collection == collection.Playbooks {
+			r.addTreeContents(content)
+		}
 
 		step := stepOf(task)
 		if task.Inputs != "" {
@@ -378,6 +382,14 @@ func (r *run) plan(ctx context.Context) error {
 	// Until this run has succeeded, both the old and the new files may contain secrets.
 	r.history.SecretFiles = slices.Compact(slices.Sorted(slices.Values(append(r.history.SecretFiles, r.secret...))))
 	return nil
+}
+
+// addTreeContents makes the files in the manifest of a playbook's tree available to the collections.
+func (r *run) addTreeContents(manifest []byte) {
+	entries, _ := collection.ParseManifest(manifest) // loadTree has written it
+	for _, digest := range collection.PlaybookContents(entries) {
+		r.contents[digest], _ = state.Content(r.rows, r.app.OrgID, digest)
+	}
 }
 
 // stepOf converts a task from the planner to a step for the executor.

@@ -203,6 +203,10 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 		return finding{sentence: s.Action + " (handler)"}
 	}
 
+	if _, isRunner := c.(resource.Runner); isRunner && !r.DryRun && !r.Confined {
+		return finding{sentence: "run"}
+	}
+
 	if r.DryRun && !r.RunChecks && hasCheck(s) {
 		return finding{err: errNotChecked}
 	}

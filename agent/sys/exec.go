@@ -64,6 +64,8 @@ type Command struct {
 	// OutlivesAgent lets the program continue if the agent dies or its unit is stopped, for programs that must not
 	// be killed. Other programs are killed with the agent, and the service manager kills their children.
 	OutlivesAgent bool
+	// Supervises sends the program SIGTERM instead of SIGKILL if the agent dies, so that it can stop its descendants.
+	Supervises bool
 	// StartsDaemons lets the processes that still run when the program has ended outlive the agent's unit.
 	StartsDaemons bool
 	// OwnsProcess says that this process exists only to run the program. When ctx ends, every descendant of the program
@@ -236,6 +238,10 @@ func waitForProgram(ctx context.Context, cmd *exec.Cmd, c Command) (int, error) 
 func (m *Machine) newCmd(ctx context.Context, c Command, program string) *exec.Cmd {
 	argv := append([]string{program}, c.Argv[1:]...)
 	attr := &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if c.Supervises {
+		attr.Pdeathsig = syscall.SIGTERM
+	}
+
 	if c.OutlivesAgent {
 		argv = m.InScope(ctx, argv)
 		attr = &syscall.SysProcAttr{Setsid: true}

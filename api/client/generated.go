@@ -1362,6 +1362,9 @@ func (c *Client) ReadMachineFile(ctx context.Context, org string, env string, ho
 // ReadSensor reads a sensor, or the state of a resource, through the agent.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/instance/status/{coll}/{sensor}
+//
+// Options:
+//   - [WithDiff]: For a playbook, add the diffs of its drifted files. This is recorded in the audit log.
 func (c *Client) ReadSensor(ctx context.Context, org string, env string, host string, coll string, sensor string, opts ...Option) (spec.SensorStatus, error) {
 	return result[spec.SensorStatus](ctx, c.request("host.instance.status.show", "", opts, org, env, host, coll, sensor))
 }

@@ -67,7 +67,13 @@ func (c Collection) Application() json.RawMessage {
 		return fmt.Appendf(nil, `{%q: [%s]}`, c.List, c.Example)
 	}
 
-	return fmt.Appendf(nil, `{%q: [{"collection": %q, "name": "example", "attributes": %s}]}`, c.List, c.Name, c.Example)
+	needed := ""
+	if c.Name == collection.Playbooks {
+		needed = `"trees": [{"name": "project", "path": "/var/lib/project"}], `
+	}
+
+	return fmt.Appendf(nil, `{%s%q: [{"collection": %q, "name": "example", "attributes": %s}]}`,
+		needed, c.List, c.Name, c.Example)
 }
 
 // Attributes returns a row with name, type and meaning for each attribute. Nested ones are named like "rules[].action".

@@ -538,8 +538,11 @@ func coreInstance() []Row {
 			Path:     "{H}/instance/status/{coll}/{sensor}",
 			Status:   200,
 			Response: jsonOf[SensorStatus](),
-			Func:     "ReadSensor",
-			Doc:      "reads a sensor, or the state of a resource, through the agent.",
+			Query: []Param{
+				param[bool]("diff", "For a playbook, add the diffs of its drifted files. This is recorded in the audit log."),
+			},
+			Func: "ReadSensor",
+			Doc:  "reads a sensor, or the state of a resource, through the agent.",
 		},
 		{
 			Name:   "host.instance.start",

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/permissions"
+	"github.com/muster-hq/muster/agent/resource/playbooks"
 	"github.com/muster-hq/muster/agent/resource/repos"
 	"github.com/muster-hq/muster/agent/resource/selinux"
 	"github.com/muster-hq/muster/agent/resource/services"
@@ -52,7 +53,7 @@ func collections(
 	}
 
 	units := services.New(m, services.Options{Provider: manager.services})
-	return slices.Concat([]resource.Collection{
+	all = slices.Concat([]resource.Collection{
 		files.New(m, files.Options{Private: []string{state}, Contents: contents, Validate: editor.Validate}),
 		directories.New(m, directories.Options{}),
 		links.New(m),
@@ -70,7 +71,16 @@ func collections(
 		users.New(m, users.Options{}),
 		groups.New(m, groups.Options{}),
 		executables.New(m, executables.Options{}),
-	}, entries.New(editor), system.New(editor, units)), func() { _ = m.Close() }, nil
+	}, entries.New(editor), system.New(editor, units))
+
+	// Playbooks watch what their tasks name through the other collections.
+	others := resource.Set{}
+	for _, c := range all {
+		others[c.Name()] = c
+	}
+
+	all = append(all, playbooks.New(m, playbooks.Options{State: state, Contents: contents, Collections: others}))
+	return all, func() { _ = m.Close() }, nil
 }
 
 // managerFlags has the values of --package-manager and --service-manager.

@@ -37,7 +37,7 @@ func TestEveryCollectionNamesItsFiles(t *testing.T) {
 	defer closeAll()
 
 	// These create no files, or leave that to programs that the system or the user provides.
-	withoutFiles := strings.Fields("commands executables groups packages permissions plugin selinux services users")
+	withoutFiles := strings.Fields("commands executables groups packages permissions playbooks plugin selinux services users")
 	for _, c := range all {
 		if _, ok := c.(resource.FileOwner); !ok && !slices.Contains(withoutFiles, c.Name()) {
 			t.Errorf("%s does not implement resource.FileOwner", c.Name())

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/plugin"
+	"github.com/muster-hq/muster/agent/resource/playbooks"
 	"github.com/muster-hq/muster/agent/session"
 )
 
@@ -117,6 +118,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = superviseCommand(ctx, args[1:])
 	case plugin.SupervisorCommand:
 		err = plugin.Supervise(ctx, os.Stdin, stdout)
+	case playbooks.SupervisorCommand:
+		err = playbooks.Supervise(ctx, os.Stdin, stdout)
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:

@@ -21,6 +21,8 @@ type Prediction struct {
 	Digest string `json:"digest,omitempty"`
 	// Foreign says that the step would alter something that the agent did not create.
 	Foreign bool `json:"foreign,omitempty"`
+	// Warning names a path that the step's resource shares with a playbook.
+	Warning string `json:"warning,omitempty"`
 }
 
 // MaxPreview is the maximum size in bytes of the compressed steps or predictions of SubjectPreview.

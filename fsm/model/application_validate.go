@@ -34,6 +34,11 @@ func (a *Application) Validate() error {
 
 	var c checker
 	a.validateReactions(&c)
+	a.validatePlaybooks(&c)
+	for i := range a.Trees {
+		a.Trees[i].checkLinks(&c)
+	}
+
 	c.check(CheckName("application", a.Name))
 	a.validateRequirements(&c)
 	if a.IsTemplate() {

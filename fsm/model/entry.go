@@ -368,6 +368,8 @@ func (r ResourceRef) Label() string {
 	switch r.Type {
 	case collection.Commands: // a name that is derived from the script ends with the same digest as the key
 		return noun + " " + strings.TrimSuffix(cmp.Or(r.Name, place), "-"+detail)
+	case collection.Playbooks:
+		return noun + " " + place
 	case "cron":
 		return noun + " " + cmp.Or(r.Name, detail)
 	case "ini":

@@ -197,7 +197,7 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	}
 
 	for i := range doc.Trees {
-		out.ExpandTree(&doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
+		out.expandTreeOf(&a.Document, &doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
 	}
 
 	for i := range doc.Handlers {
@@ -466,7 +466,7 @@ func (x *expander) add(p part, v preserver) error {
 
 		x.to.Files[v.Name] = stored
 	case *Tree:
-		x.to.ExpandTree(v, p.value.(*Tree).entries)
+		x.to.expandTreeOf(&x.from.Document, v, p.value.(*Tree).entries)
 	case *Handler:
 		if err := x.resolveActions(v); err != nil {
 			return err

@@ -10,10 +10,12 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Tree is a directory and everything in it, uploaded as a whole. Hosts receive its entries as ordinary files and
-// directories, which are named TREE/PATH.
+// directories, which are named TREE/PATH. A tree that a playbook uses is delivered as a part of that playbook instead.
 type Tree struct {
 	// Name is the name of the tree. YAML derives it from the path. It is required in JSON.
 	Name string `json:"name"`
@@ -44,27 +46,34 @@ type Tree struct {
 	preserved
 }
 
-// TreeEntry is a file or directory in a tree. The manifest of a tree is the list of its entries, sorted by path.
-type TreeEntry struct {
-	Path   string      `json:"path"`             // relative, with slashes
-	Mode   fs.FileMode `json:"mode"`             // permissions
-	Digest string      `json:"digest,omitempty"` // digest of a file's content; "" for a directory
-}
-
-// IsDir reports whether the entry is a directory.
-func (e TreeEntry) IsDir() bool { return e.Digest == "" }
+// TreeEntry is a file, directory or link in a tree.
+type TreeEntry = collection.TreeEntry
 
 // ExpandTree turns the uploaded entries of the application's tree t (a directory that is managed with everything in it)
 // into ordinary File and Directory resources, and stores them in t. They inherit the tree's owner, group and options
 // such as the drift rule, and its modes if it sets any. It also records each file's content digest in a.Files. entries
 // must be sorted by path, because files are looked up by binary search.
+//
+// A tree that a playbook uses only remembers its entries, and has no resources.
 func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
+	a.expandTreeOf(&a.Document, t, entries)
+}
+
+// expandTreeOf implements ExpandTree. declaring is the document whose playbooks count. For an expansion, that is the
+// unexpanded application, so that a host whose conditions exclude a playbook doesn't get its tree as ordinary files.
+func (a *ApplicationRow) expandTreeOf(declaring *Application, t *Tree, entries []TreeEntry) {
+	t.entries = entries
+	if declaring.hasPlaybookIn(t.Name) {
+		t.directories = nil
+		t.files = nil
+		return
+	}
+
 	if a.Files == nil {
 		a.Files = make(map[string]FileState, len(entries))
 	}
 
 	top := path.Clean(t.Path)
-	t.entries = entries
 	t.directories = []Directory{{
 		Name:     t.Name,
 		Path:     top,
@@ -78,6 +87,10 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	for _, e := range entries {
 		name := t.Name + "/" + e.Path
 		fullPath := top + "/" + e.Path
+		if e.Link != "" {
+			continue // checkLinks refuses it
+		}
+
 		if e.IsDir() {
 			t.directories = append(t.directories, Directory{
 				Name:     name,
@@ -130,6 +143,19 @@ func ValidTreePath(entry string) bool {
 // Resources returns the directories of an expanded tree, outermost first, and then its files.
 func (t *Tree) Resources() []Resource {
 	return appendResources(appendResources(nil, t.directories), t.files)
+}
+
+// Entries returns the uploaded entries of an expanded tree, sorted by path. The caller must not change them.
+func (t *Tree) Entries() []TreeEntry { return t.entries }
+
+// checkLinks reports a symbolic link to c, unless the tree belongs to a playbook. Only then does it have no directories
+// after ExpandTree.
+func (t *Tree) checkLinks(c *checker) {
+	link := slices.IndexFunc(t.entries, func(e TreeEntry) bool { return e.Link != "" })
+	if link >= 0 && len(t.directories) > 0 {
+		c.fail("tree %q: %q is a symbolic link, which only the tree of a playbook may have: replace it with a copy, "+
+			"as tar --dereference does", t.Name, t.entries[link].Path)
+	}
 }
 
 // Verbatim reports whether a file is written as it was uploaded, even if it is text.

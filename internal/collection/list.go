@@ -24,5 +24,6 @@ func List() []Definition {
 		selinux(),
 		commands(),
 		containers(),
+		playbooks(),
 	}
 }

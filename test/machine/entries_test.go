@@ -78,6 +78,10 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 			continue
 		}
 
+		if d.Name == collection.Playbooks {
+			continue // it needs Ansible, and has a test of its own
+		}
+
 		sample, ok := sampleEntries()[d.Name]
 		if !ok {
 			t.Fatalf("add a resource of %s to sampleEntries", d.Name)

@@ -47,6 +47,7 @@ func sampleFiles() map[string]string {
 		"links":        "/srv/shop/current",
 		"mounts":       "/etc/fstab",
 		"permissions":  "",
+		"playbooks":    "",
 		"selinux":      "/srv/shop",
 		"sshkeys":      "/home/deploy/.ssh",
 		"sudoers":      "/etc/sudoers.d/*sample*",

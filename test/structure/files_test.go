@@ -19,6 +19,8 @@ func TestCollectionsCreateFilesThroughPackageSys(t *testing.T) {
 		"firewall/firewall.go": "the agent's state",
 		"git/remote.go":        "temporary credentials",
 		"pkgmgr/run.go":        "a lock in /run",
+		"playbooks/ansible.go": "the inputs of a run, in memory",
+		"playbooks/record.go":  "the agent's state",
 		"system/sysctl.go":     "kernel parameters in /proc",
 		"resourcetest":         "tests",
 		"simulated":            "no real machine",

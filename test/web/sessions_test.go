@@ -23,8 +23,15 @@ import (
 // that confines it.
 func startAgent(s *Server, host, config string) (root string) {
 	s.t.Helper()
+	root = filepath.Join(s.t.TempDir(), "root")
+	startAgentBelow(s, root, host, config)
+	return root
+}
+
+// startAgentBelow is like startAgent for a given root directory. With "", the agent manages this machine.
+func startAgentBelow(s *Server, root, host, config string) {
+	s.t.Helper()
 	dir := s.t.TempDir()
-	root = filepath.Join(dir, "root")
 	token := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enrolltokens/", "{}"))
 	bus := regexp.MustCompile(`amqps://[\w.:]+`).FindString(token.Line)
 	must(s.t, os.WriteFile(filepath.Join(dir, "token"), []byte(token.Token), 0o600))
@@ -35,7 +42,6 @@ func startAgent(s *Server, host, config string) (root string) {
 	must(s.t, process.Start())
 	s.t.Cleanup(func() { process.Kill() })
 	s.waitHosts("agent:online fact.allow:* name:"+host, 1)
-	return root
 }
 
 // connect opens a shell on the terminal's page, as the account that runs the agent.

@@ -135,7 +135,12 @@ func diffTree(name string, server, local *filetree.Tree) (out []Field) {
 			out = append(out, newField(f, before, after))
 		}
 
-		if serverEntry.Digest != "" && localEntry.Digest != "" && serverEntry.Digest != localEntry.Digest {
+		isEdited := serverEntry.IsFile() && localEntry.IsFile() && serverEntry.Digest != localEntry.Digest
+		switch {
+		case !isEdited:
+		case serverEntry.Vault != "" || localEntry.Vault != "": // plans end up in the logs of CI jobs
+			out = append(out, newField(f, "Vault file", "edited Vault file"))
+		default:
 			out = append(out, contentField(f, server.Contents[serverEntry.Digest], local.Contents[localEntry.Digest]))
 		}
 	}
@@ -148,6 +153,8 @@ func describeEntry(e model.TreeEntry) any {
 	switch {
 	case e.Path == "":
 		return nil
+	case e.Link != "":
+		return "link to " + e.Link
 	case e.IsDir():
 		return fmt.Sprintf("directory, mode %o", e.Mode)
 	}

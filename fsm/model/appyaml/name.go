@@ -48,6 +48,8 @@ func derivedName(resourceType string, fields *yamldoc.Node) (string, bool) {
 		return slug(text("boolean"), text("port"), text("protocol"), text("path")), true
 	case "commands":
 		return slug(text("run")), true
+	case "playbooks":
+		return slug(text("tree"), text("playbook")), true
 	case "hostname", "timezone":
 		return resourceType, true
 	}

@@ -61,7 +61,7 @@ func (b *builder) addGzip(archive []byte) error {
 const tarEnd = 1024
 
 // addTar adds the entries of an uncompressed tar archive. It returns an Invalid error if the archive is truncated or
-// contains anything but files and directories.
+// contains anything but files, directories and symbolic links.
 func (b *builder) addTar(archive []byte) error {
 	rest := bytes.NewBuffer(archive)
 	r := tar.NewReader(rest)
@@ -83,6 +83,7 @@ func (b *builder) addTar(archive []byte) error {
 		}
 
 		mode := fs.FileMode(h.Mode).Perm()
+		open := func() (io.ReadCloser, error) { return io.NopCloser(r), nil }
 		switch h.Typeflag {
 		case tar.TypeReg, tar.TypeGNUSparse:
 		case tar.TypeXGlobalHeader: // git archive writes one
@@ -91,6 +92,7 @@ func (b *builder) addTar(archive []byte) error {
 			mode |= fs.ModeDir
 		case tar.TypeSymlink:
 			mode |= fs.ModeSymlink
+			open = linkTarget(h.Linkname, nil)
 		case tar.TypeLink:
 			return model.Errorf(model.Invalid, "%.200q is a hard link: replace it by a copy, as tar --hard-dereference does",
 				h.Name)
@@ -98,7 +100,7 @@ func (b *builder) addTar(archive []byte) error {
 			mode |= fs.ModeIrregular
 		}
 
-		if err := b.add(h.Name, mode, func() (io.ReadCloser, error) { return io.NopCloser(r), nil }); err != nil {
+		if err := b.add(h.Name, mode, open); err != nil {
 			return err
 		}
 	}
@@ -156,6 +158,9 @@ func (t *Tree) Pack() ([]byte, error) {
 		if e.IsDir() {
 			h.Name = e.Path + "/"
 			h.Typeflag = tar.TypeDir
+		} else if e.Link != "" {
+			h.Linkname = e.Link
+			h.Typeflag = tar.TypeSymlink
 		}
 
 		err := w.WriteHeader(h)

@@ -52,7 +52,12 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 			return fs.SkipDir
 		}
 
-		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), func() (io.ReadCloser, error) { return fsys.Open(at) })
+		open := func() (io.ReadCloser, error) { return fsys.Open(at) }
+		if info.Mode().Type() == fs.ModeSymlink {
+			open = linkTarget(fs.ReadLink(fsys, at))
+		}
+
+		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), open)
 	})
 	if err != nil {
 		return nil, err
@@ -67,7 +72,7 @@ func (t *Tree) Write(root *os.Root, dir string) error {
 	for _, e := range t.Entries {
 		name := path.Join(dir, e.Path)
 		err := t.create(root, name, e)
-		if err == nil {
+		if err == nil && e.Link == "" {
 			err = root.Chmod(name, e.Mode)
 		}
 
@@ -82,6 +87,10 @@ func (t *Tree) Write(root *os.Root, dir string) error {
 func (t *Tree) create(root *os.Root, name string, e model.TreeEntry) error {
 	if e.IsDir() {
 		return root.Mkdir(name, e.Mode)
+	}
+
+	if e.Link != "" {
+		return root.Symlink(e.Link, name)
 	}
 
 	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, e.Mode)

@@ -1,7 +1,7 @@
 // Package filetree converts an application's file tree to and from archives and directories.
 //
-// The input is untrusted. A tree may contain only regular files and directories, no path may lead outside it, and its
-// size is limited.
+// The input is untrusted. A tree may contain only regular files, directories and symbolic links, no path or link may
+// lead outside it, and its size is limited.
 package filetree
 
 import (
@@ -48,13 +48,14 @@ func newBuilder() *builder {
 }
 
 func (b *builder) tree() *Tree {
+	b.markVaultFiles()
 	byPath := func(a, b model.TreeEntry) int { return strings.Compare(a.Path, b.Path) }
 	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents}
 }
 
 // add validates one archive or directory entry and adds it to the tree, with a normalized path and mode. It skips the
-// root directory and anything in a .git directory, and rejects links, special files and duplicates. It calls open only
-// for regular files.
+// root directory and anything in a .git directory, and rejects special files and duplicates. open returns the content
+// of a regular file, or the target of a link.
 func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser, error)) error {
 	if err := checkPath(name); err != nil {
 		return err
@@ -66,11 +67,7 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 		return nil
 	case name == ".":
 		return model.Errorf(model.Invalid, "the archive contains a file without a name")
-	case mode&fs.ModeSymlink != 0:
-		return model.Errorf(model.Invalid,
-			"%q is a symbolic link, but a tree has only files and directories: replace it by a copy, "+
-				"as tar --dereference does", name)
-	case !mode.IsDir() && !mode.IsRegular():
+	case !mode.IsDir() && !mode.IsRegular() && mode.Type() != fs.ModeSymlink:
 		return model.Errorf(model.Invalid,
 			"%q is a device, pipe or socket, but a tree has only files and directories: leave it out", name)
 	case b.given[name]:
@@ -78,6 +75,9 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	}
 
 	b.given[name] = true
+	if mode.Type() == fs.ModeSymlink {
+		return b.addLink(name, open)
+	}
 
 	// Drop write access for group and others, which only reflects the author's umask. Also drop set-user-ID and similar
 	// bits, which must be requested with an explicit mode. The owner always has full access to a directory, and can read a
@@ -94,6 +94,38 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	}
 
 	return b.put(e)
+}
+
+// addLink adds a symbolic link, unless it leads outside the tree.
+//
+// The target is stored in its clean form, which has ".." only at its start. The directories above a link are never
+// links themselves, because put refuses that. So the check of the text also applies to a chain of links.
+func (b *builder) addLink(name string, open func() (io.ReadCloser, error)) error {
+	r, err := open()
+	if err != nil {
+		return unreadable(name, err)
+	}
+
+	defer func() { _ = r.Close() }()
+
+	text, err := io.ReadAll(io.LimitReader(r, maxPath+1))
+	if err != nil {
+		return unreadable(name, err)
+	}
+
+	target := path.Clean(string(text))
+	isInside := !path.IsAbs(target) && model.ValidTreePath(path.Join(path.Dir(name), target))
+	if !isInside || len(text) > maxPath {
+		return model.Errorf(model.Invalid,
+			"%q is a symbolic link that leads outside the tree: replace it with a copy, as tar --dereference does", name)
+	}
+
+	return b.put(model.TreeEntry{Path: name, Mode: 0o755, Link: target})
+}
+
+// linkTarget returns the function with which builder.add reads the target of a link.
+func linkTarget(target string, err error) func() (io.ReadCloser, error) {
+	return func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(target)), err }
 }
 
 // put stores an entry and creates any missing parent directories, which archives may omit.

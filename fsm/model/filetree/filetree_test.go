@@ -50,7 +50,7 @@ func zipOf(t testing.TB, headers ...tar.Header) []byte {
 
 		f, err := w.CreateHeader(zh)
 		check(t, err)
-		_, err = f.Write(make([]byte, h.Size))
+		_, err = f.Write(append(make([]byte, h.Size), h.Linkname...))
 		check(t, err)
 	}
 
@@ -101,7 +101,7 @@ func TestAllFormatsGiveTheSameTree(t *testing.T) {
 			t.Errorf("%s: %s\nas a directory: %s", format, listing(tree), listing(folder))
 		}
 
-		check(t, root.Symlink("key", "bin/link"))
+		check(t, root.Symlink("../key", "bin/link"))
 		if _, err := filetree.Read(root.FS(), "bin"); !strings.Contains(fmt.Sprint(err), `"link" is a symbolic link`) {
 			t.Errorf("a directory with a link: %v", err)
 		}
@@ -134,6 +134,11 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 		`"a" is a symbolic link`: {
 			{Name: "a", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: "/etc"},
 			{Name: "a/passwd"},
+		},
+		`"d/up" is a symbolic link that leads outside`: {{Name: "d/up", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: "x/../../.."}},
+		`"here" is both a file and a directory`: {
+			{Name: "here", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: "."},
+			{Name: "here/up", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: ".."},
 		},
 		`"disk" is a device`:                 {{Name: "disk", Typeflag: tar.TypeBlock, Mode: 0o666}},
 		`"pipe" is a device, pipe`:           {{Name: "pipe", Typeflag: tar.TypeFifo, Mode: 0o666}},
@@ -187,6 +192,7 @@ func FuzzUnpack(f *testing.F) {
 	f.Add(tarOf(f, example()...))
 	f.Add(gzipOf(f, tarOf(f, example()...)))
 	f.Add(zipOf(f, example()...))
+	f.Add(tarOf(f, tar.Header{Name: "roles/web", Typeflag: tar.TypeSymlink, Linkname: "../shared/./web"}))
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		tree, err := filetree.Unpack(archive)
 		if code := model.CodeOf(err); code == model.Invalid || code == model.TooLarge {

@@ -285,7 +285,7 @@ func (c *RevisionChanges) contentsOf(app *model.ApplicationRow) map[string]fileC
 		var entries []model.TreeEntry
 		_ = json.Unmarshal(manifest, &entries) // a tree that was never uploaded has no entries
 		for _, entry := range entries {
-			if !entry.IsDir() {
+			if entry.IsFile() && entry.Vault != collection.VaultPassword {
 				files["tree/"+tree.Name+"/"+entry.Path] = fileContent{tree.Path + "/" + entry.Path, entry.Digest}
 			}
 		}

@@ -126,6 +126,10 @@ func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) 
 // diffs for the reviewer. An error explains why the drift cannot be adopted, which includes the case that nothing would
 // change.
 func (p *Proposal) edit() error {
+	if p.Drift.Type == collection.Playbooks {
+		return errors.New("only the playbook changes what its tasks manage: edit the role, reapply or waive")
+	}
+
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
 
 	// Check this before res == nil, because a template may declare the resource under a computed name.

@@ -39,6 +39,7 @@ func CheckAgentAllows(r state.Reader, h *model.PlanHost) error {
 type Prediction struct {
 	Effect, Detail, Error, Digest string
 	Foreign                       bool
+	Warning                       string
 }
 
 // Insight says what the reader of a plan may learn about a machine.
@@ -165,6 +166,9 @@ func (q *Inquiry) Record(predictions []Prediction) {
 	for i, p := range predictions {
 		task := q.planned[i]
 		shown := q.shown[i]
+		if p.Warning != "" {
+			shown.Note = strings.TrimSuffix(model.PlainText(p.Warning)+"; "+shown.Note, "; ")
+		}
 
 		// The agent only stores a command with once, and cannot know whether the server will have it run. An error that the
 		// plan already has takes precedence, because the agent does not try a task that is known to fail.

@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -10,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // SealKeyOf describes an organization's encryption key and the progress of its rotation. The result is empty if the
@@ -88,5 +90,15 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 			key, err, plan.SecretPath(tx, model.SecretRef{Owner: o, Key: key}))
 	}
 
-	return model.ToJSON(value), nil
+	object, isObject := strings.CutPrefix(value, seal.ObjectPrefix)
+	if !isObject {
+		return model.ToJSON(value), nil
+	}
+
+	fields, err := collection.ParseObject([]byte(object))
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v", key, seal.ErrNotSealed)
+	}
+
+	return model.ToJSON(fields), nil
 }

@@ -75,7 +75,7 @@ func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, err
 	}
 
 	for _, entry := range tree.Entries {
-		if entry.IsDir() {
+		if !entry.IsFile() {
 			continue
 		}
 

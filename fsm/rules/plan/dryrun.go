@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
@@ -159,7 +160,12 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	}
 
 	for i := range c.Tasks {
-		out.Tasks = append(out.Tasks, o.describeTask(c, &c.Tasks[i]))
+		task := o.describeTask(c, &c.Tasks[i])
+		if task.Collection == collection.Playbooks {
+			out.Warnings = slices.Concat(out.Warnings, o.describePlaybook(&c.Tasks[i], &task))
+		}
+
+		out.Tasks = append(out.Tasks, task)
 	}
 
 	return out

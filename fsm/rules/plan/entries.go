@@ -199,6 +199,15 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 	})
 }
 
+// entry completes the task of an entry, and want, which holds its attributes.
+func (p *planner) entry(e *model.Entry, t *model.Task, want map[string]any) error {
+	if err := p.attributes(e, t, want); err != nil || e.Collection != collection.Playbooks {
+		return err
+	}
+
+	return p.addTree(e, t, want)
+}
+
 // attributes renders the attributes of an entry in want, validates the result, and updates t. After an error, want is
 // empty.
 func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any) error {
@@ -352,6 +361,15 @@ func appendAttribute(out []byte, label string, value any) []byte {
 		}
 
 		return out
+	case map[string]any:
+		if label == "vars:" { // a playbook may have hundreds of variables
+			out = fmt.Appendln(out, label)
+			for _, name := range slices.Sorted(maps.Keys(v)) {
+				out = fmt.Appendf(out, "  %s: %s\n", name, model.ToJSON(v[name]))
+			}
+
+			return out
+		}
 	}
 
 	return fmt.Appendf(out, "%s %s\n", label, model.ToJSON(value))

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // InputsDigest returns a digest of everything that a task may be rendered from: its application, its template, and the
@@ -39,6 +40,10 @@ func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string
 			inputs = append(inputs, expanded.Files[f.Name].Content)
 			inTemplate = usesOf(r, expanded, f).Reads
 		}
+	}
+
+	if task.Collection == collection.Playbooks {
+		inputs = append(inputs, task.Content, host.Name) // the manifest of its tree, and the default of host
 	}
 
 	// Searching the document's text may include too much, but does not need the templates in it to be parsed.

@@ -390,7 +390,7 @@ func (p *planner) apply(res model.Resource) {
 		case *model.Directory:
 			task.Placed = res.Place
 		case *model.Entry:
-			err = p.attributes(res, &task, want)
+			err = p.entry(res, &task, want)
 		case *model.GroupResource:
 			p.addJoiningMembers(res, want)
 		}

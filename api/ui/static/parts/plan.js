@@ -57,7 +57,10 @@ function hostNames(hosts, most = namedHosts) {
 export const ApplicationOf = ({ task }) => task.application && html` <span class="muted application-of">in ${task.application}</span>`;
 
 function Step(task, i) {
-  const diff = task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`;
+  // The step of a playbook has a diff for each changed file of its tree.
+  const texts = task.diff?.split(/^(?=--- .*\n\+\+\+ .*\n@@ )/m);
+  const fileName = (text) => texts.length > 1 && html`<p class="remark mono">${text.match(/^[-+]{3} [ab]\/(.*)/m)?.[1]}</p>`;
+  const diff = task.diff && texts.map((text) => html`${fileName(text)}<${Diff} text=${text} label="Difference of ${task.resource}" />`);
   const folded = diff && task.action === "render"; // whole files for a platform would push the button off the screen
   const effect = [task.foreign ? `${task.effect} (not created by Muster)` : task.effect, task.detail].filter(Boolean).join(": ");
   const remarks = [task.drift && `Now: ${task.drift}`, effect, task.note];

@@ -9,6 +9,7 @@ import { command, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
+import { PlaybookCoverage } from "../parts/playbook.js";
 import { usePreview } from "../parts/preview.js";
 import { SiteTag } from "../parts/site.js";
 
@@ -32,7 +33,7 @@ function useApplication(org, path, name, reads) {
   return expands ? expanded : stored;
 }
 
-function Application({ org, path, name, roles, site, hasMachine, act, refused }) {
+function Application({ org, path, name, roles, site, hasMachine, mayInspect, act, refused }) {
   const reads = may("view", org);
   const { data, error } = useApplication(org, path, name, reads);
   const handlers = data?.handlers?.filter((handler) => hasMachine && handler.name) ?? [];
@@ -52,18 +53,21 @@ function Application({ org, path, name, roles, site, hasMachine, act, refused })
       <dd class="mono">${list.map((resource) => resource.path ?? resource.name).join(", ")}</dd>
     </div>
   `;
+  const playbooks = (mayInspect && data?.resources?.filter((entry) => entry.collection === "playbooks")) || [];
   const title = reads ? html`<a href=${orgURL(org, "applications", name)}>${name}</a>` : name;
   return html`
     <${Card} title=${title} note=${data?.description} actions=${html`<${SiteTag} site=${site} />${origins}${act && actions}`}>
       <${ErrorMessage} error=${error} />
       ${!reads && html`<p class="padded muted">Its definition belongs to the organization, which you may not read.</p>`}
       ${data && html`<dl class="pairs">${resourcesOf(data).map(resources)}</dl>`}
+      ${playbooks.map((playbook) => html`<${PlaybookCoverage} key=${playbook.name} path=${path} name=${playbook.name} />`)}
     <//>
   `;
 }
 
 /** HostApplications shows what each application installs on a host. */
-export default function HostApplications({ org, env, host, path, doc, act, refusal }) {
+export default function HostApplications({ org, env, host, path, doc, summary, act, refusal }) {
+  const mayInspect = summary.agent === "online" && may("shell", org, env, host) && !refusal("files");
   const refused = refusal("changes");
   const roles = useData(doc.roles && may("view", org) && orgPath(org, "roles", ""), { on: ["role"] }).data?.items ?? [];
   const giving = (name) => roles.filter((role) => doc.roles.includes(role.name) && role.applications.includes(name));
@@ -82,6 +86,6 @@ export default function HostApplications({ org, env, host, path, doc, act, refus
   }
   const card = (name) =>
     html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} site=${siteOf(name)}
-      hasMachine=${doc.state !== "DEFINED"} act=${act} refused=${refused} />`;
+      hasMachine=${doc.state !== "DEFINED"} mayInspect=${mayInspect} act=${act} refused=${refused} />`;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -9,6 +9,7 @@ import { Icon } from "../parts/icon.js";
 import { write } from "../parts/notification.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { usePlan } from "../parts/plan.js";
+import { PlaybookDiffs } from "../parts/playbook.js";
 import { FileDiff, parseResource } from "../parts/resource.js";
 import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
@@ -114,12 +115,15 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
   const everywhere = useData(found && withQuery(orgPath(org, "drift", ""), { resource: id }), { on: ["drift"] });
   const others = everywhere.data?.items[0]?.hosts - (item.sync === "WAIVED" ? 0 : 1);
   const isFile = item.type === "files";
+  const isPlaybook = item.type === "playbooks";
   const reason = found?.currentState.present === false && found.currentState.reason;
   const inWords = !found || item.sync === "CANNOT_BE_CHECKED";
   const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
   const online = summary.agent === "online";
   const edit = isFile && may("edit", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
-  const adopt = html`<button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>Adopt</button>`;
+  const adopt =
+    !isPlaybook &&
+    html`<button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>Adopt</button>`;
   const answers = html`
     ${adopt}
     <button class="btn" onClick=${() => act("waive", { resource: id })}>Waive</button>
@@ -143,10 +147,12 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
         </div>
         ${inWords && html`<p>${sentence((found ?? item).message)}</p>`}
         ${!inWords && (reason || ["sudoers", "hostname"].includes(item.type)) && html`<p class="anywhere">${item.short}</p>`}
+        ${!inWords && isPlaybook && item.short.split(" | ").map((difference) => html`<p class="anywhere">${difference}</p>`)}
         ${found && html`<${Handling} path=${path} found=${found} />`}
-        ${found && !reason && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
+        ${found && !reason && !isPlaybook && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
+        ${!inWords && isPlaybook && online && may("shell", org, env, host) && html`<${PlaybookDiffs} path=${path} name=${name} version=${item.short} />`}
       </div>
       ${act && found && summary.observed && html`<div class="footer-actions">${answers}${edit}</div>`}
       ${act && found && !summary.observed && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}

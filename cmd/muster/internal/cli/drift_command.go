@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 const syncHelp = `Show a host's status and the reason for it. A host is in-sync only if its agent is connected, it has
@@ -284,6 +285,10 @@ func (s *session) printDriftDetails(host map[string]string, ids []string, withDi
 func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
 	// An ID has the form applications/APPLICATION/TYPE/NAME.
 	parts := strings.SplitN(id, "/", 4)
+	if len(parts) == 4 && parts[2] == collection.Playbooks {
+		return s.playbookDiffs(host, parts[3]), true
+	}
+
 	if len(parts) != 4 || parts[2] != model.TypeFiles {
 		return "", true
 	}
@@ -313,4 +318,29 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	}
 
 	return b.String(), true
+}
+
+// playbookDiffs returns the diffs of the drifted files of a playbook, each preceded by an empty line. Errors are
+// printed as notes.
+func (s *session) playbookDiffs(host map[string]string, name string) string {
+	op := client.Op{Name: "host.instance.status.show", Params: maps.Clone(host), Query: withParam(nil, "diff")}
+	op.Params["coll"] = collection.Playbooks
+	op.Params["sensor"] = name
+
+	var doc struct {
+		Status map[string]struct{ Diffs []spec.FileDiff }
+	}
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		s.note("cannot show the diffs of playbook %s: %s", oneLine(name), oneLine(err.Error()))
+	}
+
+	var b strings.Builder
+	for _, file := range doc.Status[name].Diffs {
+		b.WriteString("\n")
+		for line := range strings.Lines(file.Diff) {
+			b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+		}
+	}
+
+	return b.String()
 }

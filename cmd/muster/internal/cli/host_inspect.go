@@ -15,9 +15,11 @@ requires the shell permission and is recorded in the audit log.
 
 To print the current state of a resource instead, specify its type as PATH, followed by its NAME.
 The type hosts provides cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform and
-uptime.`,
+uptime. The state of a playbook lists which of its tasks are watched, checked periodically or not
+checked.`,
 		example: `  muster host inspect web1 /etc/nginx/nginx.conf
   muster host inspect web1 services nginx
+  muster host inspect web1 playbooks site
   muster host inspect web1 hosts uptime`,
 		run: func(s *session) error {
 			if len(s.args) == 3 {

@@ -178,7 +178,9 @@ func (c *checker) addApplication(d sitedir.Declaration) {
 		app.row.Files[name] = model.FileState{Content: c.rows.AddContent(content)}
 	}
 
+	app.row.Manifests = map[string]model.FileState{}
 	for name, tree := range d.Trees {
+		app.row.Manifests[name] = model.FileState{Content: c.rows.AddContent(model.ToJSON(tree.Entries))}
 		for _, content := range tree.Contents {
 			c.rows.AddContent(content)
 		}

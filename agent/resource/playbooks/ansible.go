@@ -1,0 +1,355 @@
+package playbooks
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"os/user"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+//go:embed callback.py
+var callbackPlugin string
+
+// SupervisorCommand is the argument with which this program starts itself for each run. It must then call Supervise.
+const SupervisorCommand = "supervise-playbook"
+
+const (
+	// Everything that may contain secrets goes into a scratch directory in memory: the variables, rendered templates and
+	// the arguments of modules. /run would not do, because the script module needs to execute files.
+	scratchParent = "/dev/shm"
+	scratchPrefix = "muster-playbook-"
+
+	// rolesPlaybook is generated for the attribute roles. It is in the tree, because Ansible looks for roles and
+	// variables next to the playbook.
+	rolesPlaybook = ".muster-roles.yml"
+
+	stopGrace = 2 * time.Second // between SIGTERM and SIGKILL
+	maxOutput = 4 << 10         // bytes of Ansible's own messages
+)
+
+// outcome is the result of one run of ansible-playbook.
+type outcome struct {
+	tasks   []task
+	failure error // nil if the run succeeded
+}
+
+// run runs a playbook, in check mode if isCheck is set. It first restores the tree, so a run never depends on what
+// somebody has edited there. It returns an error if no task could run. The caller holds the turn.
+func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error) {
+	if err := c.syncTree(w); err != nil {
+		return outcome{}, fmt.Errorf("copy the tree to %s: %w", w.Directory, err)
+	}
+
+	scratch, err := os.MkdirTemp(scratchParent, fmt.Sprint(scratchPrefix, os.Getpid(), "-"))
+	if err != nil {
+		return outcome{}, fmt.Errorf("create a directory in memory: %w", err)
+	}
+
+	defer os.RemoveAll(scratch)
+
+	if err := writeInputs(scratch, w); err != nil {
+		return outcome{}, err
+	}
+
+	timeout := seconds(w.Timeout, collection.DefaultPlaybookTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it took longer than its timeout of %s", timeout))
+	defer cancel()
+
+	result, runErr := c.supervise(ctx, job{
+		Argv: append([]string{c.options.Program}, arguments(scratch, w, isCheck)...),
+		Env:  append(environment(scratch), "MUSTER_HOST="+w.Host),
+		Dir:  w.Directory,
+	})
+
+	tasks, err := readEvents(filepath.Join(scratch, "events"))
+	if err != nil {
+		return outcome{}, err
+	}
+
+	failure := explainFailure(tasks, result, runErr)
+	switch {
+	case len(tasks) > 0:
+		return outcome{tasks: tasks, failure: failure}, nil
+	case failure != nil:
+		return outcome{}, failure
+	}
+
+	return outcome{}, fmt.Errorf("no task ran, because no play matches the host %s or no task has the tags: "+
+		"add the host to the inventory, or set host or groups", w.Host)
+}
+
+func readEvents(name string) ([]task, error) {
+	events, err := os.Open(name)
+	if err != nil {
+		return nil, fmt.Errorf("read the report of its tasks: %w", err)
+	}
+
+	defer events.Close()
+	return parseEvents(events)
+}
+
+// explainFailure returns why a run failed, or nil if it succeeded.
+func explainFailure(tasks []task, result sys.Result, runErr error) error {
+	const hostFailed = 2 // the exit status of ansible-playbook after a failed task
+	switch {
+	case runErr != nil && len(tasks) > 0:
+		return fmt.Errorf("after %s: %w", tasks[len(tasks)-1].label(), runErr)
+	case runErr != nil:
+		return runErr
+	case result.ExitCode == 0:
+		return nil
+	}
+
+	// An earlier failure may have been rescued, and tasks of an "always" block may follow the last one.
+	for i, t := range slices.Backward(tasks) {
+		if t.Status == statusFailed && (result.ExitCode == hostFailed || i == len(tasks)-1) {
+			return fmt.Errorf("%s (%s) failed: %s", t.label(), t.Source, t.Message)
+		}
+	}
+
+	return fmt.Errorf("ansible-playbook exited with status %d: %s", result.ExitCode, strings.TrimSpace(result.Stderr))
+}
+
+// writeInputs writes the files that a run reads from its scratch directory.
+func writeInputs(scratch string, w *wanted) error {
+	// The host gets its own inventory, so that it exists even if the project's inventory doesn't list it.
+	inventory := w.Host + "\n"
+	for _, group := range w.Groups {
+		inventory += "[" + group + "]\n" + w.Host + "\n"
+	}
+
+	variables, err := encodeVariables(w.Vars)
+	if err != nil {
+		return err
+	}
+
+	for name, content := range map[string]string{
+		"muster.py":     callbackPlugin,
+		"inventory.ini": inventory,
+		"vars.json":     variables,
+		"no-password":   "none\n",
+		"events":        "",
+	} {
+		if err := os.WriteFile(filepath.Join(scratch, name), []byte(content), 0o600); err != nil {
+			return fmt.Errorf("prepare the run: %w", err)
+		}
+	}
+
+	return nil
+}
+
+// encodeVariables returns the extra variables in Ansible's JSON format, with every string marked as unsafe so that it
+// is never evaluated as Jinja. YAML's !unsafe would turn the string "1" into a number from Ansible 2.19 on.
+func encodeVariables(vars map[string]json.RawMessage) (string, error) {
+	data, err := json.Marshal(vars)
+	if err != nil {
+		return "", fmt.Errorf("encode vars: %w", err)
+	}
+
+	plain := map[string]any{}
+	decoder := json.NewDecoder(strings.NewReader(string(data)))
+	decoder.UseNumber()
+	if err := decoder.Decode(&plain); err != nil {
+		return "", fmt.Errorf("encode vars: %w", err)
+	}
+
+	marked := collection.MapTexts(plain, func(text string) any {
+		return map[string]string{"__ansible_unsafe": text}
+	}).(map[string]any)
+
+	// An extra variable overrides whatever the inventory says about reaching the host. It also applies to delegated
+	// tasks, which callback.py therefore has to refuse.
+	marked["ansible_connection"] = "local"
+	data, err = json.Marshal(marked)
+	return string(data), err
+}
+
+// arguments returns the arguments of ansible-playbook.
+func arguments(scratch string, w *wanted, isCheck bool) []string {
+	var args []string
+	for _, inventory := range w.inventories() {
+		args = append(args, "--inventory="+path.Join(w.Directory, inventory))
+	}
+
+	// --diff prints nothing here. It makes modules return the contents that callback.py passes on.
+	args = append(args, "--inventory="+scratch+"/inventory.ini", "--limit="+w.Host,
+		"--extra-vars=@"+scratch+"/vars.json", "--diff")
+	if isCheck {
+		args = append(args, "--check")
+	}
+
+	if len(w.Tags) > 0 {
+		args = append(args, "--tags="+strings.Join(w.Tags, ","))
+	}
+
+	if len(w.SkipTags) > 0 {
+		args = append(args, "--skip-tags="+strings.Join(w.SkipTags, ","))
+	}
+
+	if w.Playbook == "" {
+		return append(args, path.Join(w.Directory, rolesPlaybook))
+	}
+
+	return append(args, path.Join(w.Directory, w.Playbook))
+}
+
+// inventories returns the paths of the project's inventories in the tree.
+func (w *wanted) inventories() (names []string) {
+	if w.Inventory != "" {
+		return []string{w.Inventory}
+	}
+
+	config, _ := os.ReadFile(path.Join(w.Directory, collection.AnsibleConfig)) // it is optional
+	for _, name := range collection.AnsibleOption(config, "inventory") {
+		name = path.Clean(name)
+		if _, err := os.Stat(path.Join(w.Directory, name)); err == nil && fs.ValidPath(name) && name != "." {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+// environment returns the variables for ansible-playbook. They take precedence over the project's ansible.cfg, which
+// was written for a controller.
+func environment(scratch string) []string {
+	env := []string{
+		"ANSIBLE_CALLBACK_PLUGINS=" + scratch,
+		"ANSIBLE_STDOUT_CALLBACK=muster",
+		"ANSIBLE_CALLBACKS_ENABLED=muster",
+		"ANSIBLE_STRATEGY=linear",
+		"ANSIBLE_NOCOLOR=1",
+
+		// Inventory scripts and plugins would ask a cloud from every host.
+		"ANSIBLE_INVENTORY_ENABLED=yaml,ini",
+		"ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=1",
+
+		// Nothing may reach a disk or the journal.
+		"ANSIBLE_NO_TARGET_SYSLOG=1",
+		"ANSIBLE_LOG_PATH=/dev/null",
+		"ANSIBLE_CACHE_PLUGIN=memory",
+		"ANSIBLE_RETRY_FILES_ENABLED=0",
+		"ANSIBLE_KEEP_REMOTE_FILES=0",
+		"ANSIBLE_PIPELINING=1",
+		"ANSIBLE_LOCAL_TEMP=" + scratch + "/local",
+		"ANSIBLE_REMOTE_TMP=" + scratch + "/remote",
+		"ANSIBLE_SYSTEM_TMPDIRS=" + scratchParent,
+
+		// Nobody can answer a prompt, and the password file that ansible.cfg names does not exist here.
+		"ANSIBLE_ASK_PASS=0",
+		"ANSIBLE_BECOME_ASK_PASS=0",
+		"ANSIBLE_ASK_VAULT_PASS=0",
+		"ANSIBLE_VAULT_PASSWORD_FILE=" + scratch + "/no-password",
+		"ANSIBLE_VAULT_IDENTITY_LIST=" + scratch + "/no-password",
+	}
+
+	if account, err := user.Current(); err == nil {
+		env = append(env, "HOME="+account.HomeDir, "USER="+account.Username, "LOGNAME="+account.Username)
+	}
+
+	// Tasks may run as other users, who must not learn the password of a proxy.
+	return append(env, sys.PublicProxyEnvironment()...)
+}
+
+// removeStaleScratch removes the scratch directories that killed agents have left behind.
+func removeStaleScratch() {
+	dirs, _ := filepath.Glob(filepath.Join(scratchParent, scratchPrefix+"*")) // the pattern is valid
+	for _, dir := range dirs {
+		number, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), scratchPrefix), "-")
+		pid, err := strconv.Atoi(number)
+		if err == nil && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+			_ = os.RemoveAll(dir) // it may belong to another user
+		}
+	}
+}
+
+// job is the program that a supervisor runs.
+type job struct {
+	Argv, Env []string
+	Dir       string
+}
+
+// verdict is what a supervisor reports about its job.
+type verdict struct {
+	Result sys.Result
+	Error  string
+}
+
+// supervise runs a job below a supervisor, which is a new process of the agent's own binary. Killing ansible-playbook
+// alone would leave its workers and modules running. The supervisor stops all of them when ctx ends or the agent dies.
+func (c *Collection) supervise(ctx context.Context, j job) (sys.Result, error) {
+	input, err := json.Marshal(j)
+	if err != nil {
+		return sys.Result{}, err
+	}
+
+	supervisor, err := c.machine.Run(ctx, sys.Command{
+		Argv:          []string{"/proc/self/exe", SupervisorCommand},
+		Stdin:         input,
+		Grace:         time.Minute, // the supervisor exits as soon as its descendants are gone
+		Supervises:    true,
+		StartsDaemons: true,
+	})
+
+	var v verdict
+	switch {
+	case ctx.Err() != nil:
+		return sys.Result{}, context.Cause(ctx)
+	case err != nil:
+		return sys.Result{}, err
+	case json.Unmarshal([]byte(supervisor.Stdout), &v) != nil:
+		return sys.Result{}, fmt.Errorf("its supervisor exited with status %d: %s", supervisor.ExitCode, supervisor.Stderr)
+	case v.Error != "":
+		return sys.Result{}, errors.New(v.Error)
+	}
+
+	return v.Result, nil
+}
+
+// Supervise is the main function of the supervisor process. It reads a job from stdin, runs it, and writes the outcome
+// to stdout. After SIGTERM, it stops all its descendants before it returns.
+func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+
+	var j job
+	if err := json.NewDecoder(stdin).Decode(&j); err != nil {
+		return err
+	}
+
+	machine, err := sys.New(sys.Options{})
+	if err != nil {
+		return err
+	}
+
+	var v verdict
+	v.Result, err = machine.Run(ctx, sys.Command{
+		Argv:        j.Argv,
+		Env:         j.Env,
+		Dir:         j.Dir,
+		Limit:       maxOutput,
+		Grace:       stopGrace,
+		OwnsProcess: true,
+	})
+	if err != nil {
+		v.Error = err.Error()
+	}
+
+	return json.NewEncoder(stdout).Encode(v)
+}

@@ -1,0 +1,251 @@
+package playbooks
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// treeMarker is the file in a tree's directory that lists the entries that the agent has written. It also shows that
+// the directory belongs to the agent, which may therefore remove it.
+const treeMarker = ".muster-tree"
+
+// syncTree makes the directory of a playbook match its tree. It leaves files alone that were never part of the tree,
+// such as the passwords that Ansible's password lookup generates. Nothing is synced to disk, because every run compares
+// the files again.
+func (c *Collection) syncTree(w *wanted) error {
+	manifest, err := c.options.Contents(w.Digest)
+	if err != nil {
+		return err
+	}
+
+	entries, err := collection.ParseManifest(manifest)
+	if err != nil {
+		return err
+	}
+
+	root, err := c.openTree(w.Directory, entries)
+	if err != nil {
+		return err
+	}
+
+	defer root.Close()
+
+	if err := removeFormerEntries(root, entries); err != nil {
+		return err
+	}
+
+	// The marker is replaced first, so that it also lists the files of an interrupted copy.
+	if err := replaceFile(root, treeMarker, manifest, 0o600); err != nil {
+		return err
+	}
+
+	for _, e := range entries {
+		if err := c.syncEntry(root, e); err != nil {
+			return err
+		}
+	}
+
+	if len(w.Roles) == 0 {
+		return nil
+	}
+
+	plays, err := json.Marshal([]map[string]any{{"hosts": "all", "roles": w.Roles}})
+	if err != nil {
+		return err
+	}
+
+	return replaceFile(root, rolesPlaybook, plays, 0o600)
+}
+
+// openTree creates or opens the directory of a tree, and makes it private. It refuses a directory that unprivileged
+// users could replace, because root runs its files. It also refuses one that holds somebody else's files, because
+// uninstalling removes the directory.
+func (c *Collection) openTree(dir string, entries []collection.TreeEntry) (*os.Root, error) {
+	if err := c.machine.CheckProtected(dir); err != nil {
+		return nil, err
+	}
+
+	if err := c.machine.MkdirAll(dir); err != nil {
+		return nil, err
+	}
+
+	root, err := c.machine.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	if _, err = root.Lstat(treeMarker); errors.Is(err, fs.ErrNotExist) {
+		err = checkOnlyEntries(root, entries)
+	}
+
+	if err == nil {
+		err = root.Chmod(".", 0o700)
+	}
+
+	if err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+
+	return root, nil
+}
+
+// checkOnlyEntries returns an error if a directory has anything that is not an unchanged entry of the tree. Such
+// entries exist if the application had the tree before it had the playbook.
+func checkOnlyEntries(root *os.Root, entries []collection.TreeEntry) error {
+	byPath := indexEntries(entries)
+	return fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || name == "." {
+			return err
+		}
+
+		if e, ok := byPath[name]; !ok || (!d.IsDir() && digestOf(root, name) != e.Digest) {
+			return fmt.Errorf("the directory already has %.200q, which is not from this tree: choose another path", name)
+		}
+
+		return nil
+	})
+}
+
+func indexEntries(entries []collection.TreeEntry) map[string]collection.TreeEntry {
+	byPath := make(map[string]collection.TreeEntry, len(entries))
+	for _, e := range entries {
+		byPath[e.Path] = e
+	}
+
+	return byPath
+}
+
+// removeFormerEntries removes what the previous version of the tree had and the new one lacks.
+func removeFormerEntries(root *os.Root, entries []collection.TreeEntry) error {
+	manifest, _ := root.ReadFile(treeMarker) // a new directory has none
+	former, _ := collection.ParseManifest(manifest)
+	byPath := indexEntries(entries)
+	for _, e := range slices.Backward(former) {
+		if _, isKept := byPath[e.Path]; isKept {
+			continue
+		}
+
+		if err := root.RemoveAll(e.Path); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// syncEntry creates or replaces one entry of a tree, unless it is already right.
+func (c *Collection) syncEntry(root *os.Root, e collection.TreeEntry) error {
+	info, err := root.Lstat(e.Path)
+	if err == nil && isCurrent(root, e, info) {
+		return nil
+	}
+
+	if err := root.RemoveAll(e.Path); err != nil {
+		return err
+	}
+
+	switch {
+	case e.IsDir():
+		return root.Mkdir(e.Path, e.Mode.Perm())
+	case e.Link != "":
+		return root.Symlink(e.Link, e.Path)
+	case e.Vault == collection.VaultEncrypted && mayBeIncludedVariables(e.Path):
+		return replaceFile(root, e.Path, []byte("{} # Muster sends no encrypted files to hosts.\n"), 0o600)
+	case e.Vault != "":
+		return nil
+	}
+
+	content, err := c.options.Contents(e.Digest)
+	if err != nil {
+		return err
+	}
+
+	return replaceFile(root, e.Path, content, e.Mode.Perm())
+}
+
+func isCurrent(root *os.Root, e collection.TreeEntry, info fs.FileInfo) bool {
+	switch {
+	case e.IsDir():
+		return info.IsDir()
+	case e.Link != "":
+		target, _ := root.Readlink(e.Path)
+		return target == e.Link
+	}
+
+	return e.Vault == "" && info.Mode() == e.Mode.Perm() && digestOf(root, e.Path) == e.Digest
+}
+
+// mayBeIncludedVariables reports whether vars_files or include_vars may name a file, and would fail without it. An
+// empty mapping then stands in for the encrypted file. A file that a task may copy must be missing instead, so that the
+// task fails and doesn't overwrite a key.
+func mayBeIncludedVariables(name string) bool {
+	isExcluded := func(dir string) bool {
+		return slices.Contains([]string{"files", "templates", "group_vars", "host_vars"}, dir)
+	}
+
+	isYAML := path.Ext(name) == ".yml" || path.Ext(name) == ".yaml"
+	return isYAML && !slices.ContainsFunc(strings.Split(name, "/"), isExcluded)
+}
+
+// replaceFile writes a file through a temporary name, so that it is never incomplete.
+func replaceFile(root *os.Root, name string, content []byte, mode fs.FileMode) error {
+	const temporary = ".muster-new"
+	if err := root.WriteFile(temporary, content, 0o600); err != nil {
+		return err
+	}
+
+	if err := root.Chmod(temporary, mode); err != nil {
+		return err
+	}
+
+	return root.Rename(temporary, name)
+}
+
+// digestOf returns the SHA-256 of a regular file, or a string that equals no digest.
+func digestOf(root *os.Root, name string) string {
+	const unreadable = "unreadable"
+	if info, err := root.Lstat(name); err != nil || !info.Mode().IsRegular() {
+		return unreadable
+	}
+
+	file, err := root.Open(name)
+	if err != nil {
+		return unreadable
+	}
+
+	defer file.Close()
+
+	hash := sha256.New()
+	if _, err := io.Copy(hash, file); err != nil {
+		return unreadable
+	}
+
+	return hex.EncodeToString(hash.Sum(nil))
+}
+
+// removeTree removes the directory of a tree, unless the agent has not created it or another playbook uses it. id is
+// the playbook that no longer needs it.
+func (c *Collection) removeTree(dir, id string) error {
+	if _, err := c.machine.Lstat(path.Join(dir, treeMarker)); err != nil || c.isTreeShared(dir, id) {
+		return nil //nolint:nilerr // a directory without a marker is not the agent's
+	}
+
+	parent, err := c.machine.OpenRoot(path.Dir(dir))
+	if err != nil {
+		return err
+	}
+
+	defer parent.Close()
+	return parent.RemoveAll(path.Base(dir))
+}
