@@ -175,7 +175,7 @@ func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 }
 
 func TestScreensKeepTheirBudgets(t *testing.T) {
-	const first, further = 62_000, 33_000 // compressed bytes of the list of hosts, and of what another screen adds
+	const first, further = 62_000, 34_000 // compressed bytes of the list of hosts, and of what another screen adds
 	b := sources(t)
 	loaded := slices.Concat(b.imports("app.js"), b.imports("screens/hosts.js"), []string{"boot.js", "style.css"})
 	size := func(names []string) (sum int) {

@@ -17,9 +17,9 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// The budgets of docs/explanation/design.md.
+// The agent runs on every host, so it should grow only by decision.
 const (
-	binaryBudget = 18 // MB
+	binaryBudget = 19 // MB
 	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )

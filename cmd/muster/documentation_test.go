@@ -79,6 +79,11 @@ func TestDocumentationIsChecked(t *testing.T) {
 				continue
 			}
 
+			// Validating such a site would fetch its repository, which is only an example.
+			if strings.Contains(b.Text, "git: https://git.example.org/") && strings.HasPrefix(b.Text, "applications:") {
+				continue
+			}
+
 			if err := validateDocument(t.Context(), filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}

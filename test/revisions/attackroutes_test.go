@@ -214,6 +214,7 @@ func pathGenerators() map[string]func(*dice) string {
 		"mod": fixed("new1"), "git": fixed("new1"), "tree": fixed("pages"), "uuid": fixed("node-exporter"),
 		"command": fixed(model.DocumentFacts), "design": fixed("new1"), "view": fixed("all"),
 		"coll": fixed("hosts"), "sensor": fixed("cpu"), "num": fixed("0", "1", "2"),
+		"cve":  fixed("CVE-2024-6387"),
 		"link": fixed("guess"), "token": fixed("guess"), "status": fixed("done"),
 		"rollout": (*dice).rolloutID, "ctx": (*dice).rolloutID, "request": (*dice).requestID,
 		"revision": (*dice).revisionNumber,

@@ -30,7 +30,6 @@ func (s *shop) planText(r request) string {
 }
 
 func TestRolloutSaysThatItChangedNothingOnAnObservedHost(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	s.observe(s.p1)
 	if text := s.planText(set(prod, "v", "v2")); !strings.Contains(text, `"observed":1`) || !strings.Contains(text, "not run") {
@@ -52,7 +51,6 @@ func TestRolloutSaysThatItChangedNothingOnAnObservedHost(t *testing.T) {
 }
 
 func TestObservedHostDoesNotCountAsACanary(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	s.observe(s.p1)
 	s.expectState(s.do(set(prod, "v", bad).with("canary=1")), model.RolloutStopped)
@@ -62,7 +60,6 @@ func TestObservedHostDoesNotCountAsACanary(t *testing.T) {
 }
 
 func TestManagingAHostAppliesWhatItOnlyObserved(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	s.observe(s.p1)
 	s.do(set(prod, "v", "v2"))
@@ -78,7 +75,6 @@ func TestManagingAHostAppliesWhatItOnlyObserved(t *testing.T) {
 }
 
 func TestNothingButTheActionEndsObserveMode(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	before := s.now()
 	s.observe(s.p1)
@@ -114,7 +110,6 @@ func TestNothingButTheActionEndsObserveMode(t *testing.T) {
 }
 
 func TestOperationsOnAnObservedHostAreRefused(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	s.observe(s.p1)
 	for path, body := range map[string]object{
@@ -130,7 +125,6 @@ func TestOperationsOnAnObservedHostAreRefused(t *testing.T) {
 }
 
 func TestOnlyThoseWhoMayReadFilesSeeAHandMadeOneInAPlan(t *testing.T) {
-	t.Parallel()
 	s := newShop(t)
 	const content = "listen 81\npassword = hunter2\n"
 	s.p1.handMade = map[string]string{fileOf("db"): content}

@@ -30,6 +30,14 @@ func Check(local, server *Tree) (warnings []string, err error) {
 			serverDoc = onServer[o.home].Doc
 		}
 
+		if err := o.checkMode(serverDoc); err != nil {
+			if exists {
+				return nil, err
+			}
+
+			warnings = append(warnings, err.Error()) // a new host has no agent yet
+		}
+
 		warnings = append(warnings, o.ignoredParts(serverDoc)...)
 		mismatches, err := o.checkChildLists(childNames, serverDoc, exists)
 		if err != nil {
@@ -40,6 +48,17 @@ func Check(local, server *Tree) (warnings []string, err error) {
 	}
 
 	return warnings, nil
+}
+
+// checkMode returns an Invalid error if a host's document says that it is observed, but the server manages it. Apply
+// doesn't set the mode, so it would change a machine that the author believes to be safe.
+func (o *Object) checkMode(serverDoc *ordered.Object) error {
+	if o.Type.Name != "host" || o.Doc.Get("observed") != true || serverDoc.Get("observed") == true {
+		return nil
+	}
+
+	return model.Errorf(model.Invalid,
+		`%s: "observed" is true, but the host is managed: run muster host observe %s, or remove the field`, o.file, o.name)
 }
 
 // checkChildLists compares the lists of child names in the object's document, such as a host's applications, with the

@@ -169,7 +169,12 @@ func TestEveryResourceTypeIsAKeyWithItsAttributesInline(t *testing.T) {
 			}
 		}
 
-		_, err := read(fmt.Sprintf("%s: [%s]", key, d.Example))
+		text := fmt.Sprintf("%s: [%s]", key, d.Example)
+		if d.Name == collection.Playbooks {
+			text += "\ntrees: [{name: project, path: /var/lib/project}]"
+		}
+
+		_, err := read(text)
 		isNamedOnMachine := slices.Contains(strings.Fields("blocks certificates containers cron firewall sudoers timers"), key)
 		if isNamedOnMachine != (err != nil) || (err != nil && !strings.Contains(err.Error(), `"name" is missing`)) {
 			t.Errorf("%s without a name: %v", key, err)

@@ -45,6 +45,7 @@ func emptyLists() map[string]emptyList {
 		"setting list":            {"settings at this level", "To add one: muster setting set KEY=VALUE"},
 		"token list":              add("enrollment tokens", "token create"),
 		"user list":               add("users", "user create NAME"),
+		"vuln list":               {"vulnerabilities", "To download the latest advisories: muster vuln update"},
 		"workflow history":        {"runs", "To start one: muster workflow run NAME"},
 		"workflow list":           add("workflows", "workflow create NAME -f FILE"),
 	}

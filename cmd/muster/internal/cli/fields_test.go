@@ -109,7 +109,9 @@ func at(doc map[string]any, path []string) map[string]any {
 // fillLists adds an item to each list of each type.
 func (sh *shell) fillLists() *shell {
 	sh.ok("app edit web -f " + sh.file("all.yaml", `
-format: 1
+format: 2
+followedBy: [{application: other}]
+warnings: [{text: t}]
 packages: [{name: nginx}]
 directories: [{name: d, path: /d}]
 trees: [{name: t, path: /t}]

@@ -223,7 +223,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"org create", exitUsage, "needs ORGANIZATION"},
 		{"org create -f /nonexistent", exitUsage, "reading the document"},
 		{"org create -f " + sh.file("bad", "- a\n- b"), exitUsage, "one YAML or JSON object"},
-		{"setting list --app web", exitUsage, "pass --host too"},
+		{"setting list --app web", exitUsage, "pass --host or --role too"},
 		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},
 		{"org list --server http://127.0.0.1:1", exitUnreachable, "cannot be reached"},

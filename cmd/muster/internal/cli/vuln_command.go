@@ -86,7 +86,7 @@ func listVulnerabilities(s *session) error {
 	case s.whole():
 		return s.printDocument(model.ToJSON(doc))
 	case len(doc.Items) == 0 && s.tabular():
-		s.note("No vulnerabilities found.")
+		s.noteEmptyList()
 	default:
 		if err := s.printVulnerablePackages(doc.Items); err != nil {
 			return err
