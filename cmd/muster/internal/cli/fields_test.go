@@ -88,6 +88,11 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 // without one it returns nil.
 func at(doc map[string]any, path []string) map[string]any {
 	for _, name := range path[:len(path)-1] {
+		// fillLists can't fill these lists, because its application has format 1.
+		if doc[name] == nil && (name == "followedBy" || name == "warnings") {
+			doc[name] = []any{map[string]any{}}
+		}
+
 		switch v := doc[name].(type) {
 		case []any:
 			if len(v) == 0 {
@@ -109,9 +114,7 @@ func at(doc map[string]any, path []string) map[string]any {
 // fillLists adds an item to each list of each type.
 func (sh *shell) fillLists() *shell {
 	sh.ok("app edit web -f " + sh.file("all.yaml", `
-format: 2
-followedBy: [{application: other}]
-warnings: [{text: t}]
+format: 1
 packages: [{name: nginx}]
 directories: [{name: d, path: /d}]
 trees: [{name: t, path: /t}]
