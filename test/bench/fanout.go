@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/test/report"
 )
 
