@@ -192,7 +192,7 @@ func TestContainersRestartAloneAndReturnAfterAReboot(t *testing.T) {
 	r.expect(fetchPage(8080, "motd"), "welcome")
 
 	digest := r.guest.PushImage(t, "shop:2", "echo two >www/index.html")
-	shown += r.muster(r.setImage("shop@" + digest)...)
+	shown += r.muster(r.setImage("shop:2@" + digest)...)
 	expectRestart(true, "a new image")
 	r.expect(fetchPage(8080, "")+"; "+fetchPage(8081, ""), "two\none")
 	r.contains(r.muster("host", "inspect", host, "containers", "shop"), `"healthy": true`, digest)
@@ -304,6 +304,37 @@ func TestContainerValuesStayLiteralAndOnlyAPurgeRemovesData(t *testing.T) {
 	r.muster("app", "install", "literal", host)
 	r.muster("app", "uninstall", "literal", host, "--purge", "--yes")
 	r.expect(leftovers, "0\npodman")
+}
+
+// slowImage builds localhost/slow, which has its own health check and volume, and takes a while to become healthy.
+const slowImage = `mkdir /root/slow; cd /root/slow; cat >Containerfile <<END
+FROM registry.example.org/shop:1
+VOLUME /db/data
+HEALTHCHECK --retries=1 CMD ["wget", "-qO-", "http://127.0.0.1:8080/"]
+CMD ["sh", "-c", "sleep 4; busybox mkdir -p /db/data; echo start >>/db/data/log; exec httpd -f -p 8080 -h /www"]
+END
+podman build -q --format docker --creds ` + guest.RegistryLogin + ` -t localhost/slow .`
+
+func TestContainerKeepsItsDataAndSparesHandMadeOnes(t *testing.T) {
+	r := startWithRegistry(t)
+	r.sh(slowImage)
+	r.sh("podman create --name db localhost/slow; podman create --name old localhost/slow")
+	r.muster("host", "observe", host)
+	r.local("site/muster.yaml", `site: slow
+applications:
+  db: {containers: [{name: db, image: localhost/slow, volumes: ["db:/db"]}, {name: old, ensure: absent}]}
+roles: {db: {hosts: "*", applications: [db]}}`)
+	r.muster("apply", "site", "--yes")
+
+	const conflict = "the machine has a container with this name that Muster did not start"
+	r.waitMuster([]string{"drift", "list", host}, "container db: "+conflict, "container old: "+conflict)
+	r.expect("podman rm db; podman ps -a --format {{.Names}}; find /etc/containers -name 'muster-*'", "db\nold")
+
+	r.contains(r.musterFails("host", "manage", host, "--yes"), "container old", conflict)
+	r.sh("podman rm old; systemctl stop muster-container-db")
+	r.muster("host", "reapply", host)
+	r.expect("podman exec db cat /db/data/log", "start\nstart")
+	r.contains(r.muster("host", "inspect", host, "containers", "db"), `"healthy": true`)
 }
 
 func TestContainersAreRefusedWithAnOldPodman(t *testing.T) {

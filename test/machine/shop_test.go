@@ -21,6 +21,11 @@ func TestShopServesItsDatabaseOverHTTPS(t *testing.T) {
 	r.muster("org", "create", "acme")
 	r.muster("env", "create", "Prod")
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))
+	example, err := os.ReadFile(filepath.Join(r.dir, "shop/muster.yaml"))
+	r.must(err)
+	if text := string(example); strings.Count(text, "\n") > 50 || strings.Contains(text, "commands:") {
+		t.Error("the example must have at most 50 lines, and no script")
+	}
 
 	ca := acme.Start(t, r.net, acme.DefaultLifetime)
 	r.muster("setting", "set", "acme_server="+ca.Directory, "--yes")
@@ -63,7 +68,7 @@ func TestShopServesItsDatabaseOverHTTPS(t *testing.T) {
 		t.Fatalf("the password has changed from %q to %q", first, second)
 	}
 
-	_, err := db.guest.Run("env", "PGPASSWORD="+first, "psql", "-h", "localhost", "-U", "shop", "-c", "")
+	_, err = db.guest.Run("env", "PGPASSWORD="+first, "psql", "-h", "localhost", "-U", "shop", "-c", "")
 	if err == nil || !strings.Contains(err.Error(), "password authentication failed") {
 		t.Errorf("logging in with the old password: %v", err)
 	}

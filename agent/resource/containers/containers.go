@@ -127,7 +127,10 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	switch {
 	case err != nil || found.Empty():
 	case want.Ensure == resource.Absent:
-		err = ct.remove(ctx)
+		err = ct.refuseForeign(ctx)
+		if err == nil {
+			err = ct.remove(ctx)
+		}
 	case found.remedy == reloadNetwork:
 		err = ct.reloadNetwork(ctx)
 	case found.remedy == wait:

@@ -14,6 +14,7 @@ import (
 // Whatever passes validation adds exactly one line for each value, and nothing that systemd would expand.
 func FuzzQuadlet(f *testing.F) {
 	f.Add("a.org/b:1", "1:2", "net", "0.0.0.0:1:2", "/a:/b:ro", "x\nPodmanArgs=--privileged\\", "%n \"$A\"\n[Service]\\")
+	f.Add("a.org/b:1", "", "", "0.0.0.0:1:2", "a:/b", "/b/%n\nPodmanArgs=--privileged\\", "")
 	f.Fuzz(func(t *testing.T, name, user, network, port, volume, word, health string) {
 		want := &collection.Container{
 			Image: name, User: user, Network: network, Ports: []string{port}, Volumes: []string{volume},
@@ -24,9 +25,10 @@ func FuzzQuadlet(f *testing.F) {
 		}
 
 		allowed := strings.Fields("Description StartLimitIntervalSec Restart RestartSec WantedBy ContainerName Image Pull " +
-			"RunInit LogDriver EnvironmentFile User Group Network PublishPort Volume Exec HealthCmd HealthInterval " +
-			"HealthStartPeriod HealthOnFailure [Unit] [Service] [Install] [Container]")
-		text := strings.TrimPrefix(quadletFor("shop", want, image{ID: "1"}), header)
+			"RunInit LogDriver EnvironmentFile PodmanArgs Network PublishPort Volume Exec HealthCmd HealthInterval " +
+			"HealthTimeout HealthRetries HealthStartPeriod HealthOnFailure [Unit] [Service] [Install] [Container]")
+		img := image{ID: "1", Health: healthCheck{Test: []string{"CMD", word}}, Volumes: []string{word}}
+		text := strings.TrimPrefix(quadletFor("shop", want, img), header)
 		for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 			key, _, _ := strings.Cut(line, "=")
 			at := slices.Index(allowed, key)
@@ -38,6 +40,34 @@ func FuzzQuadlet(f *testing.F) {
 			allowed = slices.Delete(allowed, at, at+1)
 		}
 	})
+}
+
+func TestQuadletAvoidsTheTrapsOfPodman(t *testing.T) {
+	t.Parallel()
+	checked := func(test ...string) image { return image{Health: healthCheck{Test: test, Retries: 7}} }
+	database := image{Volumes: []string{"/db/data/"}}
+	const ignoresVolumes = "PodmanArgs=--image-volume=ignore"
+	for _, c := range []struct {
+		attributes collection.Container
+		img        image
+		line       string
+		isWanted   bool
+	}{
+		{collection.Container{User: "shop:staff"}, image{}, "PodmanArgs=--user=shop:staff", true},
+		{collection.Container{Volumes: []string{"a:/db/:U"}}, database, ignoresVolumes, true},
+		{collection.Container{Volumes: []string{"a:/db/data", "b:/d"}}, database, ignoresVolumes, false},
+		{collection.Container{}, checked("CMD", "/check"), "HealthCmd=CMD /check", true},
+		{collection.Container{}, checked("CMD", "/check", "a b"), `HealthCmd=["/check","a b"]`, true},
+		{collection.Container{}, checked("CMD-SHELL", "test $A"), `HealthCmd=["CMD-SHELL","test $$A"]`, true},
+		{collection.Container{}, checked("CMD", "/check"), "HealthRetries=7", true},
+		{collection.Container{}, checked("NONE"), "HealthOnFailure=kill", false},
+		{collection.Container{Health: "true"}, checked("CMD", "/check"), `HealthCmd=["CMD-SHELL","true"]`, true},
+	} {
+		text := quadletFor("shop", &c.attributes, c.img)
+		if strings.Contains(text, "\n"+c.line+"\n") != c.isWanted {
+			t.Errorf("the line %s is wanted: %t, in:\n%s", c.line, c.isWanted, text)
+		}
+	}
 }
 
 func FuzzLog(f *testing.F) {

@@ -63,13 +63,9 @@ func (ct *container) prepare(ctx context.Context, want *collection.Container) (*
 		return nil, err
 	}
 
-	// The unit would delete such a container, with any data in it.
-	live, err := ct.inspect(ctx)
+	err := ct.refuseForeign(ctx)
 	if err != nil {
 		return nil, err
-	} else if ct.Current == nil && live.ID != "" && !ct.isOwn(live) {
-		return nil, errors.New("the machine has a container with this name that Muster did not start: " +
-			"remove it, or choose another name")
 	}
 
 	var img image

@@ -50,10 +50,10 @@ func differs(format string, args ...any) (f finding) {
 // compare returns the first way in which the container differs from want: in its attributes, its files or its state.
 func (ct *container) compare(ctx context.Context, want *collection.Container) (finding, error) {
 	switch {
-	case want.Ensure == resource.Absent:
-		return finding{Diff: textfile.Presence(resource.Absent, ct.exists())}, nil
 	case ct.Current == nil:
-		return finding{Diff: textfile.Presence(resource.Present, false)}, nil
+		return ct.compareUnrecorded(ctx, want)
+	case want.Ensure == resource.Absent:
+		return finding{Diff: textfile.Presence(resource.Absent, true)}, nil
 	}
 
 	if diff := compareAttributes(configurationOf(want), ct.Current.Attributes); !diff.Empty() {
@@ -69,6 +69,29 @@ func (ct *container) compare(ctx context.Context, want *collection.Container) (f
 	}
 
 	return ct.compareState(ctx)
+}
+
+// compareUnrecorded is compare for a container of which no version has worked yet.
+func (ct *container) compareUnrecorded(ctx context.Context, want *collection.Container) (finding, error) {
+	// A check must not make Podman set up its storage. No container runs until Podman has created this file.
+	live := new(liveState)
+	_, err := os.Lstat("/run/libpod/alive")
+	if err == nil {
+		live, err = ct.inspect(ctx)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+
+	switch {
+	case err == nil && ct.isForeign(live):
+		return differs(foreignText), nil
+	case want.Ensure != resource.Absent: // if Podman doesn't work, the deployment has a better explanation
+		return finding{Diff: textfile.Presence(resource.Present, false)}, nil
+	case err != nil:
+		return finding{}, err
+	}
+
+	return finding{Diff: textfile.Presence(resource.Absent, ct.Changing || live.ID != "")}, nil
 }
 
 // compareAttributes returns the attributes that differ. It shows no variables, because the current ones may be secret

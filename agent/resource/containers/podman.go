@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +22,8 @@ import (
 
 // maxOutput limits the memory for a program's output, in bytes.
 const maxOutput = 4 << 20
+
+const foreignText = "the machine has a container with this name that Muster did not start"
 
 // run runs a program and returns its standard output. A status other than 0 is a *resource.ExitError.
 func (c *Collection) run(ctx context.Context, argv ...string) (string, error) {
@@ -75,12 +79,18 @@ func (c *Collection) checkPodman(ctx context.Context) error {
 type image struct {
 	ID string `json:"id"`
 	// Pinned is the name with a digest, under which the same image can be pulled again.
-	Pinned         string `json:"pinned"`
-	HasHealthCheck bool   `json:"hasHealthCheck,omitempty"`
+	Pinned string      `json:"pinned"`
+	Health healthCheck `json:"health,omitzero"`
+	// Volumes is a list of the paths for which the image asks for a volume.
+	Volumes []string `json:"volumes,omitempty"`
 }
 
 // healthCheck is the definition of a health check, as Podman prints it.
-type healthCheck struct{ Test []string }
+type healthCheck struct {
+	Test              []string
+	Interval, Timeout time.Duration
+	Retries           int
+}
 
 func (h healthCheck) exists() bool { return len(h.Test) > 0 && !strings.EqualFold(h.Test[0], "none") }
 
@@ -94,12 +104,18 @@ func (c *Collection) inspectImage(ctx context.Context, nameOrID, name string) (i
 	var found []struct {
 		ID, Digest  string
 		Healthcheck healthCheck
+		Config      struct{ Volumes map[string]struct{} }
 	}
 	if err := json.Unmarshal([]byte(out), &found); err != nil || len(found) != 1 {
 		return image{}, errors.New("podman image inspect printed no description of the image")
 	}
 
-	img := image{ID: found[0].ID, Pinned: name, HasHealthCheck: found[0].Healthcheck.exists()}
+	img := image{
+		ID:      found[0].ID,
+		Pinned:  name,
+		Health:  found[0].Healthcheck,
+		Volumes: slices.Sorted(maps.Keys(found[0].Config.Volumes)),
+	}
 	if !strings.Contains(name, "@") {
 		img.Pinned = withoutTag(name) + "@" + found[0].Digest
 	}
@@ -158,8 +174,14 @@ func (c *Collection) pull(ctx context.Context, name string, want *collection.Con
 		command.Argv = append(command.Argv, "--authfile", sys.ScriptPath)
 	}
 
-	// Without the prefix, Podman would take a registry such as dir:5000 for a path on this machine.
-	command.Argv = append(command.Argv, "--", "docker://"+name)
+	// Without the prefix, Podman would take a registry such as dir:5000 for a path on this machine. With the prefix, it
+	// refuses a name that has both a tag and a digest.
+	source := name
+	if tagged, digest, ok := strings.Cut(name, "@"); ok {
+		source = withoutTag(tagged) + "@" + digest
+	}
+
+	command.Argv = append(command.Argv, "--", "docker://"+source)
 	out, err := c.runCommand(ctx, command)
 	if err != nil {
 		return "", fmt.Errorf("pull %s: %w", name, err)
@@ -239,6 +261,22 @@ func (ct *container) inspect(ctx context.Context) (*liveState, error) {
 // isOwn reports whether a container was started by ct's unit.
 func (ct *container) isOwn(live *liveState) bool {
 	return live.Config.Labels["PODMAN_SYSTEMD_UNIT"] == unitName(ct.name)
+}
+
+// isForeign reports whether a container has ct's name, although the agent has never run one with that name.
+func (ct *container) isForeign(live *liveState) bool {
+	return ct.Current == nil && live.ID != "" && !ct.isOwn(live)
+}
+
+// refuseForeign returns an error if someone else's container has ct's name. Replacing or removing it would delete any
+// data in it.
+func (ct *container) refuseForeign(ctx context.Context) error {
+	live, err := ct.inspect(ctx)
+	if err == nil && ct.isForeign(live) {
+		return errors.New(foreignText + ": remove it, or choose another name")
+	}
+
+	return err
 }
 
 // hasRules reports whether the kernel has the NAT rules of a running container. The table alone proves nothing, because

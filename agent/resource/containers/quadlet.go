@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,7 +27,10 @@ const (
 	header     = "# Managed by Muster.\n"
 	generator  = "/usr/lib/systemd/system-generators/podman-system-generator"
 
+	// The defaults for a health check.
 	healthInterval = 10 * time.Second
+	healthTimeout  = 30 * time.Second
+	healthRetries  = 3
 )
 
 func unitName(name string) string        { return unitPrefix + name + ".service" }
@@ -73,9 +78,7 @@ func quadletFor(name string, want *collection.Container, img image) string {
 		}
 	}
 
-	user, group, _ := strings.Cut(want.User, ":")
-	add("User", user)
-	add("Group", group)
+	add("PodmanArgs", strings.Join(podmanOptions(want, img), " "))
 	add("Network", want.Network)
 	add("PublishPort", want.Ports...)
 	add("Volume", want.Volumes...)
@@ -89,20 +92,61 @@ func quadletFor(name string, want *collection.Container, img image) string {
 
 	add("Exec", strings.Join(words, " "))
 
-	// As JSON, the command is one line that neither ends in a quote nor looks like one of Podman's keywords.
+	// The image's own check is repeated here, because Podman ignores the start period unless it gets a command too. It
+	// would then kill a container that starts slowly.
+	health := img.Health
 	if want.Health != "" {
-		command, _ := json.Marshal([]string{"CMD-SHELL", want.Health}) // strings can be encoded
-		add("HealthCmd", literal(string(command)))
-		add("HealthInterval", healthInterval.String())
+		health = healthCheck{Test: []string{"CMD-SHELL", want.Health}}
 	}
 
-	// Podman refuses these keys for a container without a health check.
-	if want.Health != "" || img.HasHealthCheck {
+	if health.exists() {
+		add("HealthCmd", literal(health.command()))
+		add("HealthInterval", max(cmp.Or(health.Interval, healthInterval), time.Second).String())
+		add("HealthTimeout", max(cmp.Or(health.Timeout, healthTimeout), time.Second).String())
+		add("HealthRetries", strconv.Itoa(max(cmp.Or(health.Retries, healthRetries), 1)))
 		add("HealthStartPeriod", want.Timeout().String())
 		add("HealthOnFailure", "kill")
 	}
 
 	return strings.Join(append(lines, want.Quadlet...), "\n") + "\n"
+}
+
+// podmanOptions returns the options of podman run for which Quadlet has no suitable key.
+func podmanOptions(want *collection.Container, img image) (options []string) {
+	// Early versions of Quadlet take a name in the key User for 0, and so run the container as root.
+	if want.User != "" {
+		options = append(options, "--user="+want.User)
+	}
+
+	// Podman would cover that part of the mount with an anonymous volume, and delete the data at each restart.
+	isInsideMount := func(dir string) bool {
+		return slices.ContainsFunc(want.Volumes, func(volume string) bool {
+			target := strings.Split(volume, ":")[1]
+			return strings.HasPrefix(path.Join("/", dir), path.Clean(target)+"/")
+		})
+	}
+	if slices.ContainsFunc(img.Volumes, isInsideMount) {
+		options = append(options, "--image-volume=ignore")
+	}
+
+	return options
+}
+
+// command returns an existing health check in the form of Podman's option --health-cmd. The result is one line that
+// doesn't end in a quote or a backslash, whatever an image declares.
+func (h healthCheck) command() string {
+	words := h.Test
+	if words[0] == "CMD" {
+		words = words[1:] // Podman misreads this keyword in a list
+	}
+
+	// Podman would pass a list of one word to a shell, which the image may lack.
+	if len(words) == 1 && regexp.MustCompile(`^[\w./-]+$`).MatchString(words[0]) {
+		return "CMD " + words[0]
+	}
+
+	list, _ := json.Marshal(words) // strings can be encoded
+	return string(list)
 }
 
 // files returns the files of a version by their paths.
