@@ -28,7 +28,7 @@ func TestShopServesItsDatabaseOverHTTPS(t *testing.T) {
 	}
 
 	ca := acme.Start(t, r.net, acme.DefaultLifetime)
-	r.muster("setting", "set", "acme_server="+ca.Directory, "--yes")
+	r.local("shop/muster.yaml", string(example)+"settings: {acme_server: \""+ca.Directory+"\"}\n")
 	registry := guest.BootShopRegistry(t, r.net)
 	enroll := func(name, tier string, packages ...string) *rig {
 		on := *r
