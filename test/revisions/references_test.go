@@ -300,3 +300,92 @@ func TestRoleWithTheHigherPriorityWins(t *testing.T) {
 	s.do(control(id, "revert"))
 	s.expectFile("motd", "M special", s.p1)
 }
+
+func TestReferenceThatIsSentBackSharesNothing(t *testing.T) {
+	s := newBillingShop(t)
+	s.addDana()
+
+	// Dana refers to a value of her own, and then lets the reference fall through to the organization's secret.
+	s.doAs("dana", site(set(staging, "stripe_key", "test"), setValue(staging, "u", []any{reference("stripe_key")})))
+	s.doAs("dana", unset(staging, "stripe_key"))
+
+	s.do(setValue(staging, "u", []any{reference("stripe_key"), reference("v")}))
+	s.expectShares()
+}
+
+func TestReferenceWithoutAValueRemovesNoResource(t *testing.T) {
+	s := newShop(t)
+	accounts := object{
+		"format": 2,
+		"name":   "accounts",
+		"files":  []object{{"name": "conf", "each": "${users![]}", "path": "/etc/${item}", "content": "key"}},
+	}
+
+	s.do(site(createApplication(accounts), set(prod, "only_prod", "bob"), setValue(org, "users", []string{"ann"})))
+	s.do(install(s.s1, "accounts"))
+	s.expectFile("ann", "key", s.s1)
+
+	s.expectProblem(setValue(org, "users", []any{"ann", reference("only_prod")}), s.s1, `refers to "only_prod"`)
+	s.expectFile("ann", "key", s.s1)
+}
+
+// expectProblem sends a request, and checks that it is refused with a message, or that a machine fails with it.
+func (s *shop) expectProblem(r request, m *machine, message string) {
+	s.t.Helper()
+	got := s.try(r)
+	s.settle()
+	isRefused := !got.isSuccess() && strings.Contains(got.message(), message)
+	hasMessage := func(failed step) bool { return strings.Contains(failed.Fail, message) }
+	if !isRefused && !slices.ContainsFunc(m.failed, hasMessage) {
+		s.t.Fatalf("got %d %.300s, and %s ran %q and failed in %+v, want %q",
+			got.status, got.body, m.name, m.events, m.failed, message)
+	}
+}
+
+func TestReferenceFollowsTheDefaultOfAParameter(t *testing.T) {
+	s := newShop(t)
+	s.do(site(
+		createApplication(object{
+			"name":       "plain",
+			"files":      []object{{"name": "conf", "path": fileOf("plain")}},
+			"parameters": []object{{"name": "port", "key": "port", "value": "80"}},
+		}),
+		setTemplate("plain", "${listen}"), setValue(org, "listen", reference("port"))))
+	s.do(install(s.p1, "plain"))
+	s.expectFile("plain", "80", s.p1)
+
+	s.do(request{"PUT", org + "/applications/plain/parameters/port", object{"value": "81"}})
+	s.expectFile("plain", "81", s.p1)
+}
+
+func TestReferencesOfAHostShareALimit(t *testing.T) {
+	s := newShop(t)
+	var large []object
+	for i := range 21 {
+		value := slices.Repeat([]object{reference("w")}, model.MaxReferences)
+		large = append(large, object{"key": fmt.Sprintf("k%02d", i), "value": value})
+	}
+
+	s.do(site(putSetting(s.p1.path(), large...), setTemplate("web", "${(k00![])?size}")))
+	s.expectFile("web", "256", s.p1)
+	s.expectProblem(setTemplate("web", "${(k20![])?size}"), s.p1, "expand to too much")
+}
+
+func TestValueInPlaceOfAGeneratedSecretAppliesAndStaysSecret(t *testing.T) {
+	s := newShop(t)
+	s.addUser("rita", model.GroupReadonly)
+	s.do(site(readingApplication("a", "${password}", object{"key": "password", "generate": 16})...))
+
+	// p1 has a generated secret already, and p2 does not.
+	s.do(install(s.p1, "a"))
+	s.do(set(s.p1.path(), "a:password", apiToken))
+	s.do(set(s.p2.path(), "a:password", apiToken))
+	s.do(install(s.p2, "a"))
+	for _, m := range []*machine{s.p1, s.p2} {
+		for _, path := range []string{m.path() + "/settings/", m.path() + "/settings/a:password/explain", org + "/audit/"} {
+			s.expectHidden("rita", request{"GET", path, nil}, apiToken)
+		}
+
+		s.expectFile("a", apiToken, m)
+	}
+}

@@ -68,7 +68,7 @@ func checkLinks(tx *state.Tx, orgID string, grants Grants) error {
 // own level inherits. For all others, the resolver withholds secrets and masks what the viewer may not see.
 func checkSettingReferences(tx *state.Tx, orgID string, grants Grants) error {
 	r := tx.Untracked()
-	for _, row := range orchestrate.WrittenReferences(tx) {
+	for _, row := range orchestrate.AddedReferences(tx) {
 		to := plan.DestinationOf(r, row.Owner)
 		for _, value := range plan.NewLocator(r, orgID).LocateReferences(row) {
 			if value.IsDirect && !grants.AtOwner(r, value.Owner).Has(model.PermView) {

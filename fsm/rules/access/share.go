@@ -210,7 +210,7 @@ func writtenUses(tx *state.Tx, orgID string) (uses []valueUse) {
 		uses = append(uses, valueUse{value, link.Owner, "the link " + link.Name})
 	}
 
-	for _, row := range orchestrate.WrittenReferences(tx) {
+	for _, row := range orchestrate.AddedReferences(tx) {
 		for _, value := range locator.LocateReferences(row) {
 			if value.IsDirect {
 				uses = append(uses, valueUse{value.StoredValue, row.Owner, "the reference in " + row.Name})

@@ -32,23 +32,28 @@ func (p *settingWriter) forKey(r state.Reader, key string) (*settingWriter, erro
 }
 
 // generatedFor returns the ID of the application that a host's generated secret belongs to, or "". old is the row that
-// doc replaces, or nil. An import has only the application's name.
+// doc replaces, or nil. A user can also supply the secret before Muster generates it, and an import has only the
+// application's name.
 func (p *settingWriter) generatedFor(r state.Reader, doc *model.Setting, old *model.SettingRow) string {
-	if old != nil {
+	if old != nil && old.AppID != "" {
 		return old.AppID
 	}
 
-	if !doc.Generated || p.owner.Level != model.LevelHost {
+	name, key := model.SplitKey(doc.Key)
+	if name == "" || p.owner.Level != model.LevelHost {
 		return ""
 	}
 
-	name, _ := model.SplitKey(doc.Key)
 	app, err := lookup.ByName[model.ApplicationRow](r, p.owner.OrgID, name)
 	if err != nil {
 		return ""
 	}
 
-	return app.ID
+	if param := model.ParameterFor(app, key); doc.Generated || (param != nil && param.Generate > 0) {
+		return app.ID
+	}
+
+	return ""
 }
 
 // moveApplicationSettings makes the settings that roles have for an application follow its rename, together with their

@@ -93,8 +93,27 @@ func (p *settingWriter) noteTemplateLike(tx *state.Tx, doc *model.Setting) {
 	}
 }
 
-// WrittenReferences returns the settings with references that the transaction's actor has sent.
-func WrittenReferences(tx *state.Tx) (rows []*model.SettingRow) {
+// AddedReferences returns copies of the settings that the transaction's actor has sent, with only the keys in
+// References that they did not refer to before. Someone else may have chosen the other keys, and clients send whole
+// values and lists of settings back.
+func AddedReferences(tx *state.Tx) (rows []*model.SettingRow) {
+	for _, row := range writtenReferences(tx) {
+		added := *row
+		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); ok {
+			isOld := func(key string) bool { return slices.Contains(old.References, key) }
+			added.References = slices.DeleteFunc(slices.Clone(row.References), isOld)
+		}
+
+		if len(added.References) > 0 {
+			rows = append(rows, &added)
+		}
+	}
+
+	return rows
+}
+
+// writtenReferences returns the settings with references that the transaction's actor has sent.
+func writtenReferences(tx *state.Tx) (rows []*model.SettingRow) {
 	if len(state.Notes[Clone](tx)) > 0 {
 		return nil
 	}
@@ -118,7 +137,7 @@ func WrittenReferences(tx *state.Tx) (rows []*model.SettingRow) {
 func CheckReferences(tx *state.Tx, orgID string) (warnings []string, err error) {
 	r := tx.Untracked()
 	checker := referenceChecker{r: r, orgID: orgID}
-	for _, row := range WrittenReferences(tx) {
+	for _, row := range writtenReferences(tx) {
 		state.Admit(tx, orgID)
 		if err := checker.checkWritten(row); err != nil {
 			return nil, err

@@ -121,6 +121,11 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		row.Schema = nil
 	}
 
+	// No parameter has the key APPLICATION:KEY, so only the row's own schema keeps it secret.
+	if row.AppID != "" {
+		row.Schema = model.SecretSchema(row.Schema)
+	}
+
 	if old != nil {
 		row.ID = old.ID
 		row.Version = old.Version + 1

@@ -185,8 +185,8 @@ func (p *planner) reachedMachine() bool {
 	})
 }
 
-// changedDefaults returns the parameters whose effective value differs between two planners. It returns nil if the edit
-// did not touch the parameters.
+// changedDefaults returns the keys whose effective value differs between two planners, among the parameters and the
+// settings that may refer to them. It returns nil if the edit did not touch the parameters.
 func changedDefaults(prev, cur *planner) (keys []string) {
 	old := prev.app.Document.Parameters
 	current := cur.app.Document.Parameters
@@ -196,9 +196,20 @@ func changedDefaults(prev, cur *planner) (keys []string) {
 
 	from := listedChain(prev.r, lookup.OwnerOf(prev.ctx))
 	to := listedChain(cur.r, lookup.OwnerOf(cur.ctx))
+	var candidates []string
 	for _, p := range slices.Concat(old, current) {
-		if !slices.Contains(keys, p.Key) && valueAt(prev.r, from, p.Key) != valueAt(cur.r, to, p.Key) {
-			keys = append(keys, p.Key)
+		candidates = append(candidates, p.Key)
+	}
+
+	for _, setting := range slices.Concat(from.resolve(prev.r), to.resolve(cur.r)) {
+		if setting.composed != nil && setting.problem() == nil {
+			candidates = append(candidates, setting.Key)
+		}
+	}
+
+	for _, key := range model.Union(candidates) {
+		if valueAt(prev.r, from, key) != valueAt(cur.r, to, key) {
+			keys = append(keys, key)
 		}
 	}
 

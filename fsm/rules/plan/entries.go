@@ -187,6 +187,10 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 
 	_ = re.budget.Spend(freemarker.Cost{Steps: 4 * len(keys)}) // the next rendering checks it
 	for _, key := range keys {
+		if re.unresolved[key] != nil { // expanding it again would escape the limit for all references of a chain
+			continue
+		}
+
 		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
 			e, _ = re.chain.blindfolded(re.r, e)
 			found = append(found, re.marks.of(re.chain, key, nil).Texts(e.Value)...)

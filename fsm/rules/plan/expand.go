@@ -500,8 +500,8 @@ func (re *Renderer) fieldEvaluator() model.Evaluator {
 			data = itemData
 		}
 
-		value, _, err := template.Evaluate(re.budget, data)
-		return value, err
+		value, read, err := template.Evaluate(re.budget, data)
+		return value, re.checkResolved(read, err)
 	}
 }
 

@@ -105,8 +105,12 @@ func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (
 			continue
 		}
 
-		e, _ := resolveKey(r, chain, key, nil)
-		if e.hasEmptyList() && slices.ContainsFunc(withDependents(r, app, []string{key}), compile(r, app).fields.Reads) {
+		// Expanding references can be expensive, so first make sure that the key matters.
+		if !slices.ContainsFunc(withDependents(r, app, []string{key}), compile(r, app).fields.Reads) {
+			continue
+		}
+
+		if e, _ := resolveKey(r, chain, key, nil); e.hasEmptyList() {
 			first = key
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
 )
 
 // Limits of references. Every value that an expansion visits costs one unit, plus one for each bytesPerUnit of its
@@ -89,12 +90,11 @@ func (c Chain) compose(r state.Reader, e *Effective) {
 	}
 
 	e.Value = value
-	e.version = ""
-	var committed, stamps string
+	var versions, committed, stamps strings.Builder
 	for _, part := range x.parts {
-		e.version += part.version + ","
-		committed += committedStamp(part.stamp)
-		stamps += part.stamp
+		versions.WriteString(part.version + ",")
+		committed.WriteString(committedStamp(part.stamp))
+		stamps.WriteString(part.stamp)
 		if part.isWithheld && !e.isWithheld {
 			e.isWithheld = true
 			e.stored = part.stored
@@ -102,10 +102,12 @@ func (c Chain) compose(r state.Reader, e *Effective) {
 		}
 	}
 
+	e.version = versions.String()
+
 	// Keep the form that committedStamp expects.
-	e.stamp = committed
-	if stamps != committed {
-		e.stamp += "+" + stamps
+	e.stamp = committed.String()
+	if stamps.String() != e.stamp {
+		e.stamp += "+" + stamps.String()
 	}
 }
 
@@ -298,6 +300,22 @@ func (re *Renderer) noteUnresolved(setting Effective) {
 	}
 
 	re.unresolved[setting.Key] = model.Errorf(model.Invalid, "%v", setting.problem())
+	re.sources[setting.Key] = model.Source{} // the result contains nothing of it
+}
+
+// checkResolved returns a template's error err, unless the template has read a reference without a value.
+func (re *Renderer) checkResolved(read freemarker.Uses, err error) error {
+	if len(re.unresolved) == 0 {
+		return err
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(read.Names)) {
+		if problem := re.unresolved[key]; problem != nil {
+			return problem
+		}
+	}
+
+	return err
 }
 
 // noteSources records the origins of a setting, and returns the setting with everything masked that see hides.

@@ -188,7 +188,10 @@ func ResolveKey(r state.Reader, o model.Owner, key string) (Effective, bool) {
 	return effective, ok && !effective.isWithheld
 }
 
-func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChain(r, o).resolve(r) }
+// resolveOwner returns the effective settings at an owner that have a value.
+func resolveOwner(r state.Reader, o model.Owner) []Effective {
+	return slices.DeleteFunc(listedChain(r, o).resolve(r), func(e Effective) bool { return e.problem() != nil })
+}
 
 // resolve returns the effective settings, by key. A setting whose references have no value is included without one.
 func (c Chain) resolve(r state.Reader) []Effective {
@@ -196,19 +199,21 @@ func (c Chain) resolve(r state.Reader) []Effective {
 	out := slices.Grow([]Effective(nil), len(keys))
 	units := 0
 	for _, key := range keys {
-		e, ok := resolveKey(r, c, key, nil)
-
-		// Unlike other values, the ones with references are copies, so their total size needs a limit.
-		if ok && e.composed != nil {
+		e, ok := lookUpKey(r, c, key, nil)
+		switch {
+		case !ok:
+			continue
+		case e.composed == nil:
+			c.withhold(r, &e)
+		case units > maxChainUnits:
+			// Unlike other values, the ones with references are copies, so their total size and work need a limit.
+			e.fail(errTooLarge)
+		default:
+			c.compose(r, &e)
 			units += e.composed.units
-			if units > maxChainUnits {
-				e.fail(errTooLarge)
-			}
 		}
 
-		if ok || e.composed != nil {
-			out = append(out, e)
-		}
+		out = append(out, e)
 	}
 
 	return out

@@ -210,17 +210,7 @@ func (re *Renderer) checkRead(read freemarker.Uses, err error) error {
 		}
 	}
 
-	if len(re.unresolved) == 0 {
-		return err
-	}
-
-	for _, key := range slices.Sorted(maps.Keys(re.unresolved)) {
-		if read.Names[key] {
-			return re.unresolved[key]
-		}
-	}
-
-	return err
+	return re.checkResolved(read, err)
 }
 
 // readerName names the application, platform or distribution of a chain.
