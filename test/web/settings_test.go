@@ -227,3 +227,24 @@ func TestSecretIsSharedWithAnIsolatedEnvironment(t *testing.T) {
 	submitDialog(p)
 	p.See("Isolated", "settings/stripe_key Production")
 }
+
+func TestRoleHasAPriorityAndAReferenceForOneApplication(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "References")
+	s.Do("POST", "{O}/settings/", `{"key": "public_port", "value": 444}`)
+	p := s.Open("{O}/roles")
+	p.Click("Add role")
+	p.Fill("Name", "front")
+	p.Fill("Selector", "label.role:front")
+	p.Fill("Priority", "10")
+	submit(p)
+	s.WaitFor("{O}/roles/front", `"priority":10`)
+
+	p.Visit("{O}/settings?role=front&add=1")
+	p.Fill("Key", "web:port")
+	p.Fill("Source", "Reference")
+	p.Fill("Other key", "public_port")
+	p.Click("Save and apply")
+	p.See("!ref public_port")
+	s.WaitFor("{O}/roles/front/settings/web:port", `"value":{"$setting":"public_port"}`)
+}
