@@ -94,7 +94,7 @@ func (s *services) hasBegun(order string) bool { return s.load().Order == order 
 // begin records the units that work now, in addition to the ones that no turn has verified yet. agent is the agent's
 // own unit, which obviously works whenever it checks.
 func (s *services) begin(ctx context.Context, order, agent string) error {
-	units, err := showUnits(ctx, s.runner, []string{"*.service", "*.socket"})
+	units, err := showUnits(ctx, s.runner, []string{"*.service", "*.socket", "*.mount"})
 	if err != nil {
 		return err
 	}
@@ -106,8 +106,7 @@ func (s *services) begin(ctx context.Context, order, agent string) error {
 	record.Units = map[string]string{}
 	for _, u := range units {
 		isUp := u.state == "active" || u.state == "reloading"
-		isOfMachine := !u.transient && u.name != agent && !strings.HasPrefix(u.name, "user@")
-		if isUp && !u.hasJustCrashed() && isOfMachine {
+		if isUp && !u.hasJustCrashed() && u.isWorthChecking() && u.name != agent {
 			record.Units[u.name] = u.invocation
 		}
 	}
@@ -145,7 +144,7 @@ func (s *services) verify(ctx context.Context) error {
 		descriptions = append(descriptions[:maxNamedUnits], fmt.Sprintf("and %d more", more))
 	}
 
-	return fmt.Errorf("%s, but ran before the patch or reboot: see journalctl -u %s on the host, and repair the service, "+
+	return fmt.Errorf("%s, but ran before the patch or reboot: see journalctl -u %s on the host, and repair the unit, "+
 		"or give it up with systemctl disable and systemctl reset-failed", strings.Join(descriptions, ", "), next.Broken[0])
 }
 

@@ -19,7 +19,7 @@ type fakeSystemd func(name string) string
 
 func (f fakeSystemd) Run(_ context.Context, c sys.Command) (r sys.Result, err error) {
 	for _, name := range c.Argv[slices.Index(c.Argv, "--")+1:] {
-		if name != "*.socket" {
+		if name != "*.socket" && name != "*.mount" {
 			name = strings.Replace(name, "*", "web", 1)
 			r.Stdout += "Id=" + name + "\n" + strings.ReplaceAll(f(name), " ", "\n") + "\n\n"
 		}
@@ -76,6 +76,23 @@ func TestServiceOfFakeSystemdMustWorkAfterATurn(t *testing.T) {
 				t.Errorf("%s: verify = %v, want %q", name, err, c.want)
 			}
 		})
+	}
+}
+
+func TestSocketsAndMountsOfTheBootMustComeBack(t *testing.T) {
+	t.Parallel()
+	const fstab = "Id=srv.mount InvocationID=1 UnitFileState=generated "
+	for properties, want := range map[string]bool{
+		"Id=ssh.socket UnitFileState=enabled WantedBy=sockets.target": true,
+		"Id=ssh.socket UnitFileState=disabled":                        false,
+		fstab + "WantedBy=remote-fs.target":                           true,
+		fstab + "RequiredBy=backup.service":                           false,
+		"Id=run-netns-1.mount InvocationID=1":                         false,
+	} {
+		u := parseUnits(strings.ReplaceAll(properties+" ActiveState=inactive", " ", "\n"))[0]
+		if fails := u.isWorthChecking() && u.problem() != ""; fails != want {
+			t.Errorf("%s: a stopped unit fails the host: %t", properties, fails)
+		}
 	}
 }
 

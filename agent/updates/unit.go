@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// unit is the state of a service or socket of systemd.
+// unit is the state of a service, socket or mount of systemd.
 type unit struct {
 	name       string
 	state      string // ActiveState
@@ -35,6 +35,16 @@ type unit struct {
 // isJob reports whether the unit does a piece of work instead of providing a service.
 func (u unit) isJob() bool { return u.transient || u.kind == "oneshot" }
 
+// isWorthChecking reports whether the unit belongs to the machine's setup. Containers and users mount and unmount file
+// systems all the time, and a mount without an invocation was there before systemd.
+func (u unit) isWorthChecking() bool {
+	if strings.HasSuffix(u.name, ".mount") {
+		return u.startsAtBoot && u.invocation != ""
+	}
+
+	return !u.transient && !strings.HasPrefix(u.name, "user@")
+}
+
 // isBusy reports whether the unit is on its way to another state.
 func (u unit) isBusy() bool {
 	return u.hasJob || !slices.Contains([]string{"active", "inactive", "failed"}, u.state)
@@ -48,7 +58,7 @@ func (u unit) hasJustCrashed() bool {
 // problem returns what is wrong with a unit that ran earlier, or "". A stopped unit is in order if nobody expects it to
 // run: it may start on demand, or was disabled, or was only started by hand before a reboot.
 func (u unit) problem() string {
-	mustRun := strings.HasSuffix(u.name, ".service") && u.startsAtBoot && !u.hasTrigger && !u.isJob()
+	mustRun := u.startsAtBoot && !u.hasTrigger && !u.isJob()
 	switch {
 	case u.state == "failed":
 		return "has failed (" + u.result + ")"
@@ -96,7 +106,6 @@ func parseUnits(text string) (units []unit) {
 
 		restarts, _ := strconv.Atoi(values["NRestarts"]) // sockets have none
 		microseconds, _ := strconv.ParseInt(values["ActiveEnterTimestampMonotonic"], 10, 64)
-		isEnabled := slices.Contains([]string{"enabled", "enabled-runtime", "generated"}, values["UnitFileState"])
 		units = append(units, unit{
 			name:           values["Id"],
 			state:          values["ActiveState"],
@@ -109,10 +118,25 @@ func parseUnits(text string) (units []unit) {
 			transient:      values["Transient"] == "yes",
 			hasJob:         values["Job"] != "" && values["Job"] != "0",
 			refusesRestart: values["RefuseManualStart"] == "yes" || values["RefuseManualStop"] == "yes",
-			startsAtBoot:   isEnabled && values["WantedBy"]+values["RequiredBy"] != "",
+			startsAtBoot:   isStartedAtBoot(values),
 			hasTrigger:     values["TriggeredBy"] != "",
 		})
 	}
 
 	return units
+}
+
+// isStartedAtBoot reports whether the unit with these properties is enabled, and another unit starts it.
+func isStartedAtBoot(values map[string]string) bool {
+	if !slices.Contains([]string{"enabled", "enabled-runtime", "generated"}, values["UnitFileState"]) {
+		return false
+	}
+
+	// Even a line of fstab with noauto is required by the units that use its directory, but not by a target.
+	dependents := values["WantedBy"] + values["RequiredBy"]
+	if strings.HasSuffix(values["Id"], ".mount") {
+		return strings.Contains(dependents, ".target")
+	}
+
+	return dependents != ""
 }

@@ -14,7 +14,7 @@ func TestHostThatAPatchBreaksFailsUntilItIsRepaired(t *testing.T) {
 	f := startFarm(t)
 	for _, part := range []func(*farm){
 		stopsAtBrokenService, staysUpWithUnfinishedPackage, namesKeptBackFix, restartsOnlyServices,
-		failsRestartOfServiceThatExits, namesInhibitor,
+		failsRestartOfServiceThatExits, failsRebootThatLosesAMount, namesInhibitor,
 	} {
 		part(f)
 		if t.Failed() {
@@ -131,6 +131,16 @@ func failsRestartOfServiceThatExits(f *farm) {
 	f.contains(f.musterFails("host", "service", "restart", "web1", "cache", "cache"), "exited within 5s")
 	web1.sh("rm " + dropIn)
 	f.muster("host", "service", "restart", "web1", "cache", "cache")
+}
+
+// The host is the only one, and so is in the last wave. All its services come back.
+func failsRebootThatLosesAMount(f *farm) {
+	const unit = "/etc/systemd/system/srv.mount"
+	web1 := f.webs[0]
+	web1.write(unit, "[Install]\nWantedBy=multi-user.target\n[Mount]\nWhat=tmpfs\nWhere=/srv\nType=tmpfs\n")
+	web1.sh("systemctl enable --now srv.mount; echo Options=size=bogus >>" + unit)
+	f.failsOnFirstHost("reboot -l name:web1", 1, "srv.mount has failed")
+	web1.sh("systemctl disable srv.mount; systemctl reset-failed")
 }
 
 func namesInhibitor(f *farm) {
