@@ -300,7 +300,13 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 			return errStopping
 		}
 
-		r.Output = asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
+		// The boot loader may have started the old kernel again.
+		text := strings.TrimSuffix("rebooted: "+note.Why, ": ")
+		if reasons := a.patcher.RebootReasons(); len(reasons) > 0 {
+			text += "\n" + patch.RebootPending + strings.Join(reasons, "; ")
+		}
+
+		r.Output = asJSON(resource.Output{Stdout: text}, r)
 		r.Changed = true
 	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
 		// This is the normal end of the first attempt: the shutdown stops the agent before the timeout.

@@ -17,13 +17,14 @@ import (
 // FakePatcher counts what it is asked to do.
 type FakePatcher struct {
 	upgrades, reboots, boots atomic.Int32
+	reasons                  []string // for a reboot
 }
 
 func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage) {}
 func (*FakePatcher) Read(context.Context, bool) patch.Updates      { return patch.Updates{} }
 func (*FakePatcher) BeginTurn(context.Context, string) error       { return nil }
 func (*FakePatcher) Verify(context.Context) (string, error)        { return "", nil }
-func (*FakePatcher) RebootReasons() []string                       { return nil }
+func (p *FakePatcher) RebootReasons() []string                     { return p.reasons }
 func (*FakePatcher) WaitForBoot(context.Context)                   {}
 
 func (*FakePatcher) AddOldCode(context.Context, *patch.Sources) error       { return nil }
@@ -86,6 +87,21 @@ func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
 		if r := s.outcome(o.ID)[1]; r.Status != wire.StatusOK || !r.Changed ||
 			p.reboots.Load() != 1 || p.upgrades.Load() != 1 {
 			s.t.Errorf("%+v after %d reboots and %d upgrades", r, p.reboots.Load(), p.upgrades.Load())
+		}
+	})
+}
+
+func TestFakeRebootSaysThatTheOldKernelStillRuns(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
+		p.reasons = []string{"kernel 2 is installed"}
+		o := s.order(1, patchStep(patch.VerbReboot, `{"seconds":900}`))
+		s.send(o)
+		pass(time.Minute)
+		s.stop()
+		p.boots.Add(1)
+		s.start()
+		if r := s.outcome(o.ID)[0]; !strings.Contains(string(r.Output), patch.RebootPending+p.reasons[0]) {
+			s.t.Errorf("the output is %s", r.Output)
 		}
 	})
 }

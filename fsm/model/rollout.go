@@ -392,8 +392,8 @@ type RebootOutcome string
 const (
 	RebootDone      RebootOutcome = "done"
 	RebootNotNeeded RebootOutcome = "not needed"
-	// RebootPending means that a reboot is needed, but it wasn't requested, hasn't finished, or would have followed a
-	// failed installation.
+	// RebootPending means that a reboot is needed, but it wasn't requested, hasn't finished, would have followed a
+	// failed installation, or hasn't helped.
 	RebootPending RebootOutcome = "pending"
 	RebootFailed  RebootOutcome = "failed"
 )

@@ -71,6 +71,8 @@ func addUpgrades(versions map[string]patch.Upgrade, t *model.Task) {
 // rebootOutcome returns the outcome of a reboot task, or "" if the task has not ended or was skipped.
 func rebootOutcome(t *model.Task) model.RebootOutcome {
 	switch {
+	case t.Status == model.TaskOK && strings.Contains(t.Output, patch.RebootPending):
+		return model.RebootPending
 	case t.Status == model.TaskOK && t.Changed:
 		return model.RebootDone
 	case t.Status == model.TaskOK:

@@ -166,3 +166,14 @@ func TestResultSaysIfTheServicesWereNotChecked(t *testing.T) {
 	s.Settle()
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), `"servicesUnchecked":true`)
 }
+
+func TestResultSaysIfAHostStillNeedsARebootAfterOne(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	id := s.Act(waves{}, `"action": "reboot"`)
+	s.Lead()
+	rebooted := agents.StepOutcome{OK: true, Changed: true, Output: "rebooted\n" + patch.RebootPending + "a new kernel"}
+	s.Reply("h00", s.Order(s.IDs["h00"], "reboot").ID, rebooted, agents.StepOutcome{Step: 1, OK: true})
+	s.Settle()
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), `"reboot":"pending"`)
+}
