@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestSiteCreatesMachinesAndDestroysThemOnlyWhenConfirmed(t *testing.T) {
@@ -79,14 +81,26 @@ hosts:`
 	try(false, "apply SITE --prune --yes", "locked")
 	try(true, "machine unlock Prod/web2")
 	expectPages(3)
-	try(true, "apply SITE --prune --yes --plan "+planID, "Prod/web2  machine destroyed", "host Prod/web3 has a machine")
+	try(true, "apply SITE --prune --yes --plan "+planID,
+		"Prod/web2  its machine was destroyed", "host Prod/web3 has a machine")
 	try(false, "host show Prod/web2")
 	expectPages(2)
 
 	// The platform can only be deleted after its last machine.
 	try(true, "host retire Prod/web3 --destroy --yes")
 	declare()
-	try(true, "apply SITE --prune --yes", "Prod/web1  machine destroyed", "platform kvm deleted")
+	try(true, "apply SITE --prune --yes", "Prod/web1  its machine was destroyed", "platform kvm deleted")
 	try(true, "plan SITE --detailed-exitcode")
 	expectPages(0)
+
+	// This driver destroys nothing, and neither the plan nor the result may claim that.
+	const free = "platforms: {rack: {driver: free}}"
+	declare(free, "hosts: {Prod/db1: {machine: true, platform: rack}}")
+	try(true, "apply SITE --yes --detach")
+	poll.Until(t, "the driver", func() bool {
+		return strings.Contains(try(true, "machine show Prod/db1 -o json"), "RUNNING")
+	})
+
+	declare(free)
+	try(true, "apply SITE --prune --yes", "leave it running", "Prod/db1  its machine was only forgotten")
 }

@@ -348,6 +348,11 @@ func TestSecondHostCannotTakeTheAddressOfAMachine(t *testing.T) {
 		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, first) })
 		r.wantDisk("during its destruction")
 		pass(time.Minute)
+		timeline, _ := state.Get[model.MachineTimeline](r.db.Local(), first)
+		if text := fmt.Sprint(timeline.Entries); !strings.Contains(text, "its disks were not erased") {
+			r.t.Errorf("the timeline is %s", text)
+		}
+
 		r.provision()
 		pass(time.Minute)
 		if script := r.wantInstaller("second"); !strings.Contains(script, r.host) {

@@ -72,6 +72,6 @@ distributions: {cloud: {flavor: cloud-init, settings: {image: ` + moto.Image + `
 	r.sh("muster host show web1 -o wide; muster machine show web1", "READY", "could not be destroyed", "Up")
 
 	protect("false")
-	r.sh("muster apply site --prune --yes; ! muster host show web1", "machine destroyed")
+	r.sh("muster apply site --prune --yes; ! muster host show web1", "its machine was destroyed")
 	r.wantNothingLeft(1)
 }

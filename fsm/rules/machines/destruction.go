@@ -12,6 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+const onlyForgotten = "its machine was only forgotten, because no platform created it"
+
 // Destroy asks the driver to destroy a host's machine in the background. The host keeps its instance (the record of the
 // machine) and its agent until the driver has succeeded. A machine that no driver created is only forgotten. It can
 // fail with a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
@@ -38,8 +40,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 
 	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
 	if !ok {
-		const text = "its machine was only forgotten, because no platform created it"
-		if err := notify.MachineNote(tx, instance, model.StageRemoved, text); err != nil {
+		if err := notify.MachineNote(tx, instance, model.StageRemoved, onlyForgotten); err != nil {
 			return err
 		}
 
@@ -91,6 +92,20 @@ func Removal(r state.Reader, hostID, instanceID string) (text string, ok bool) {
 	return model.RemovalOf(timeline.Entries, instanceID)
 }
 
+// removalText says what a successful destruction has done, because not every driver deletes anything. instance may be
+// nil.
+func removalText(r state.Reader, work *model.MachineWork, instance *model.InstanceRow) string {
+	platform, ok := state.Get[model.PlatformRow](r, work.PlatformID)
+	switch {
+	case ok && platform.Document.Driver.ClassName == model.FreeDriver:
+		return onlyForgotten
+	case instance != nil && len(instance.Addresses) > 0:
+		return "its server was released, but its disks were not erased"
+	}
+
+	return "its machine was destroyed"
+}
+
 // finishDestruction records that the platform has destroyed a machine. It deletes the instance unless that is nil, and
 // the host if someone has asked for that in the meantime.
 func finishDestruction(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow) error {
@@ -102,7 +117,7 @@ func finishDestruction(tx *state.Tx, work *model.MachineWork, instance *model.In
 		Instance: work.InstanceID,
 		Step:     model.StageRemoved,
 		Result:   model.StepNote,
-		Text:     "its machine was destroyed",
+		Text:     removalText(tx, work, instance),
 	})
 	if err != nil || instance == nil {
 		return err

@@ -50,6 +50,10 @@ func Effects(
 			effect.Effect = physicalEffect(work.Do, effect.UsesBMC)
 		}
 
+		if platform.Document.Driver.ClassName == model.FreeDriver && work.Do == model.ActionDestroy {
+			effect.Effect = "forget its machine, and leave it running"
+		}
+
 		if AwaitsRelease(tx, work) {
 			effect.Effect += ", once the other hosts have this change"
 		}

@@ -75,9 +75,8 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 		outcome := "machine created"
 		var err error
 		if m.IsDestroyed {
-			outcome = "machine destroyed"
 			r.showProgress(name + ": destroying its machine")
-			_, err = s.waitForDestruction(ctx, host, m.InstanceID)
+			outcome, err = s.waitForDestruction(ctx, host, m.InstanceID)
 		} else {
 			err = s.waitForCreation(ctx, r, host)
 		}
