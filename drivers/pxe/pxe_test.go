@@ -223,6 +223,19 @@ func TestFakeBMCWithIndirectResourcesBootsFromTheNetwork(t *testing.T) {
 	j.want("boots from the network", "Pxe")
 }
 
+func TestFakeBMCWithoutAForcedRestartTurnsTheServerOffAndOn(t *testing.T) {
+	t.Parallel()
+	j := newJob(t)
+	j.fake.Update(func(m *bmctest.Machine) {
+		m.LacksRestart = true
+		m.On = true
+	})
+	j.want("boots from the network", "Pxe")
+	if resets := j.fake.Machine().Resets; !slices.Equal(resets, []string{"ForceOff", "On"}) {
+		t.Errorf("the BMC has received %v", resets)
+	}
+}
+
 func TestFakeBMCIsClaimedByItsAddressAndUUID(t *testing.T) {
 	t.Parallel()
 	const uuid = "4c4c4544-0042-3510-8054-b4c04f4b4e32"

@@ -20,6 +20,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/drivers"
 )
@@ -374,12 +375,41 @@ func (s *redfishSession) power(ctx context.Context, a drivers.Action) error {
 	}
 
 	i := slices.IndexFunc(kinds, func(kind string) bool { return len(allowed) == 0 || slices.Contains(allowed, kind) })
+	if i < 0 && a == drivers.Reboot && slices.Contains(allowed, "ForceOff") {
+		return s.turnOffAndOn(ctx)
+	}
+
 	if i < 0 || reset.Target == "" {
 		return drivers.Invalid(KeyType, "the BMC does not offer the reset %s", strings.Join(kinds, " or "))
 	}
 
 	_, err = s.send(ctx, http.MethodPost, reset.Target, map[string]string{"ResetType": kinds[i]}, nil)
 	return err
+}
+
+// turnOffAndOn resets a machine whose BMC has no action for that. If it is interrupted, the machine is off, and the
+// repeated call to BMC.Power starts it.
+func (s *redfishSession) turnOffAndOn(ctx context.Context) error {
+	if err := s.power(ctx, drivers.Off); err != nil {
+		return err
+	}
+
+	// A BMC refuses or ignores the start until the power is off.
+	for {
+		if err := s.readSystem(ctx); err != nil {
+			return err
+		}
+
+		if s.system.PowerState == "Off" {
+			return s.power(ctx, drivers.Start)
+		}
+
+		select {
+		case <-ctx.Done():
+			return drivers.Unavailable(KeyAddress, "the BMC has not turned the machine off yet")
+		case <-time.After(time.Second):
+		}
+	}
 }
 
 // resetTypes returns the types of reset that the BMC advertises, or nil if it doesn't say.

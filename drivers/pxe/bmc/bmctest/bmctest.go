@@ -46,6 +46,8 @@ type Machine struct {
 	// Indirect makes the BMC accept a boot override only at its settings resource, as iDRAC 10 does, and list its types
 	// of reset in a resource of their own.
 	Indirect bool
+	// LacksRestart makes the BMC advertise no forced restart, as some versions of iDRAC 8 do.
+	LacksRestart bool
 	// Status, if not 0, is the HTTP status of every response.
 	Status int
 	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a
@@ -206,6 +208,10 @@ func (m *Machine) systemJSON() string {
 
 	settings := ""
 	resets := `"ResetType@Redfish.AllowableValues": ` + resetTypes
+	if m.LacksRestart {
+		resets = strings.Replace(resets, "PowerCycle", "GracefulRestart", 1)
+	}
+
 	if m.Indirect {
 		settings = `"@Redfish.Settings": {"SettingsObject": {"@odata.id": "` + settingsPath + `"}},`
 		resets = `"@Redfish.ActionInfo": "` + actionInfoPath + `"`
