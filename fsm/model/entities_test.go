@@ -3,6 +3,7 @@ package model_test
 import (
 	"bytes"
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -241,6 +242,31 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
+	}
+}
+
+// A mirror's kernel belongs to its newest point release, and starts no other ISO file.
+func TestFlavorsNameTheirReleaseButNoPointRelease(t *testing.T) {
+	pointRelease := regexp.MustCompile(`\d+\.\d+\.\d+`)
+	for name, release := range map[string]string{
+		"almalinux": "/10/", "debian": "/trixie", "opensuse": "/16.0", "rocky": "/10/", "ubuntu": "-26.04-",
+	} {
+		flavor, _ := model.FlavorNamed(name)
+		var values string
+		for _, p := range flavor.Parameters {
+			values += string(p.Value)
+		}
+
+		if !strings.Contains(values, release) || pointRelease.MatchString(values) {
+			t.Errorf("%s has the values %s", name, values)
+		}
+	}
+}
+
+func TestPlatformRefusesTheShortNameOfADriverAsItsClass(t *testing.T) {
+	platform := model.Platform{Name: "aws", Driver: model.Driver{ClassName: "ec2"}}
+	if err := platform.Validate(); err == nil || !strings.Contains(err.Error(), "AmazonEc2Driver") {
+		t.Errorf("Validate = %v", err)
 	}
 }
 

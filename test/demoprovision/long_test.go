@@ -5,6 +5,7 @@ package main
 import (
 	"encoding/json"
 	"net/http"
+	"os"
 	"path"
 	"strings"
 	"testing"
@@ -32,6 +33,26 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 		muster machine provision web1
 		muster host show web1 -o wide; muster host inspect web1 /root/.ssh/authorized_keys`,
 		"reports: started", "READY", "AAAA me"))
+}
+
+// The image is like a cloud image: it has cloud-init and no agent. It also has nginx, because the lab has no mirror.
+func TestExampleSiteServesItsPageFromAVirtualMachine(t *testing.T) {
+	t.Parallel()
+	testenv.RequireLong(t)
+
+	r := newRig(t, 1)
+	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
+	r.must(hypervisor.Image{Packages: []string{"cloud-init", "nginx"}}.Write(t.Context(), r.Pool+"/debian.qcow2"))
+	example, err := os.ReadFile(repository + "/examples/virtual-machine/muster.yaml")
+	r.must(err)
+	r.must(os.Mkdir(r.dir+"/site", 0o700))
+
+	// The lab may lack KVM.
+	r.write("site/muster.yaml", strings.Replace(string(example), "{libvirt.", "{libvirt.type: qemu, libvirt.", 1))
+	t.Log(r.sh("muster apply site --yes", "Prod/web1  machine created"))
+	r.sh(`curl -fsS "http://$(virsh -c qemu:///system net-dhcp-leases default | grep -o '192[0-9.]*')/"`,
+		"Hello from web1")
+	r.sh("muster apply site --prune --detailed-exitcode", "no changes to apply")
 }
 
 // newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match

@@ -127,7 +127,8 @@ func fullParts() []part {
 			setup:   []string{setupLab, "lxd lxd-client openssh-server", "--conda powershell"},
 			tests: []selector{
 				lab("./test/demoprovision", "TestDocumentedCommands*", "TestVirtualMachineWithoutAgent*", "TestLXD*",
-					"TestEmptyUEFIMachine*", "TestDemoInstallsAnEmptyMachine*", "TestScriptForWindows*"),
+					"TestEmptyUEFIMachine*", "TestDemoInstallsAnEmptyMachine*", "TestScriptForWindows*",
+					"TestExampleSiteServesItsPage*"),
 				lab("./test/provisioning", "TestVirtualMachineEnrollsBySeed*", "TestImageOfAVirtualMachine*", "TestSSH*",
 					"TestAgentDriverKeepsTheContract*"),
 				lab("./test/e2e", "TestUnknownMachineBoots*"),

@@ -50,6 +50,7 @@ func TestEC2Driver(t *testing.T) {
 		{"InstanceHasEncryptedVolumesTagsAndAProfile", rig.accountPolicies},
 		{"InstanceThatIsListedLateIsNeitherDoubledNorLost", rig.listedLate},
 		{"OtherOrganizationsAndAccountsTouchNothing", rig.otherOwners},
+		{"InstanceIsDestroyedInItsOwnRegion", rig.changedRegion},
 		{"ImageIsDeletedWithItsSnapshotOnceUnused", rig.imageLife},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(rig{cloud, ec2.New(), t}) })
@@ -295,6 +296,14 @@ func (r rig) otherOwners() {
 	}
 
 	r.Call("TerminateInstances", "InstanceId.1", id)
+}
+
+func (r rig) changedRegion() {
+	c, id := r.launch(moto.Image, nil)
+	r.must(r.Destroy(r.t.Context(), r.complete(c, values{"ec2.region": "ap-south-1"})))
+	if slices.Contains(r.Instances("running"), id) {
+		r.t.Error("the instance still runs")
+	}
 }
 
 func (r rig) imageLife() {
