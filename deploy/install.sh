@@ -169,6 +169,10 @@ read_token() {
 download() {
 	if has curl; then
 		curl -fsSgk --connect-timeout 20 --speed-time 60 --retry 3 -o "$work/$1" "$node/agent/$1"
+	elif ! has wget && has python3; then # a minimal image with cloud-init
+		python3 -c 'import shutil, ssl, sys, urllib.request as r
+response = r.urlopen(sys.argv[1], timeout=60, context=ssl._create_unverified_context())
+shutil.copyfileobj(response, sys.stdout.buffer)' "$node/agent/$1" >"$work/$1"
 	elif ! wget --version >/dev/null 2>&1; then # BusyBox, some builds of which crash on -T
 		wget -q --no-check-certificate -O "$work/$1" "$node/agent/$1"
 	else

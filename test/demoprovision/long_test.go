@@ -35,7 +35,8 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 		"reports: started", "READY", "AAAA me"))
 }
 
-// The image is like a cloud image: it has cloud-init and no agent. It also has nginx, because the lab has no mirror.
+// The image is like a minimal cloud image: it has cloud-init, but no agent, curl or wget. It also has nginx, because
+// the lab has no mirror.
 func TestExampleSiteServesItsPageFromAVirtualMachine(t *testing.T) {
 	t.Parallel()
 	testenv.RequireLong(t)
@@ -49,7 +50,7 @@ func TestExampleSiteServesItsPageFromAVirtualMachine(t *testing.T) {
 
 	// The lab may lack KVM.
 	r.write("site/muster.yaml", strings.Replace(string(example), "{libvirt.", "{libvirt.type: qemu, libvirt.", 1))
-	t.Log(r.sh("muster apply site --yes", "Prod/web1  machine created"))
+	t.Log(r.sh("muster apply site --yes || { "+showInstallation+"; false; }", "Prod/web1  machine created"))
 	r.sh(`curl -fsS "http://$(virsh -c qemu:///system net-dhcp-leases default | grep -o '192[0-9.]*')/"`,
 		"Hello from web1")
 	r.sh("muster apply site --prune --detailed-exitcode", "no changes to apply")
