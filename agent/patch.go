@@ -126,6 +126,10 @@ func (ex *execution) verify(ctx context.Context, s step, r *wire.StepResult) err
 		return failUnlessStopping(ctx, r, err)
 	}
 
+	if reason := ex.a.unfixedReason(ctx, args.Fix); reason != "" {
+		summary += "\n" + patch.NotFixed + reason
+	}
+
 	r.Output = asJSON(resource.Output{Stdout: summary}, r)
 	if len(args.Blocked) > 0 {
 		fail(r, fmt.Errorf("security updates are kept back (%s): upgrade these packages by hand, or hold them",
@@ -133,6 +137,26 @@ func (ex *execution) verify(ctx context.Context, s step, r *wire.StepResult) err
 	}
 
 	return nil
+}
+
+// unfixedReason returns why the machine may still run vulnerable code, or "". fix may be nil.
+func (a *Agent) unfixedReason(ctx context.Context, fix *patch.Fix) string {
+	if fix == nil || len(fix.Packages) == 0 {
+		return ""
+	}
+
+	if fix.IsKernel && len(a.patcher.RebootReasons()) > 0 {
+		return "a reboot is needed"
+	}
+
+	switch units, err := a.patcher.StaleUnits(ctx, fix.Packages); {
+	case err != nil:
+		return "the services could not be checked for old code"
+	case len(units) > 0:
+		return "old code still runs in " + strings.Join(units, ", ")
+	}
+
+	return ""
 }
 
 // failUnlessStopping fails a step that can safely run again. If the agent is stopping, which an update of its own

@@ -27,8 +27,12 @@ func (*FakePatcher) Verify(context.Context) (string, error)        { return "", 
 func (p *FakePatcher) RebootReasons() []string                     { return p.reasons }
 func (*FakePatcher) WaitForBoot(context.Context)                   {}
 
-func (*FakePatcher) AddOldCode(context.Context, *patch.Sources) error       { return nil }
-func (*FakePatcher) StaleUnits(context.Context, []string) ([]string, error) { return nil, nil }
+func (*FakePatcher) AddOldCode(context.Context, *patch.Sources) error { return nil }
+
+// StaleUnits returns a service for each package.
+func (*FakePatcher) StaleUnits(_ context.Context, packages []string) ([]string, error) {
+	return packages, nil
+}
 
 func (*FakePatcher) RestartStale(context.Context, patch.Restart) (restarted, skipped []string, err error) {
 	return nil, nil, nil
@@ -117,6 +121,16 @@ func TestFakeRebootFailsIfMachineStaysUpOrOrderIsLate(t *testing.T) {
 			if r := s.outcome(id)[0]; !strings.Contains(r.Error, want) || p.reboots.Load() != 1 {
 				s.t.Errorf("%s: %+v after %d reboots", id, r, p.reboots.Load())
 			}
+		}
+	})
+}
+
+func TestFakePatchNamesTheServicesThatStillRunVulnerableCode(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, _ *FakePatcher) {
+		o := s.order(1, patchStep(patch.VerbVerify, `{"fix":{"packages":["web"]}}`))
+		s.send(o)
+		if r := s.outcome(o.ID)[0]; r.Status != wire.StatusOK || !strings.Contains(string(r.Output), patch.NotFixed) {
+			s.t.Errorf("got %s with the output %s", r.Status, r.Output)
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
@@ -68,6 +69,9 @@ type Inventory struct {
 	refreshUpdates chan struct{}
 	packageFacts   packageFacts
 	readingSources sync.Mutex
+
+	hasOldCode         atomic.Bool // in the latest document "sources"
+	showsStaleServices atomic.Bool // the latest document "updates" does
 
 	mu       sync.Mutex
 	digests  map[string]string // of the native documents, by command

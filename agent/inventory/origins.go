@@ -56,7 +56,11 @@ func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, pac
 	// Without names, apt-cache policy lists the repositories.
 	var outputs []string
 	for _, args := range [][]string{nil, names} {
-		argv := []string{"env", "LC_ALL=C", "apt-cache", "policy", "-oDir=" + l.Root + "/", apt.NoStatusCache}
+		// An observed machine must not change, so apt may write neither of its caches.
+		argv := []string{
+			"env", "LC_ALL=C", "apt-cache", "policy", "-oDir=" + l.Root + "/", apt.NoStatusCache, "-oDir::Cache::srcpkgcache=",
+		}
+
 		r, err := l.Execute(ctx, append(argv, args...))
 		if err == nil && r.ExitCode != 0 {
 			err = fmt.Errorf("exit status %d", r.ExitCode) // its message may have the password of a repository

@@ -1,9 +1,12 @@
 package inventory
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
@@ -115,4 +118,41 @@ func TestOnlyAVersionFromForeignRepositoriesAloneHasAnOrigin(t *testing.T) {
 			t.Errorf("got %q, want %q for\n%s", got, want, table)
 		}
 	}
+}
+
+// observedUpdates reports no updates or stale services, like the agent of an observed host.
+type observedUpdates struct{ isRestarted atomic.Bool }
+
+func (*observedUpdates) Read(context.Context, bool) patch.Updates {
+	return patch.Updates{Error: "the host is observed"}
+}
+
+func (u *observedUpdates) AddOldCode(_ context.Context, doc *patch.Sources) error {
+	if !u.isRestarted.Load() {
+		doc.OldCode = []patch.OldCode{{Package: patch.Package{Name: "tls"}, Units: []string{"web.service"}}}
+	}
+
+	return nil
+}
+
+func TestObservedMachineReportsThatOldCodeHasStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		v, _ := newInventory(t)
+		updates := &observedUpdates{}
+		v.SetUpdates(updates)
+		go v.watchUpdates(t.Context())
+		<-v.Documents() // the updates
+		before := <-v.Documents()
+
+		updates.isRestarted.Store(true)
+		select {
+		case after := <-v.Documents():
+			if after.Command != before.Command || after.Digest == before.Digest {
+				t.Errorf("got %+v after %+v", after, before)
+			}
+		case <-time.After(oldCodeInterval + time.Minute):
+			t.Error("the sources were not announced again")
+		}
+	})
 }

@@ -25,7 +25,9 @@ func (v *Inventory) readUpdates(ctx context.Context, refresh bool) (patch.Update
 		return patch.Updates{}, errors.New("this agent is confined to a directory or simulated, so it knows no updates")
 	}
 
-	return v.updates.Read(ctx, refresh), nil
+	doc := v.updates.Read(ctx, refresh)
+	v.showsStaleServices.Store(len(doc.Restart)+len(doc.Spared) > 0)
+	return doc, nil
 }
 
 func (v *Inventory) readSources(ctx context.Context) (patch.Sources, error) {
@@ -38,31 +40,36 @@ func (v *Inventory) readSources(ctx context.Context) (patch.Sources, error) {
 		err = v.updates.AddOldCode(ctx, &doc)
 	}
 
+	v.hasOldCode.Store(len(doc.OldCode) > 0)
 	return doc, err
 }
+
+// oldCodeInterval is how often the sources are read while nothing else would show that their old code has stopped.
+const oldCodeInterval = 5 * time.Minute
 
 // watchUpdates announces the documents "updates" and "sources" when they change. It runs separately from watch, because
 // package managers can take minutes.
 //
 // The sources change only along with the packages, the package index or the stale services, and "updates" shows the
-// last two. So an idle agent never reads them.
+// last two. So an idle agent never reads them. The exception is an observed machine, whose "updates" show nothing.
 func (v *Inventory) watchUpdates(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 
 	announced := map[string]string{}
 	sourcesStamp := ""
-	var retry time.Time // after a failure
+	var read time.Time
+	hasFailed := false
 	for {
 		stamp := v.machine.PackagesStamp()
 		v.announce(ctx, announced, wire.CommandUpdates)
 		stamp += announced[wire.CommandUpdates]
-		if stamp != sourcesStamp || (!retry.IsZero() && time.Now().After(retry)) {
+		isUnwatched := v.hasOldCode.Load() && !v.showsStaleServices.Load()
+		isDue := (hasFailed && time.Since(read) > factsInterval) || (isUnwatched && time.Since(read) > oldCodeInterval)
+		if stamp != sourcesStamp || isDue {
 			sourcesStamp = stamp
-			retry = time.Time{}
-			if !v.announce(ctx, announced, wire.CommandSources) {
-				retry = time.Now().Add(factsInterval)
-			}
+			hasFailed = !v.announce(ctx, announced, wire.CommandSources)
+			read = time.Now()
 		}
 
 		select {

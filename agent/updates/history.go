@@ -16,7 +16,7 @@ type history map[string][]period
 
 // period is the time from which a version of a package was installed.
 type period struct {
-	Package patch.Package `json:"package,omitzero"` // zero after its removal
+	Package patch.Package `json:"package,omitzero"` // zero while it is not installed
 	Since   time.Time     `json:"since"`
 }
 
@@ -48,8 +48,13 @@ func (h history) update(doc *patch.Sources, boot, now time.Time) (changed bool) 
 		current[p.Name] = period{Package: p, Since: doc.InstallTimes[p.Name]}
 	}
 
+	isFirst := len(h) == 0
 	for name, next := range current {
 		periods := h[name]
+		if len(periods) == 0 && !isFirst {
+			periods = []period{{}} // it is new, so no process has an earlier version
+		}
+
 		if last := len(periods) - 1; last >= 0 && periods[last].Package.Version == next.Package.Version {
 			changed = changed || periods[last].Package != next.Package // its origin may have changed
 			periods[last].Package = next.Package
@@ -80,6 +85,11 @@ func (h history) versionAt(name string, t time.Time) (patch.Package, bool) {
 	}
 
 	return patch.Package{}, false
+}
+
+// isUnknownAt reports whether a package may have had a version at a time that the agent has never seen.
+func (h history) isUnknownAt(name string, t time.Time) bool {
+	return len(h[name]) > 0 && h[name][0].Since.After(t)
 }
 
 // isCurrent reports whether p is the installed version of its package.

@@ -165,10 +165,12 @@ func (h history) versionsOf(f staleFile, installTimes map[string]time.Time) (all
 		return all
 	}
 
-	// Any package that was replaced since the process started may have had the file.
+	// Any package that was replaced since the process started may have had the file, even before the agent's first look.
 	for name := range h {
 		if p, ok := h.versionAt(name, f.started); ok && !h.isCurrent(p) {
 			all = append(all, patch.OldCode{Package: p, Unsure: true})
+		} else if !f.started.IsZero() && h.isUnknownAt(name, f.started) {
+			all = append(all, patch.OldCode{Package: patch.Package{Name: name}, Unsure: true})
 		}
 	}
 

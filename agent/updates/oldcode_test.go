@@ -69,6 +69,22 @@ func TestOldCodeHasTheVersionFromTheStartOfItsProcess(t *testing.T) {
 	}
 }
 
+func TestUpgradeBeforeTheAgentsFirstLookMayHaveLeftOldCode(t *testing.T) {
+	t.Parallel()
+	doc := &patch.Sources{
+		Packages:     []patch.Package{{Name: "java", Version: "2"}, {Name: "tls", Version: "1"}},
+		InstallTimes: map[string]time.Time{"java": time.Unix(30, 0), "tls": time.Unix(5, 0)},
+	}
+
+	h := history{}
+	h.update(doc, time.Unix(10, 0), time.Unix(40, 0))
+	f := staleFile{unit: "web.service", path: "/usr/lib/jvm-1/libjvm.so", started: time.Unix(20, 0)}
+	got := h.oldCode([]staleFile{f}, doc.InstallTimes)
+	if len(got) != 1 || got[0].Package != (patch.Package{Name: "java"}) {
+		t.Errorf("got %+v, want an unknown version of java", got)
+	}
+}
+
 func TestOldestProcessOfAServiceDatesItsStaleFile(t *testing.T) {
 	t.Parallel()
 	root := fstest.MapFS{}

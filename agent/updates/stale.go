@@ -53,12 +53,13 @@ func serviceProcesses(root fs.FS) (processes []process) {
 	return processes
 }
 
-var serviceGroup = regexp.MustCompile(`(?m):/system\.slice/(?:[^/\n]+\.slice/)*([\w:.@\\-]+\.service)(/|$)`)
+// serviceGroup captures the outermost slice and the service of a process. A service can choose any slice.
+var serviceGroup = regexp.MustCompile(`(?m):/([^/\n]+)\.slice/(?:[^/\n]+\.slice/)*([\w:.@\\-]+\.service)(/|$)`)
 
 // unitOf returns the system service of a process, or "".
 func unitOf(root fs.FS, dir string) string {
-	if m := serviceGroup.FindStringSubmatch(readText(root, dir+"/cgroup")); m != nil {
-		return m[1]
+	if m := serviceGroup.FindStringSubmatch(readText(root, dir+"/cgroup")); m != nil && m[1] != "user" {
+		return m[2]
 	}
 
 	return ""

@@ -23,13 +23,14 @@ func TestOnlyServicesWithDeletedCodeAreStale(t *testing.T) {
 		"5": {"system.slice/jit.service", "r-xp 0 00:01 7   /memfd:code (deleted)", "own"},
 		"6": {"user.slice/user-0.slice/user@0.service", "r-xp 0 08:01 7   /usr/bin/bash (deleted)", "own"},
 		"7": {"system.slice/container.service", "r-xp 0 08:01 7   /usr/bin/bash (deleted)", "other"},
+		"8": {"shop.slice/shop.service", "r-xp 0 08:01 7   /usr/lib/libssl.so.3 (deleted)", "own"},
 	} {
 		root["proc/"+pid+"/cgroup"] = &fstest.MapFile{Data: []byte("0::/" + p.group + "\n")}
 		root["proc/"+pid+"/maps"] = &fstest.MapFile{Data: []byte("1000-2000 " + p.mapping + "\n")}
 		root["proc/"+pid+"/ns/pid"] = &fstest.MapFile{Mode: fs.ModeSymlink, Data: []byte(p.namespace)}
 	}
 
-	if got := staleServices(root); !slices.Equal(got, []string{"db@main.service", "nginx.service"}) {
+	if got := staleServices(root); !slices.Equal(got, []string{"db@main.service", "nginx.service", "shop.service"}) {
 		t.Errorf("stale: %v", got)
 	}
 }

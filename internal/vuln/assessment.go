@@ -10,8 +10,15 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// maxMatchedBytes limits the rows that one machine is compared with. A desktop needs less than a tenth of it.
-const maxMatchedBytes = 16 << 20
+// Limits of the work for one machine.
+const (
+	// maxMatchedBytes limits the rows that it is compared with. A desktop needs less than a tenth of it.
+	maxMatchedBytes = 16 << 20
+	// maxPerSource limits its packages from one source. LibreOffice with all its languages has about 300.
+	maxPerSource = 1000
+)
+
+const tooManyPackages = "it has reported too many packages"
 
 // Assessment is the result of matching one machine against a table. It never changes.
 type Assessment struct {
@@ -21,7 +28,40 @@ type Assessment struct {
 
 	table     *Table
 	exposures []*exposure // sorted by source
-	oldCode   []patch.OldCode
+	services  map[oldVersion]services
+}
+
+// oldVersion identifies the old code that a member stands for.
+type oldVersion struct {
+	pkg  patch.Package
+	role role
+}
+
+func oldVersionOf(old patch.OldCode) oldVersion {
+	if old.Unsure || old.Package.Version == "" {
+		return oldVersion{old.Package, possibleOldCode}
+	}
+
+	return oldVersion{old.Package, oldCode}
+}
+
+// services are the services that run an old version.
+type services struct {
+	units      []string
+	canRestart bool // at least one of them doesn't need a reboot
+}
+
+// servicesByVersion returns the services that run each old version.
+func servicesByVersion(all []patch.OldCode) map[oldVersion]services {
+	byVersion := map[oldVersion]services{}
+	for _, old := range all {
+		s := byVersion[oldVersionOf(old)]
+		s.units = append(s.units, old.Units...)
+		s.canRestart = s.canRestart || slices.ContainsFunc(old.Units, func(u string) bool { return !patch.NeedsReboot(u) })
+		byVersion[oldVersionOf(old)] = s
+	}
+
+	return byVersion
 }
 
 // Totals summarizes findings.
@@ -51,6 +91,8 @@ type exposure struct {
 	installed []patch.Package
 	members   []member
 	totals    Totals
+	// newestKernel is the version of the newest installed kernel that can replace the running one, or "".
+	newestKernel string
 }
 
 // member is a binary package that is matched against the table.
@@ -91,8 +133,8 @@ func (t *Table) Assess(digest string, read func() patch.Sources) *Assessment {
 	return cached(&t.cache, documentKey(digest), func() (*Assessment, int) {
 		a := t.assess(read())
 		size := 8 * len(a.exposures)
-		for _, old := range a.oldCode {
-			size += packageBytes + 64*len(old.Units)
+		for _, s := range a.services {
+			size += packageBytes + 64*len(s.units)
 		}
 
 		return a, size
@@ -115,6 +157,11 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 	bySource := t.group(doc)
 	work := 0
 	for source, e := range bySource {
+		if e.isTooLarge() {
+			a.Problem = tooManyPackages
+			return a
+		}
+
 		isRelevant := false
 		for _, m := range e.members {
 			work += len(t.sections[m.subject.name])
@@ -127,11 +174,11 @@ func (t *Table) assess(doc patch.Sources) *Assessment {
 	}
 
 	if work > maxMatchedBytes {
-		a.Problem = "it has reported too many packages"
+		a.Problem = tooManyPackages
 		return a
 	}
 
-	a.oldCode = doc.OldCode
+	a.services = servicesByVersion(doc.OldCode)
 	for _, source := range slices.Sorted(maps.Keys(bySource)) {
 		if e := t.complete(bySource[source]); e.totals != (Totals{}) {
 			a.exposures = append(a.exposures, e)
@@ -173,9 +220,10 @@ func (t *Table) group(doc patch.Sources) map[string]*exposure {
 		}
 
 		e, _ := exposureOf(p)
-		e.addMember(p, runningKernel)
+		e.addRunningKernel(p)
 	}
 
+	isAdded := map[oldVersion]bool{}
 	for _, old := range doc.OldCode {
 		// Old code of an unknown version has only a name, and gets its source from the installed package.
 		p := old.Package
@@ -183,12 +231,25 @@ func (t *Table) group(doc patch.Sources) map[string]*exposure {
 			p = byName[p.Name]
 		}
 
-		if e, isKernel := exposureOf(p); !isKernel {
+		if e, isKernel := exposureOf(p); !isKernel && !isAdded[oldVersionOf(old)] && !e.isTooLarge() {
+			isAdded[oldVersionOf(old)] = true
 			e.addOldCode(old)
 		}
 	}
 
 	return bySource
+}
+
+// isTooLarge reports whether the machine has more packages of this source than any real one has.
+func (e *exposure) isTooLarge() bool { return max(len(e.installed), len(e.members)) > maxPerSource }
+
+func (e *exposure) addRunningKernel(running patch.Package) {
+	e.addMember(running, runningKernel)
+	for _, p := range e.installed {
+		if isImage(p, running) && (e.newestKernel == "" || e.table.distribution.compare(p.Version, e.newestKernel) > 0) {
+			e.newestKernel = p.Version
+		}
+	}
 }
 
 func (e *exposure) addMember(p patch.Package, role role) {
@@ -203,10 +264,8 @@ func (e *exposure) addMember(p patch.Package, role role) {
 
 func (e *exposure) addOldCode(old patch.OldCode) {
 	switch current, isInstalled := e.find(old.Package.Name); {
-	case old.Package.Version != "" && old.Unsure:
-		e.addMember(old.Package, possibleOldCode)
 	case old.Package.Version != "":
-		e.addMember(old.Package, oldCode)
+		e.addMember(old.Package, oldVersionOf(old).role)
 	case isInstalled && originOf(current) == "":
 		// The service may lack any fix that the installed version has.
 		m := member{pkg: old.Package, role: possibleOldCode, subject: e.table.subjectOf(current)}
@@ -254,15 +313,10 @@ func (t *Table) complete(e *exposure) *exposure {
 
 // matchMembers sets the matches and the totals, and returns the size of the matches that no other exposure shares.
 func (e *exposure) matchMembers() (size int) {
-	t := e.table
 	isInInstalled := map[string]bool{} // by CVE; the members for installed packages come first
 	for i := range e.members {
 		m := &e.members[i]
-		m.matches = cached(&t.cache, m.subject, func() ([]match, int) {
-			matches := t.match(m.subject)
-			return matches, matchBytes * len(matches)
-		})
-
+		m.matches = e.table.matchesOf(m.subject)
 		switch m.role {
 		case uncovered:
 			e.totals.add(Totals{HasUncovered: true, IsIncomplete: len(m.matches) > 0})

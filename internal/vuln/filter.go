@@ -23,12 +23,14 @@ type Filter struct {
 	CVEs    []string // sorted
 	Summary string
 
+	tables   []*Table
 	verdicts map[*exposure]Verdict
+	anywhere map[string][]match // the results of matchesAnywhere
 }
 
 // NewFilter returns the filter for the ID of a CVE or an advisory, or false if none of the tables has that ID.
 func NewFilter(id string, tables []*Table) (*Filter, bool) {
-	f := &Filter{ID: NormalizeID(id), verdicts: map[*exposure]Verdict{}}
+	f := &Filter{ID: NormalizeID(id), tables: tables, verdicts: map[*exposure]Verdict{}, anywhere: map[string][]match{}}
 	for _, t := range tables {
 		if summary, ok := t.summaries[f.ID]; ok {
 			f.CVEs = append(f.CVEs, f.ID)
@@ -56,6 +58,16 @@ func (f *Filter) matches(t *Table, m *member) iter.Seq[match] {
 		return slices.Values(m.matches)
 	}
 
+	isOwn := func(cve string) bool {
+		_, ok := findMatch(m.matches, cve)
+		return ok
+	}
+
+	// The version of a backport or of a third party may have a vulnerability that the release's own version never had.
+	if m.role == uncovered && !slices.ContainsFunc(f.CVEs, isOwn) {
+		return slices.Values(f.matchesAnywhere(m.subject.name))
+	}
+
 	_, isPublished := t.records[f.ID]
 	needsAdvisory := isPublished && !isCVE(f.ID)
 	return func(yield func(match) bool) {
@@ -70,6 +82,30 @@ func (f *Filter) matches(t *Table, m *member) iter.Seq[match] {
 			}
 		}
 	}
+}
+
+// matchesAnywhere returns the filter's CVEs that some release has in a package. The matches name no fix.
+func (f *Filter) matchesAnywhere(name string) []match {
+	found, ok := f.anywhere[name]
+	if ok {
+		return found
+	}
+
+	for _, t := range f.tables {
+		if t.sections[name] == "" {
+			continue
+		}
+
+		matches := t.matchesOf(subject{name: name, scope: anyVersion})
+		for _, cve := range f.CVEs {
+			if i, ok := findMatch(matches, cve); ok {
+				found = append(found, match{cve: cve, severity: matches[i].severity})
+			}
+		}
+	}
+
+	f.anywhere[name] = found
+	return found
 }
 
 // Verdict says whether an assessed machine has the filter's vulnerability.

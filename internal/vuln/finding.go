@@ -36,6 +36,7 @@ type Finding struct {
 	Services   []string // that run old code
 	Note       string   // why the fix is held, where an uncovered package comes from, or which kernel runs
 	Advisories []string
+	IsKernel   bool // it is about the running kernel
 }
 
 // Status returns the state with its details, such as "restart needed: ssh.service".
@@ -59,8 +60,13 @@ func (a *Assessment) Findings(filter *Filter, updates func() patch.Updates) (fin
 		start := len(findings)
 		for i := range e.members {
 			m := &e.members[i]
+			units := a.services[oldVersion{m.pkg, m.role}].units
 			for match := range filter.matches(a.table, m) {
 				f := a.finding(e, m, match, offers)
+
+				// All matches of old code have the same state, so its services are needed only once.
+				f.Services = slices.Clone(units)
+				units = nil
 				if j := slices.IndexFunc(findings[start:], f.hasSameState); j >= 0 {
 					findings[start+j].merge(f, a.table)
 				} else {
@@ -102,6 +108,7 @@ func (a *Assessment) finding(e *exposure, m *member, match match, offers *offers
 		Severity:   match.severity,
 		Packages:   []string{m.pkg.Name},
 		Advisories: slices.Clone(match.advisories),
+		IsKernel:   m.role == runningKernel,
 	}
 
 	switch {
@@ -110,21 +117,22 @@ func (a *Assessment) finding(e *exposure, m *member, match match, offers *offers
 		f.Installed = m.pkg.Version
 		f.Note = originOf(m.pkg)
 	case m.role == oldCode || m.role == possibleOldCode:
-		f.State, f.Services = a.stateOfOldCode(m)
+		f.State = a.stateOfOldCode(m)
 		if current, ok := e.find(m.pkg.Name); ok {
 			f.Installed = a.table.subjectOf(current).version
 		}
 	case match.fixed == "":
 		f.State = NoFixYet
 	case m.role == installed:
-		f.State, f.Note = offers.state(func(u patch.Update) bool { return a.table.isFixedBy(m, match, u) }, m.pkg)
-	case e.fixedKernel(m, match) != "":
+		f.State, f.Note = offers.state(func(_ patch.Package, u patch.Update) bool {
+			return a.table.isFixedBy(m, match, u)
+		}, m.pkg)
+	case e.hasFixedKernel(m, match):
 		f.State = RebootNeeded
-		f.Installed = e.fixedKernel(m, match)
+		f.Installed = e.newestKernel
 		f.Note = m.pkg.Version + " is running"
 	default:
-		f.State, f.Note = offers.state(func(u patch.Update) bool {
-			p, _ := e.find(u.BaseName())
+		f.State, f.Note = offers.state(func(p patch.Package, u patch.Update) bool {
 			version, ok := offeredKernel(p, m.pkg, u.Offered)
 			return ok && a.table.compare(m.subject, version, match.fixed) >= 0
 		}, e.installed...)
@@ -133,34 +141,21 @@ func (a *Assessment) finding(e *exposure, m *member, match match, offers *offers
 	return f
 }
 
-// stateOfOldCode returns the state of a member that services run, and those services.
-func (a *Assessment) stateOfOldCode(m *member) (state State, services []string) {
-	for _, old := range a.oldCode {
-		isUnsure := old.Unsure || old.Package.Version == ""
-		if old.Package == m.pkg && isUnsure == (m.role == possibleOldCode) {
-			services = append(services, old.Units...)
-		}
-	}
-
+// stateOfOldCode returns the state of a member that services run.
+func (a *Assessment) stateOfOldCode(m *member) State {
 	switch {
 	case m.role == possibleOldCode:
-		return MayNeedRestart, services
-	case slices.ContainsFunc(services, func(unit string) bool { return !patch.NeedsReboot(unit) }):
-		return RestartNeeded, services
+		return MayNeedRestart
+	case a.services[oldVersion{m.pkg, m.role}].canRestart:
+		return RestartNeeded
 	}
 
-	return RebootNeeded, services
+	return RebootNeeded
 }
 
-// fixedKernel returns the version of an installed kernel that has the fix for a match of the running one, or "".
-func (e *exposure) fixedKernel(running *member, match match) string {
-	for _, p := range slices.Backward(e.installed) {
-		if match.fixed != "" && isImage(p, running.pkg) && e.table.compare(running.subject, p.Version, match.fixed) >= 0 {
-			return p.Version
-		}
-	}
-
-	return ""
+// hasFixedKernel reports whether an installed kernel has the fix for a match of the running one.
+func (e *exposure) hasFixedKernel(running *member, match match) bool {
+	return e.newestKernel != "" && e.table.compare(running.subject, e.newestKernel, match.fixed) >= 0
 }
 
 var binaryRebuild = regexp.MustCompile(`\+b\d+$`)
@@ -184,6 +179,9 @@ func (t *Table) isFixedBy(m *member, match match, u patch.Update) bool {
 	return t.compare(m.subject, offered, match.fixed) >= 0
 }
 
+// maxArchitectures limits the updates that are considered for one package.
+const maxArchitectures = 4
+
 // offers reads a machine's pending updates when they are first needed.
 type offers struct {
 	read      func() patch.Updates
@@ -192,13 +190,17 @@ type offers struct {
 }
 
 // state returns the state of a fix that an update of one of the packages may bring, and why it is held.
-func (o *offers) state(hasFix func(patch.Update) bool, packages ...patch.Package) (state State, note string) {
+func (o *offers) state(
+	hasFix func(patch.Package, patch.Update) bool, packages ...patch.Package,
+) (state State, note string) {
 	if o.byName == nil {
 		updates := o.read()
 		o.isUnknown = updates.Error != ""
 		o.byName = map[string][]patch.Update{}
 		for _, u := range updates.Packages {
-			o.byName[u.BaseName()] = append(o.byName[u.BaseName()], u)
+			if name := u.BaseName(); len(o.byName[name]) < maxArchitectures {
+				o.byName[name] = append(o.byName[name], u)
+			}
 		}
 	}
 
@@ -210,7 +212,7 @@ func (o *offers) state(hasFix func(patch.Update) bool, packages ...patch.Package
 	for _, p := range packages {
 		for _, u := range o.byName[p.Name] {
 			switch {
-			case !u.IsNewer() || !hasFix(u):
+			case !u.IsNewer() || !hasFix(p, u):
 			case u.Held == patch.Hold:
 				return FixHeld, ""
 			case u.Held != "":

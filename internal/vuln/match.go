@@ -84,6 +84,14 @@ func (t *Table) isInRange(s subject, r row) bool {
 	return !isBefore && !isAfter && !t.hasFix(s, r)
 }
 
+// matchesOf is like match, but caches the result. The caller must not modify it.
+func (t *Table) matchesOf(s subject) []match {
+	return cached(&t.cache, s, func() ([]match, int) {
+		matches := t.match(s)
+		return matches, matchBytes * len(matches)
+	})
+}
+
 // match returns the CVEs that affect a subject, sorted by ID.
 func (t *Table) match(s subject) []match {
 	affecting := map[string][]row{} // by CVE
@@ -100,7 +108,7 @@ func (t *Table) match(s subject) []match {
 		}
 
 		isAffected := t.isInRange(s, r)
-		isFixed := !isAffected && t.distribution.isRPM && t.hasFix(s, r)
+		isFixed := !isAffected && t.hasFix(s, r)
 		for _, cve := range rec.cves {
 			if isAffected {
 				affecting[cve] = append(affecting[cve], r)
@@ -112,9 +120,10 @@ func (t *Table) match(s subject) []match {
 
 	var matches []match
 	for _, cve := range slices.Sorted(maps.Keys(affecting)) {
-		// One CVE can have fixes on several branches, such as gcc 11 and gcc-toolset 13. One of them is enough.
+		// One CVE can have fixes on several branches, such as gcc 11 and gcc-toolset 13. One of them is enough. A
+		// range with a start of its own says that the vulnerability has come back.
 		rows := slices.DeleteFunc(affecting[cve], func(r row) bool {
-			return hasFix[cve] && compareMajor(r.fixed, s.version) > 0
+			return hasFix[cve] && r.introduced == "" && compareMajor(r.fixed, s.version) > 0
 		})
 		if len(rows) > 0 {
 			matches = append(matches, t.merge(cve, rows))
@@ -135,7 +144,7 @@ func (t *Table) merge(cve string, rows []row) match {
 		}
 
 		order := t.distribution.compare(r.fixed, m.fixed)
-		if major := compareMajor(r.fixed, m.fixed); major != 0 && t.distribution.isRPM {
+		if major := compareMajor(r.fixed, m.fixed); major != 0 {
 			order = -major
 		}
 

@@ -101,6 +101,8 @@ func TestPackagesAreMatchedAsTheirDistributionNamesThem(t *testing.T) {
 		{"FIPS", "Ubuntu:22.04:LTS/tls/2,Ubuntu:Pro:FIPS-updates:22.04:LTS/tls/2+fips1", "tls 1", "tls 2"},
 		{"not a kernel", "Alpine:v3.20/linux-pam/1.6.0-r1", "pam 1.6.0-r0 linux-pam", "pam 1.6.0-r1 linux-pam"},
 		{"apk's order", "Alpine:v3.20/tls/3.1-r10", "tls 3.1_rc1-r20", "tls 3.1_p1-r0"},
+		{"release candidate", "Alpine:v3.20/jq/1.6_rc1-r0", "jq 1.5-r9", "jq 1.6-r0"},
+		{"two branches", "Alpine:v3.20/tls/1.1.1q-r0,Alpine:v3.20/tls/3.0.5-r0", "tls 1.1.1p-r0", "tls 1.1.1q-r0"},
 		{"binary name", "AlmaLinux:9/tls/3-1,AlmaLinux:9/tls-libs/2-1", "tls-libs 1-1 tls", "tls-libs 2-1 tls"},
 		{"missing epoch", "AlmaLinux:9/tls/2-1", "tls 1-1", "tls 1:1-1"},
 		{"new epoch", "AlmaLinux:9/tls/1:1-1", "tls 2-1", "tls 1:1-1"},
@@ -131,6 +133,10 @@ func TestRangesFollowTheSchemaOfOSV(t *testing.T) {
 		`"ranges": [{"type": "ECOSYSTEM", "events": [{"fixed": "5"}, {"introduced": "4"}, {"fixed": "2"},
 			{"introduced": "0"}]}]`: "0~a 1 4",
 		`"versions": ["1", "3"]`: "1 3",
+
+		// These are invalid, but occur in Alpine's records.
+		`"ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "4"}, {"fixed": "2"}]}]`: "0~a 1",
+		`"ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "4"}, {"fixed": "0"}]}]`: "",
 	} {
 		table := tableOf(t, vulntest.Record("CVE-2024-0002", "", "Debian:12/other"),
 			`{"id": "CVE-2024-0001", "affected": [{"package": {"ecosystem": "Debian:12", "name": "tls"}, `+members+`}]}`)
@@ -268,6 +274,17 @@ func TestHostIsAffectedUntilItRunsTheFixedKernel(t *testing.T) {
 			"AlmaLinux:9/kernel-core/5.14.0-503.el9", "kernel-core 5.14.0-427.el9 kernel", "kernel-core 5.14.0-503.el9 kernel",
 			"kernel-core 5.14.0-427.el9 kernel", "5.14.0-503.el9", "kernel-core 5.14.0-70.el9 kernel",
 		},
+		{
+			"AlmaLinux:10/kernel-doc/6.12.0-55.el10", "kernel-core 6.12.0-9.el10 kernel", "kernel-core 6.12.0-55.el10 kernel",
+			"kernel-core 6.12.0-9.el10 kernel", "6.12.0-55.el10", "kernel-doc 6.12.0-1.el10 kernel",
+		},
+		{
+			"Ubuntu:24.04:LTS/linux-hwe-7.0/7.0.0-31.31~24.04.1",
+			"linux-image-7.0.0-9-generic 7.0.0-9.9~24.04.1 linux-signed-hwe-7.0",
+			"linux-image-7.0.0-31-generic 7.0.0-31.31~24.04.1 linux-signed-hwe-7.0",
+			"linux-image-generic-hwe-24.04 7.0.0-9.9~24.04.1 linux-meta-hwe-7.0", "7.0.0-31.31~24.04.1",
+			"linux-libc-dev 6.8.0-1.1 linux",
+		},
 	} {
 		table := tableOf(t, vulntest.Record("CVE-2024-0001", "", c.affected))
 		meta := pkg(c.meta)
@@ -305,6 +322,23 @@ func TestForeignPackagesAreNotCovered(t *testing.T) {
 
 		if about.Verdict(a) != vuln.Unknown || unrelated.Verdict(a) != vuln.NotAffected {
 			t.Errorf("%s: the verdicts are %d and %d", origin, about.Verdict(a), unrelated.Verdict(a))
+		}
+	}
+}
+
+func TestForeignPackageIsUnknownIfOnlyAnotherReleaseHasTheCVE(t *testing.T) {
+	t.Parallel()
+	snapshots := vulntest.Snapshots(t, time.Now(), vulntest.Record("CVE-2024-0001", "", "Debian:13/web/4"),
+		vulntest.Record("CVE-2024-0002", "", "Debian:12/tls/2"))
+	tables := []*vuln.Table{decode(t, snapshots[0]), decode(t, snapshots[1])}
+	filter, _ := vuln.NewFilter("CVE-2024-0001", tables)
+	for has, want := range map[string]vuln.Verdict{
+		"web 3~bpo12+1": vuln.Unknown,
+		"web 1":         vuln.NotAffected,
+		"tls 3~bpo12+1": vuln.NotAffected,
+	} {
+		if got := filter.Verdict(assess(tables[0], installed(has))); got != want {
+			t.Errorf("%s has the verdict %d, want %d", has, got, want)
 		}
 	}
 }
@@ -383,11 +417,34 @@ func TestMachineThatReportsNothingOrTooMuchIsUnknown(t *testing.T) {
 		flood.Packages = append(flood.Packages, pkg(fmt.Sprintf("lib%d 2.%[1]d tls", i)))
 	}
 
+	manyVersions := installed("tls 2")
+	for i := range 2000 {
+		manyVersions.OldCode = append(manyVersions.OldCode, patch.OldCode{Package: pkg(fmt.Sprint("tls 2.", i))})
+	}
+
 	table := tableOf(t, records...)
 	filter, _ := vuln.NewFilter("CVE-2024-1000", []*vuln.Table{table})
-	for _, doc := range []patch.Sources{{}, flood} {
+	for _, doc := range []patch.Sources{{}, flood, manyVersions} {
 		if got := filter.Verdict(assess(table, doc)); got != vuln.Unknown {
 			t.Errorf("a machine with %d packages has the verdict %d", len(doc.Packages), got)
 		}
+	}
+}
+
+func TestRepeatedOldCodeDoesNotMultiplyTheServices(t *testing.T) {
+	t.Parallel()
+	var records []string
+	for i := range 100 {
+		records = append(records, vulntest.Record(fmt.Sprint("CVE-2024-", 1000+i), "", "Debian:12/tls/2"))
+	}
+
+	doc := installed("tls 2")
+	for i := range 200 {
+		doc.OldCode = append(doc.OldCode, patch.OldCode{Package: pkg("tls 1"), Units: []string{fmt.Sprint(i, ".service")}})
+	}
+
+	services := assess(tableOf(t, records...), doc).Findings(nil, nil)[0].Services
+	if len(services) != 200 || cap(services) > 1000 {
+		t.Errorf("%d services take the room of %d", len(services), cap(services))
 	}
 }

@@ -62,7 +62,7 @@ func TestLargeDumpIsReducedInLittleMemory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "all.zip")
 	writeLargeDump(t, path)
 	cmd := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), variable+"="+path)
+	cmd.Env = append(os.Environ(), variable+"="+path, "GOGC=", "GOMEMLIMIT=") // as a user runs it
 	out, err := cmd.CombinedOutput()
 	peak := cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss >> 10
 	t.Logf("%s%d MiB of memory", out, peak)

@@ -176,6 +176,12 @@ func rowsOfEvents(events []osvEvent, compare func(a, b string) int) (rows []row)
 		return compare(versionA, versionB)
 	})
 
+	// Some of Alpine's records take the start of a range from another branch, so that it comes after the fix. Left open,
+	// such a range would never end.
+	if len(events) == 2 && events[0].Fixed != "" && events[1].Introduced != "" {
+		events = []osvEvent{{Introduced: "0"}, events[0]}
+	}
+
 	isOpen := false
 	for _, e := range events {
 		switch {

@@ -23,7 +23,7 @@ func (e *exposure) remedy(m *member, match match) Remedy {
 		return RemedyRestart
 	case match.fixed == "":
 		return RemedyWait
-	case m.role == runningKernel && e.fixedKernel(m, match) != "":
+	case m.role == runningKernel && e.hasFixedKernel(m, match):
 		return RemedyRestart
 	}
 

@@ -212,7 +212,30 @@ func (r *reducer) rowsOf(osv *osvRecord) map[target][]row {
 		standard[t] = earliestFixes(rows, t.release.distribution().compare)
 	}
 
+	addKernelImages(standard)
 	return standard
+}
+
+// addKernelImages completes the rows of a record about AlmaLinux's kernel. Dozens of these records name only a few
+// binary packages, such as kernel-doc, and not the package that runs.
+func addKernelImages(byTarget map[target][]row) {
+	var parts []target
+	for t := range byTarget {
+		isPart := t.name == "kernel" || t.name == "kernel-doc" || t.name == "kernel-tools-libs-devel"
+		if isPart && t.release.distribution().namesBinaries && byTarget[target{t.release, "kernel-core"}] == nil {
+			parts = append(parts, t)
+		}
+	}
+
+	// The first part counts, and must not depend on the order of the map.
+	slices.SortFunc(parts, func(a, b target) int { return strings.Compare(a.name, b.name) })
+	for _, t := range parts {
+		for _, name := range []string{"kernel-core", "kernel-64k-core", "kernel-rt-core"} {
+			if image := (target{t.release, name}); byTarget[image] == nil {
+				byTarget[image] = byTarget[t]
+			}
+		}
+	}
 }
 
 // earliestFixes keeps only the first fix on each branch. AlmaLinux also lists later builds, some of them from optional

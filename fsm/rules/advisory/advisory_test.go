@@ -245,11 +245,11 @@ func TestPatchInstallsOnlyTheFixAndPassesOverNoAffectedHost(t *testing.T) {
 	id := s.Act(model.Waves{}, `"action": "patch", "cve": "cve-2024-0001", "restart": true, "reboot": "if-needed"`)
 	s.Lead()
 	const scope = `"packages":["libtls","tls"]}`
-	const rest = scope + ` reboot {"ifNeeded":true,"seconds":900,` + scope + ` verify {}`
+	const rest = scope + ` reboot {"ifNeeded":true,"seconds":900,` + scope + ` verify {"fix":{` + scope + `}`
 	for host, want := range map[string]string{
 		"h00": `patch [{"name":"libtls:i386","before":"1","after":"2"},{"name":"tls","before":"1","after":"3"}] restart-stale {` + rest,
 		"h01": `restart-stale {"known":["web.service"],` + rest,
-		"h04": `verify {"open":["tls 1 -> 2 (hold)"]}`,
+		"h04": `verify {"open":["tls 1 -> 2 (hold)"],"fix":{"obstacle":"tls: fix held",` + scope + `}`,
 	} {
 		var tasks []string
 		for _, task := range s.Open(s.IDs[host])[0].Tasks {
@@ -266,6 +266,12 @@ func TestPatchInstallsOnlyTheFixAndPassesOverNoAffectedHost(t *testing.T) {
 	s.ExpectJSON(missed, "it stays affected: tls: fix not offered", "its agent has not reported source packages")
 	if len(missed) != 2 {
 		t.Errorf("the hosts that lack the change are %+v", missed)
+	}
+
+	// The turn of the host with the held package has succeeded, but nobody must take it for fixed.
+	conflicts := s.Viewer().Progress(s.Rollout(id)).Conflicts
+	if len(conflicts) != 1 || conflicts[0].Host != "h04" || conflicts[0].Error != "not fixed: tls: fix held" {
+		t.Errorf("the patched hosts that stay affected are %+v", conflicts)
 	}
 }
 

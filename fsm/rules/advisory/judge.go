@@ -205,26 +205,34 @@ func (j *Judge) Findings(hostID string, h Host, filter *vuln.Filter) []vuln.Find
 type Fix struct {
 	Verdict vuln.Verdict
 	Reason  string // why the host is affected or unknown
+	// Obstacle says why no upgrade, restart or reboot would clear the host, or is "".
+	Obstacle string
 
 	Upgrade     []string // the installed packages of the sources whose fix the host is offered
 	Packages    []string // the packages of all affected sources
 	Services    []string // that run old code of these packages
 	RunsOldCode bool     // a service or the kernel does
+	IsKernel    bool     // the running kernel is affected
 }
 
 // PlanFix returns what to do about a vulnerability on a host, judging by what the host had reported at a time.
 func (j *Judge) PlanFix(hostID string, filter *vuln.Filter, at time.Time) Fix {
 	h := j.hostAt(hostID, at)
-	fix := Fix{Verdict: h.Verdict(filter), Reason: h.Unknown}
+	fix := Fix{Verdict: h.Verdict(filter), Reason: h.Unknown, Obstacle: h.Unknown}
 	for _, f := range h.Findings(filter, func() patch.Updates { return inventory.UpdatesAt(j.r, hostID, at) }) {
 		fix.Reason = f.Source + ": " + f.Status()
+		fix.IsKernel = fix.IsKernel || f.IsKernel
 		switch f.State {
-		case vuln.FixAvailable, vuln.FixHeld, vuln.FixReleased:
+		case vuln.FixHeld:
+			fix.Obstacle = fix.Reason
+			fallthrough
+		case vuln.FixAvailable, vuln.FixReleased:
 			fix.Upgrade = append(fix.Upgrade, h.PackagesOf(f.Source)...)
 		case vuln.RestartNeeded, vuln.MayNeedRestart, vuln.RebootNeeded:
 			fix.RunsOldCode = true
 			fix.Services = append(fix.Services, f.Services...)
 		default:
+			fix.Obstacle = fix.Reason
 			continue
 		}
 

@@ -22,10 +22,12 @@ func TestWarmQueryOfTenThousandHostsIsFast(t *testing.T) {
 	const hosts = 10_000
 	const variants = 200
 	s := newSite(t, 1)
-	org, _ := state.Get[model.OrganizationRow](s.DB.Local(), s.orgID())
+	org := &model.OrganizationRow{ID: model.NewID(), Name: "large"}
+	s.Do(func(tx *state.Tx) error { return state.Put(tx, org) })
 	s.Must(fleetseed.Seed(t.Context(), s.DB, org.Name, hosts))
 
-	records := []string{vulntest.Record(cve, "", "Debian:12/source0/1.100")}
+	// The older of the two packages from source0 has the versions 1.0 to 1.99, so half of the hosts are affected.
+	records := []string{vulntest.Record(cve, "", "Debian:12/source0/1.50")}
 	for i := range 20_000 {
 		affected := fmt.Sprintf("Debian:12/source%d/0.%d", i%450, i)
 		if i%450 < 150 && i < 2000 {
@@ -50,14 +52,15 @@ func TestWarmQueryOfTenThousandHostsIsFast(t *testing.T) {
 	}
 
 	index := &fleet.Index{}
-	all, err := index.Get(s.DB.Local(), org.ID).Select("-name:h00", fleet.FullAccess())
+	all, err := index.Get(s.DB.Local(), org.ID).Select("", fleet.FullAccess())
 	s.Must(err)
-	for batch := range slices.Chunk(all.Hosts, variants) {
+	const hostsPerCommit = 40
+	for first := 0; first < hosts; first += hostsPerCommit {
 		s.Do(func(tx *state.Tx) error {
-			for i, h := range batch {
+			for i, h := range all.Hosts[first : first+hostsPerCommit] {
 				s.Must(inventory.Put(tx, h.Row, model.DocumentFacts, []byte(debian)))
 				s.Must(inventory.Put(tx, h.Row, model.DocumentCommands, []byte(`{"commands": [{"name": "sources"}]}`)))
-				latest := model.DocumentVersion{Version: 1, Digest: digests[i]}
+				latest := model.DocumentVersion{Version: 1, Digest: digests[(first+i)%variants]}
 				s.Must(state.Put(tx, &model.DocumentRow{OrgID: org.ID, HostID: h.Row.ID, Command: model.DocumentSources, Latest: latest}))
 			}
 

@@ -2,6 +2,7 @@ package agents
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -46,6 +47,29 @@ func OpenUpdates(tasks []model.Task) []string {
 	}
 
 	return nil
+}
+
+// UnfixedReason returns why a host may still have the vulnerability that the last patch among tasks was for, or "".
+func UnfixedReason(tasks []model.Task) string {
+	for _, t := range slices.Backward(tasks) {
+		if t.Verb != patch.VerbVerify {
+			continue
+		}
+
+		args, _ := patch.ParseVerify(t.Args) // the server has written them
+		if args.Fix == nil {
+			return ""
+		}
+
+		_, found, _ := strings.Cut(t.Output, patch.NotFixed)
+		if reason := cmp.Or(args.Fix.Obstacle, strings.Join(strings.Fields(found), " ")); reason != "" {
+			return fmt.Sprintf("%s%.200s", patch.NotFixed, reason)
+		}
+
+		break
+	}
+
+	return ""
 }
 
 // HasUncheckedServices reports whether the agent could not check the services after a patch or reboot among tasks.

@@ -31,6 +31,8 @@ type PatchScope struct {
 	Packages    []string // the packages whose old code causes a restart or reboot; includes Upgrade
 	Services    []string // that are known to run such code
 	RunsOldCode bool     // a service or the kernel does so even without an upgrade
+	IsKernel    bool     // the running kernel is affected
+	Obstacle    string   // why the host stays affected or unknown in spite of the patch, or ""
 }
 
 // limit returns the options and the updates that remain within the scope.
@@ -106,7 +108,7 @@ func Patch(tx *state.Tx, host *model.HostRow, opts Patching) (*model.Change, err
 	upgrades, held := selectUpdates(updates.Packages, opts.Security)
 	tasks := opts.tasks(upgrades, updates.Restart)
 	if len(tasks) > 0 || len(held) > 0 || isSuspect {
-		tasks = append(tasks, verifyTask(held))
+		tasks = append(tasks, verifyTask(held, opts.Scope))
 	}
 
 	description := "Install updates"
@@ -178,7 +180,8 @@ func hasFailedPatch(r state.Reader, hostID string) bool {
 
 // verifyTask returns the task that checks the host after a patch or a reboot. It names the held updates, starting with
 // the security updates. It fails if a security update is kept back, because nobody has decided to go without that one.
-func verifyTask(held []patch.Update) model.Task {
+// scope may be nil.
+func verifyTask(held []patch.Update, scope *PatchScope) model.Task {
 	var security, others, blocked []string
 	for _, update := range held {
 		if update.Security && update.Held == patch.KeptBack && len(blocked) < maxOpenUpdates {
@@ -197,7 +200,12 @@ func verifyTask(held []patch.Update) model.Task {
 		open = append(open[:maxOpenUpdates], fmt.Sprintf("%d more", more))
 	}
 
-	return patchTask("Check services", updatesResource, patch.VerbVerify, patch.Verify{Open: open, Blocked: blocked})
+	args := patch.Verify{Open: open, Blocked: blocked}
+	if scope != nil {
+		args.Fix = &patch.Fix{Obstacle: scope.Obstacle, Packages: scope.Packages, IsKernel: scope.IsKernel}
+	}
+
+	return patchTask("Check services", updatesResource, patch.VerbVerify, args)
 }
 
 func queuePatchTasks(tx *state.Tx, host *model.HostRow, description string, tasks []model.Task) (*model.Change, error) {
@@ -215,7 +223,7 @@ func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, erro
 		return nil, err
 	}
 
-	return queuePatchTasks(tx, h, "Reboot", []model.Task{rebootTask("boot", r), verifyTask(nil)})
+	return queuePatchTasks(tx, h, "Reboot", []model.Task{rebootTask("boot", r), verifyTask(nil, nil)})
 }
 
 func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -87,16 +88,11 @@ func isAway(r state.Reader, row *model.RolloutHostRow) bool {
 }
 
 // conflicts returns the first hosts whose changes have succeeded but have left them outside their desired state,
-// because another application declares one of the resources differently.
+// because another application declares one of the resources differently, or because a vulnerability remains.
 func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	for _, row := range s.in(model.RolloutSucceeded) {
-		if _, notApplied := state.Get[model.NotAppliedRow](v.State, row.HostID); !notApplied {
-			continue
-		}
-
-		changes := agents.ChangesOf(v.State, row)
-		i := slices.IndexFunc(changes, func(c *model.Change) bool { return len(c.Warnings) > 0 })
-		if i < 0 {
+		orderNum, reason := v.conflictOf(s, row)
+		if reason == "" {
 			continue
 		}
 
@@ -104,9 +100,9 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 		found = append(found, model.RolloutFailure{
 			Environment: environmentName(v.State, envID),
 			Host:        name,
-			OrderNum:    changes[i].OrderNum,
+			OrderNum:    orderNum,
 			Description: v.title(s),
-			Error:       changes[i].Warnings[0],
+			Error:       reason,
 		})
 
 		if len(found) == maxFailures {
@@ -115,6 +111,31 @@ func (v Viewer) conflicts(s status) (found []model.RolloutFailure) {
 	}
 
 	return found
+}
+
+// conflictOf returns why a host that has succeeded lacks what the rollout was for, or "", and the number of the change.
+func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (orderNum int, reason string) {
+	mayFix := s.mayPatch() && (s.Action == nil || s.Action.CVE != "")
+	_, notApplied := state.Get[model.NotAppliedRow](v.State, row.HostID)
+	if !mayFix && !notApplied {
+		return 0, ""
+	}
+
+	for _, c := range agents.ChangesOf(v.State, row) {
+		if notApplied && len(c.Warnings) > 0 {
+			return c.OrderNum, c.Warnings[0]
+		}
+
+		if !mayFix {
+			continue
+		}
+
+		if reason := agents.UnfixedReason(lookup.WithTasks(v.State, c).Tasks); reason != "" {
+			return c.OrderNum, reason
+		}
+	}
+
+	return 0, ""
 }
 
 // maxSiteHistory is how many of a site's finished rollouts are searched for failed health checks.

@@ -152,6 +152,8 @@ func (t *target) patchVulnerability(opts orchestrate.Patching) error {
 		Packages:    fix.Packages,
 		Services:    fix.Services,
 		RunsOldCode: fix.RunsOldCode,
+		IsKernel:    fix.IsKernel,
+		Obstacle:    fix.Obstacle,
 	}
 
 	c, err := orchestrate.Patch(t.tx, t.host, opts)
@@ -219,6 +221,9 @@ func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostR
 	doc.Packages, doc.Reboot = agents.PatchResult(tasks)
 	doc.OpenUpdates = agents.OpenUpdates(tasks)
 	doc.ServicesUnchecked = agents.HasUncheckedServices(tasks)
+	if row.State == model.RolloutSucceeded {
+		doc.Reason = cmp.Or(agents.UnfixedReason(tasks), doc.Reason)
+	}
 }
 
 // mayPatch reports whether a rollout's hosts may have results of patching or rebooting. A request for a single host

@@ -297,7 +297,20 @@ type Verify struct {
 	Open []string `json:"open,omitempty"`
 	// Blocked has the packages whose security updates are kept back although nobody has held them. They fail the step.
 	Blocked []string `json:"blocked,omitempty"`
+	// Fix is set if the patch is for one vulnerability.
+	Fix *Fix `json:"fix,omitempty"`
 }
+
+// Fix says how to tell whether a host still has a vulnerability after a patch. That doesn't fail the step, because a
+// held package or a pending reboot should not stop a rollout.
+type Fix struct {
+	Obstacle string   `json:"obstacle,omitempty"` // why patching can't remove the vulnerability, if the plan knows that
+	Packages []string `json:"packages,omitempty"` // whose old code must have stopped
+	IsKernel bool     `json:"isKernel,omitempty"` // no reboot must be pending
+}
+
+// NotFixed begins the line of a verify step's output that says why the host may still have the vulnerability.
+const NotFixed = "not fixed: "
 
 // ParseVerify decodes the arguments of a step that verifies.
 func ParseVerify(args []byte) (v Verify, err error) {

@@ -231,6 +231,7 @@ export default function Rollout({ org, rollout: id }) {
     ${rollout && html`<${Origin} org=${org} rollout=${rollout} />`}
     <${ErrorMessage} error=${error} />
     ${rollout?.reason && rollout.state !== "running" && html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`}
+    ${rollout?.conflicts?.slice(0, 3).map(({ host, error }) => html`<p class="notice drift">${host}: ${error}</p>`)}
     ${
       rollout &&
       html`

@@ -166,6 +166,8 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		return err
 	}
 
+	s.cvePatch.addPlanned(plan.Selected)
+
 	// op.Body points to req, so this turns the dry run into the real request.
 	req.Hosts = plan.Selected
 	req.DryRun = false

@@ -40,6 +40,21 @@ func (s *session) prepareCVEPatch(org, query string, hosts []model.HostSummary) 
 	return s.refreshSources()
 }
 
+// addPlanned adds the hosts of a plan that have started to match the selector in the meantime. p may be nil.
+func (p *cvePatch) addPlanned(names []string) {
+	if p == nil {
+		return
+	}
+
+	for _, name := range names {
+		env, host, _ := strings.Cut(name, "/")
+		if key := (spec.HostName{Host: host, Environment: env}); !p.hosts[key] {
+			p.hosts[key] = true
+			p.query += " or (" + model.Term("env", env) + " " + model.Term("name", host) + ")"
+		}
+	}
+}
+
 func (s *session) refreshSources() error {
 	_, err := s.refreshDocument(s.cvePatch.org, s.cvePatch.query, model.DocumentSources, "the source packages")
 	return err
@@ -65,7 +80,7 @@ func (s *session) checkCVEPatch(outcome error) error {
 	reasons := map[spec.HostName][]string{}
 	var remaining []spec.HostName
 	add := func(host spec.HostName, reason string) {
-		if p.hosts != nil && !p.hosts[host] {
+		if len(p.query) > maxQueryInURL && !p.hosts[host] { // doc is then about all hosts
 			return
 		}
 

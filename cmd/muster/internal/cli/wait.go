@@ -155,7 +155,7 @@ func (s *session) rolloutError(end model.RolloutProgress, hosts []model.RolloutH
 		return unfinishedf("rollout %s has not finished: see muster rollout show %[1]s", name)
 	case !isComplete || end.Counts.Canceled > 0:
 		return failedf("the rollout has not reached all its hosts")
-	case len(end.Conflicts) > 0:
+	case len(end.Conflicts) > 0 && s.cvePatch == nil: // checkCVEPatch asks the hosts again, and names all of them
 		return failedf("not in the desired state: %s", hostsWithReason(end.Conflicts))
 	case len(end.Missed) > 0:
 		return failedf("skipped %s", hostsWithReason(end.Missed))
