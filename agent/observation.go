@@ -95,12 +95,18 @@ func (ex *execution) isRefused() bool {
 	return ex.closed != "" || ex.expired || ex.a.journal.Canceled(ex.order.ID)
 }
 
-// passesGuards runs the guards of the order, and makes the step of the first one that objects fail.
+// passesGuards runs the guards, which are the first steps of the order, and makes the step of the first one that
+// objects fail. The server considers the host managed only once another step has run, so the agent must not switch
+// before that is certain.
 func (ex *execution) passesGuards(ctx context.Context) bool {
 	for i, s := range ex.steps {
+		if s.Fail != "" { // such as a guard whose templates cannot be rendered
+			return false
+		}
+
 		c := ex.a.collections.Get(s.Collection)
-		if c == nil || !collection.IsGuard(s.Collection, s.Want) || ex.a.isOffLimits(c, s.Want) {
-			continue
+		if c == nil || !collection.IsGuard(s.Collection, s.Want) {
+			break
 		}
 
 		// A collection without scripts, as on a simulated machine, has no objection to report.
@@ -127,6 +133,12 @@ func (a *Agent) setObserved(ctx context.Context, observed bool) error {
 	a.store.setObserved(observed)
 	a.enforcer.refreshRules()
 	for _, w := range a.watches.all() {
+		// Such a collection may run programs from its Watch, as playbooks do with --check. They must have ended before
+		// the host counts as observed.
+		if a.isOffLimits(w.c, nil) {
+			w.unsubscribe()
+		}
+
 		w.idsChanged()
 	}
 

@@ -2,9 +2,11 @@ package agent
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -120,5 +122,75 @@ func TestObservedAgentDoesNotInspectAnIntrusiveResource(t *testing.T) {
 	s.sendQuery(q)
 	if a := s.waitForAnswer(q, key); !strings.Contains(a.Text, errNotRun.Error()) {
 		t.Errorf("the sensor says %+v", a)
+	}
+}
+
+// busyCollection is an intrusive collection that counts its running calls of Watch.
+type busyCollection struct {
+	intrusiveCollection
+	watching *atomic.Int32
+}
+
+func (c busyCollection) Watch(ctx context.Context, _ []string, _ func(string)) error {
+	c.watching.Add(1)
+	defer c.watching.Add(-1)
+	<-ctx.Done()
+	return nil
+}
+
+func TestIntrusiveWatchEndsBeforeTheHostCountsAsObserved(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	watching := new(atomic.Int32)
+	s.others = []resource.Collection{busyCollection{intrusiveCollection{newFake("scripts")}, watching}}
+	s.start()
+	isWatching := func() bool { return watching.Load() > 0 }
+	s.runOrder(s.order(1, watched(apply("scripts", "a", "1"))))
+	poll.Until(t, "the watch", isWatching)
+
+	s.runOrder(s.inMode(wire.ModeObserved, 2, watched(apply("scripts", "a", "1"))))
+	if isWatching() {
+		t.Error("the collection still watches")
+	}
+
+	s.runOrder(s.inMode(wire.ModeManaged, 3, watched(apply("scripts", "a", "1"))))
+	poll.Until(t, "the watch of the managed host", isWatching)
+}
+
+func TestAgentStaysObservedIfAGuardCannotBeRendered(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.start()
+	s.runOrder(s.inMode(wire.ModeObserved, 1, watched(apply("files", "/a", "1"))))
+
+	guard := wire.Step{Collection: "commands", Resource: "guard", Verb: wire.VerbApply, Fail: "port is not set"}
+	s.runOrder(s.inMode(wire.ModeManaged, 2, guard, watched(apply("files", "/a", "1"))))
+	if !s.agent.store.isObserved() || s.agent.store.want("files", "/a") == nil {
+		t.Error("the agent no longer observes /a")
+	}
+}
+
+func TestAgentRemembersWhatItAppliedBeforeItWasObserved(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	s.start()
+	applied := watched(apply("files", "/a", "1"))
+	release := wire.Step{Collection: "files", Resource: "/a", Verb: wire.VerbRelease, Monitor: new(false)}
+	s.runOrder(s.order(1, applied))
+	s.runOrder(s.inMode(wire.ModeObserved, 2, watched(apply("files", "/a", "2")), release))
+	s.runOrder(s.inMode(wire.ModeManaged, 3, watched(apply("files", "/b", "1"))))
+
+	stored, err := openStore(s.agent.store.path, s.agent.log)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got := stored.lastApplied("files", "/a"); !bytes.Equal(got, applied.Want) {
+		t.Errorf("a release would start from %s, want %s", got, applied.Want)
+	}
+
+	s.runOrder(s.order(4, release))
+	if got := s.agent.store.lastApplied("files", "/a"); got != nil {
+		t.Errorf("the agent still has %s after the release", got)
 	}
 }

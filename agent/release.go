@@ -35,7 +35,7 @@ func (ex *execution) newChange() *ownership.Change {
 		steps[i] = &ex.steps[i].Step
 	}
 
-	return ex.a.ledger.Change(ex.a.collections, ex.a.store.want, ex.order.ID, steps)
+	return ex.a.ledger.Change(ex.a.collections, ex.a.store.lastApplied, ex.order.ID, steps)
 }
 
 // recordOriginals records the current state of the resources that this order is the first to manage, so that an
@@ -129,7 +129,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		err = ex.repairSuccessors(ctx, call, s)
 	}
 
-	_, secrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
+	_, secrets := collection.CutSecrets(ex.a.store.lastApplied(s.Collection, s.Resource))
 	if err != nil {
 		fail(r, secrets.MaskError(err))
 		return nil
@@ -185,7 +185,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 
 	p := &predictor{
 		agent:   a,
-		change:  a.ledger.Change(a.collections, a.store.want, "", pointers), // a dry run has no order id
+		change:  a.ledger.Change(a.collections, a.store.lastApplied, "", pointers), // a dry run has no order id
 		changes: map[int]bool{},
 		written: map[string]bool{},
 		vacated: map[string]bool{},
@@ -297,7 +297,7 @@ func (p *predictor) record(s wire.Step, prediction wire.Prediction, err error) w
 		p.vacated[s.Resource] = resource.Effect(prediction.Effect).Gone()
 	}
 
-	_, secrets := collection.CutSecrets(p.agent.store.want(s.Collection, s.Resource))
+	_, secrets := collection.CutSecrets(p.agent.store.lastApplied(s.Collection, s.Resource))
 	if err != nil {
 		return wire.Prediction{Error: fmt.Sprintf("%.1000s", secrets.MaskError(err))}
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
@@ -37,6 +38,10 @@ type store struct {
 	catalogs []string                          // digests, the newest last
 	observed bool                              // the expectations were never applied, and the agent must change nothing
 	unsaved  bool
+
+	// earlier has, by journal.Key, the desired states that were applied before the host was observed, until an order
+	// applies or releases their resources. They aren't watched.
+	earlier map[string]json.RawMessage
 }
 
 // stored is the format of the file. The checksum covers the exact bytes of Body.
@@ -49,6 +54,8 @@ type storedBody struct {
 	Expectations []expectation `json:"expectations"`
 	Catalogs     []string      `json:"catalogs"`
 	Observed     bool          `json:"observed,omitempty"`
+
+	Earlier map[string]json.RawMessage `json:"earlier,omitempty"`
 }
 
 // openStore reads the expectations, the desired states of the resources that the agent watches, from path. The file
@@ -82,6 +89,7 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 
 	s.catalogs = body.Catalogs
 	s.observed = body.Observed
+	s.earlier = body.Earlier
 	s.unsaved = false // put has set it
 	return s, nil
 }
@@ -136,11 +144,33 @@ func (s *store) want(collection, id string) json.RawMessage {
 	return x.Want
 }
 
+// lastApplied is like want, but also finds a resource that was last applied before the host was observed. A release
+// depends on that state, for example to keep a file whose content the agent never managed.
+func (s *store) lastApplied(collection, id string) json.RawMessage {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if x, ok := s.expected[collection][id]; ok {
+		return x.Want
+	}
+
+	return s.earlier[journal.Key(collection, id)]
+}
+
+// forgetEarlier deletes a resource from earlier, unless the order only observes. The caller holds mu.
+func (s *store) forgetEarlier(collection, id string) {
+	if len(s.earlier) > 0 && !s.observed {
+		delete(s.earlier, journal.Key(collection, id))
+		s.unsaved = true
+	}
+}
+
 // put adds or replaces an expectation. save writes it to the disk.
 func (s *store) put(x expectation) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	s.forgetEarlier(x.Collection, x.Resource)
 	if s.expected[x.Collection] == nil {
 		s.expected[x.Collection] = map[string]expectation{}
 	}
@@ -160,6 +190,7 @@ func (s *store) remove(collection, id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	s.forgetEarlier(collection, id)
 	_, ok := s.expected[collection][id]
 	delete(s.expected[collection], id)
 	s.unsaved = s.unsaved || ok
@@ -179,12 +210,26 @@ func (s *store) setObserved(observed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.observed && !observed {
-		clear(s.expected)
+	if s.observed == observed {
+		return
 	}
 
-	s.unsaved = s.unsaved || s.observed != observed
+	s.unsaved = true
 	s.observed = observed
+	if !observed {
+		clear(s.expected)
+		return
+	}
+
+	if s.earlier == nil {
+		s.earlier = map[string]json.RawMessage{}
+	}
+
+	for _, ids := range s.expected {
+		for _, x := range ids {
+			s.earlier[journal.Key(x.Collection, x.Resource)] = x.Want
+		}
+	}
 }
 
 // keepCatalogs remembers the catalogs of an order.
@@ -233,7 +278,7 @@ func (s *store) save() error {
 		return nil
 	}
 
-	body := storedBody{Catalogs: s.catalogs, Observed: s.observed}
+	body := storedBody{Catalogs: s.catalogs, Observed: s.observed, Earlier: s.earlier}
 	for _, ids := range s.expected {
 		body.Expectations = slices.AppendSeq(body.Expectations, maps.Values(ids))
 	}

@@ -54,6 +54,8 @@ type watch struct {
 	failures map[string]failure   // of the last check, by id
 	settling map[string]time.Time // since when a resource differs in a transitional state
 	times    map[string]changeTimes
+
+	subscription subscription
 }
 
 // failure is an error of the checks of a resource.
@@ -74,6 +76,8 @@ func newWatch(a *Agent, c resource.Collection) *watch {
 		failures: map[string]failure{},
 		settling: map[string]time.Time{},
 		times:    map[string]changeTimes{},
+
+		subscription: subscription{stop: func() {}, stopPrevious: func() {}},
 	}
 }
 
@@ -496,20 +500,10 @@ func (w *watch) runWatcher(ctx context.Context) {
 		return
 	}
 
-	var subscribed []string
-	stop := func() {}
-	defer func() { stop() }()
+	defer w.unsubscribe()
 	for {
-		ids := slices.DeleteFunc(w.a.store.list(w.c.Name()), func(id string) bool {
-			return w.a.isOffLimits(w.c, w.a.store.want(w.c.Name(), id))
-		})
-		if !slices.Equal(ids, subscribed) {
-			fresh := difference(ids, subscribed)
-			stopPrevious := stop
-			stop = w.startWatcher(ctx, watcher, ids)
-			subscribed = ids
+		if fresh, stopPrevious := w.resubscribe(ctx, watcher); stopPrevious != nil {
 			if !sleep(ctx, watchOverlap) {
-				stopPrevious()
 				return
 			}
 
@@ -531,6 +525,46 @@ func (w *watch) runWatcher(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// subscription is the running Watch of a collection. The stop functions may be called more than once.
+type subscription struct {
+	mu           sync.Mutex
+	ids          []string
+	stop         func()
+	stopPrevious func() // of the Watch that may still overlap with it
+}
+
+// resubscribe starts a new Watch if the ids to watch have changed. It then returns the ids that are new, and a function
+// that stops the previous Watch. Otherwise it returns nil for both.
+func (w *watch) resubscribe(ctx context.Context, watcher resource.Watcher) (fresh []string, stopPrevious func()) {
+	s := &w.subscription
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	ids := slices.DeleteFunc(w.a.store.list(w.c.Name()), func(id string) bool {
+		return w.a.isOffLimits(w.c, w.a.store.want(w.c.Name(), id))
+	})
+	if slices.Equal(ids, s.ids) {
+		return nil, nil
+	}
+
+	fresh = difference(ids, s.ids)
+	s.ids = ids
+	s.stopPrevious = s.stop
+	s.stop = w.startWatcher(ctx, watcher, ids)
+	return fresh, s.stopPrevious
+}
+
+// unsubscribe stops every Watch of the collection, and waits until they have returned.
+func (w *watch) unsubscribe() {
+	s := &w.subscription
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.ids = nil
+	s.stopPrevious()
+	s.stop()
 }
 
 // startWatcher runs the collection's Watch for ids in the background, and returns a function that stops it and waits.

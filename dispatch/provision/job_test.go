@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/machines"
@@ -530,6 +531,28 @@ func TestRepeatedDestructionStillDeletesTheHost(t *testing.T) {
 		pass(time.Minute)
 		if _, remains := state.Get[model.HostRow](w.db.Local(), w.host); remains || len(h.machines) > 0 {
 			w.t.Errorf("the host remains: %t, and the machines are %v", remains, h.machines)
+		}
+	})
+}
+
+func TestPlatformLeavesTheMachineOfAnObservedHostAlone(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		id := w.ready()
+		h.set(func() { h.err = drivers.Final(errors.New("it is protected")) })
+		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
+		pass(time.Minute)
+		w.do(func(tx *state.Tx) error { return agents.SetMode(tx, w.host, model.ModeObserved) })
+
+		tx := state.DryRun(w.db.Local(), "")
+		for name, err := range map[string]error{
+			"retry":   rulestest.Err(machines.RetryMachine(tx, w.org, id)),
+			"image":   machines.CreateImage(tx, w.org, w.host, model.Image{}, w.driver),
+			"destroy": machines.Destroy(tx, w.org, w.host),
+		} {
+			if err == nil || !strings.Contains(err.Error(), "is observed") {
+				w.t.Errorf("%s: %v", name, err)
+			}
 		}
 	})
 }

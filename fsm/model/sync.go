@@ -70,6 +70,8 @@ type AppliedRow struct {
 	Teardowns []int `json:"teardowns,omitempty"`
 	// Installed has, while the host is observed, the IDs of the applications that were really installed before that.
 	Installed []string `json:"installed,omitempty"`
+	// BeforeObserving is, while the host is observed, what Catalogs was before that. Only these tasks were really applied.
+	BeforeObserving []Catalog `json:"beforeObserving,omitempty"`
 }
 
 // Exhaustion records that expanding an application for a host takes more than the template budget.

@@ -74,6 +74,27 @@ func TestManagingAHostAppliesWhatItOnlyObserved(t *testing.T) {
 	s.expectRuns(s.p1, "install-web", 0)
 }
 
+func TestRemovalWhileAHostIsObservedIsNotForgotten(t *testing.T) {
+	s := newShop(t)
+	s.observe(s.p1)
+	s.do(setTier(s.p1, "none"))
+
+	manage := action("name:p1", "manage", nil)
+	if text := s.planText(manage); !strings.Contains(text, "stays on the machine until you run muster host reapply") {
+		t.Errorf("the plan is %s", text)
+	}
+
+	s.do(manage)
+	s.expectObserved(s.p1, false)
+	if reason := get[model.Host](s.cluster, s.p1.path()).Reason; !strings.Contains(reason, "not applied") {
+		t.Errorf("the host's reason is %q", reason)
+	}
+
+	s.do(action("name:p1", "reapply", nil))
+	s.expectFile("web", "", s.p1)
+	s.expectFile("motd", "M1", s.p1)
+}
+
 func TestNothingButTheActionEndsObserveMode(t *testing.T) {
 	s := newShop(t)
 	before := s.now()

@@ -64,17 +64,20 @@ func recordSwitch(tx *state.Tx, c *model.Change) error {
 		return nil
 	}
 
-	err := editApplied(tx, host.ID, func(applied *model.AppliedRow) error {
-		applied.Installed = nil
+	err := editApplied(tx, host.ID, func(applied *model.AppliedRow) (err error) {
 		if c.Switch == model.ModeObserved {
 			applied.Installed = installedApplications(revision.ViewOf(tx.Untracked(), host.ID))
+			applied.BeforeObserving = applied.Catalogs
 			return nil
 		}
 
-		// The agent has forgotten the resources that it only observed, because they were never applied.
-		applied.Catalogs = nil
+		// The agent has forgotten the resources that it only observed, because they were never applied. But a resource
+		// that was removed from the desired state meanwhile is still on the machine, and must not be forgotten.
+		applied.Catalogs, err = putCatalogs(tx, applied.OrgID, plan.UnreleasedTasks(tx, applied, c.Tasks))
+		applied.Installed = nil
+		applied.BeforeObserving = nil
 		applied.Compare = true
-		return nil
+		return err
 	})
 	if err != nil {
 		return err

@@ -566,11 +566,20 @@ func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	return w, nil
 }
 
-// RetryMachine retries failed or waiting work immediately. It can fail with a NotFound error.
+// RetryMachine retries failed or waiting work immediately. It can fail with a NotFound error, or a Conflict error if
+// the work would change an observed host.
 func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	w, err := machineWork(tx, orgID, id)
 	if err != nil {
 		return nil, err
+	}
+
+	// The work may be older than the host's mode. Work on a machine that the host no longer has doesn't concern it.
+	host, ok := state.Get[model.HostRow](tx, w.HostID)
+	if ok && instanceOfWork(tx, w) != nil && w.Do != model.ActionCleanUp && w.Do != model.ActionAttach {
+		if err := instances.CheckManaged(host); err != nil {
+			return nil, err
+		}
 	}
 
 	return w, retryWork(tx, w)

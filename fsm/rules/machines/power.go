@@ -205,8 +205,8 @@ func joinStates(states []model.InstanceState) string {
 
 // CreateImage asks the driver to create a disk image of a host's machine, and optionally a distribution that uses the
 // image. The image is named after the host by default. It can fail with a NotFound error, an Invalid error if the name
-// is invalid, or a Conflict error if the machine is agentless, busy or locked, the driver does not support images, or
-// the distribution's name is taken.
+// is invalid, or a Conflict error if the machine is agentless, observed, busy or locked, the driver does not support
+// images, or the distribution's name is taken.
 func CreateImage(
 	tx *state.Tx,
 	orgID, hostID string,
@@ -215,6 +215,10 @@ func CreateImage(
 ) error {
 	instance, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
+		return err
+	}
+
+	if err := instances.CheckManaged(host); err != nil { // the driver shuts the machine down
 		return err
 	}
 

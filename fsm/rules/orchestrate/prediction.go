@@ -219,7 +219,8 @@ func (q *Inquiry) completeApply(i int, digest string) {
 	case task.Collection == model.TypeFiles && digest != "":
 		q.compareContent(task, shown, digest)
 	case shown.Effect != model.EffectUnchanged:
-	case task.Collection == model.TypeUsers && bytes.Contains(task.Want, []byte(`"passwordHash"`)):
+	case task.Collection == model.TypeUsers && (task.Secret || bytes.Contains(task.Want, []byte(`"passwordHash"`))):
+		// Whether a template yields a password may depend on a secret, so the words must be the same if it doesn't.
 		shown.Detail = "except perhaps for its password"
 	case slices.ContainsFunc(task.Restart, func(n int) bool { return q.mayChange(q.offsets[i] + n) }):
 		shown.Effect = model.EffectChanged
