@@ -38,6 +38,9 @@
 # **Wildcards** require a DNS plugin. List its package in `acme_plugins`, set `acme_authenticator`, and put its options in `acme_extra`.
 # Anyone who can set `acme_extra` can do anything on the machine.
 #
+# **Existing certificates** of certbot stay. If something other than the system's timer renews them, the installation changes nothing and
+# names them, until you set `acme_take_over`. `acme_email` also changes the address of an existing account.
+#
 # RHEL has no certbot. To try the one from EPEL, enable that repository, and add your system to the setting `accepted_systems`.
 description: Gets and renews TLS certificates from Let's Encrypt or another ACME authority
 compatibility:
@@ -108,6 +111,10 @@ parameters:
     description: lines for certbot's configuration, such as `key-type = rsa`; changing them replaces all certificates
     value: []
     schema: {type: array, items: {type: string}}
+  - key: acme_take_over
+    description: install even if certbot's timer would take over the renewal of existing certificates
+    value: false
+    schema: {type: boolean}
   - key: acme_system
     description: values that differ between systems; set it if yours differs from the default
     value: >-
@@ -312,6 +319,18 @@ files:
       exit $status
 services: ["${acme_system.timer}"]
 commands:
+  # The timer renews every certificate. Another job would then find none due, and never reload its services.
+  - name: acme-in-use
+    guard: true
+    when: "${!acme_take_over}"
+    environment: {TIMER: "${acme_system.timer}"}
+    run: |
+      [ ! -e /etc/muster-acme.conf ] && ! systemctl -q is-enabled "$TIMER" 2>/dev/null || exit 0
+      names=$(ls /etc/letsencrypt/renewal 2>/dev/null | sed -n '/^muster-/d; s/\.conf$//p')
+      [ -n "$names" ] || exit 0
+      echo "$TIMER would renew these certificates without the hooks of your own job:" $names"." \
+        'Move the hooks to /etc/letsencrypt/renewal-hooks, and set acme_take_over'
+      exit 1
   - name: prune
     place: after-services
     environment:

@@ -110,7 +110,7 @@ commands:
         ${(firewall_udp_ports + firewall_rules?filter(rule -> (rule.direction!'input') == 'input'
         && (rule.protocol!'tcp') == 'udp')?map(rule -> rule.ports![])?flatten)?join(' ')}
     run: |
-      ! grep -qs "policy drop" /var/lib/muster-firewall/rules.nft || exit 0
+      ! grep -qsE '"input":"(drop|reject)"' /var/lib/muster-firewall/rules.nft || exit 0
       # closed PROTOCOL STATE RANGES: the ports that listen on more than the loopback interface, and are in none of the ranges.
       # High UDP ports belong to clients, unless the kernel has opened them, as for WireGuard.
       closed() {

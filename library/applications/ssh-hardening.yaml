@@ -21,8 +21,8 @@
 # To move the port behind a [firewall](firewall.md), set `ssh_hardening_ports` to the old and the new port first, and then to the new one.
 # Uninstalling removes the server only if this application had installed it.
 #
-# If accounts can log in only with a password, or sshd has options that this application turns off, the first installation changes nothing
-# and names them, until you set `ssh_hardening_take_over`.
+# If accounts can log in only with a password, or the settings would turn off an option of sshd or lift one of its restrictions, the first
+# installation changes nothing and names them, until you set `ssh_hardening_take_over`.
 description: An OpenSSH server that accepts only keys, and refuses changes that would lock everyone out
 compatibility:
   - {type: debian, version: "12"}
@@ -269,6 +269,8 @@ commands:
     when: "${!ssh_hardening_take_over}"
     environment:
       PASSWORDS: "${ssh_hardening_password_authentication?c}"
+      ROOT: "${ssh_hardening_permit_root_login}"
+      FORWARDING: "${ssh_hardening_tcp_forwarding}"
       OPTIONS: "${ssh_hardening_options?keys?join(' ')?lower_case}"
       GET_KEYS: "${(base_admins![])?filter(admin -> admin.keys?has_content)?map(admin -> admin.name)?join(' ')}"
     run: |
@@ -281,6 +283,11 @@ commands:
         case $keyword.$(value $keyword).$(value authenticationmethods) in *.no.*|kbd*.any) continue;; esac
         case " $OPTIONS " in *" $keyword "*) ;; *) lost="$lost the option $keyword,";; esac
       done
+      # The settings take precedence over the existing configuration, even where that is stricter.
+      restricts() { case " $OPTIONS " in *" $1 "*) ;; *) lost="$lost the restriction $1 $(value $1),";; esac; }
+      case $(value permitrootlogin).$ROOT in no.no|forced*.no|forced*.forced*) ;; no.*|forced*) restricts permitrootlogin;; esac
+      case $(value allowtcpforwarding).$FORWARDING in *.no) ;; no.*) restricts allowtcpforwarding;; esac
+      case $PASSWORDS.$(value authenticationmethods) in false.*password*) lost="$lost the password in authenticationmethods,";; esac
       if [ $PASSWORDS = false ] && [ "$(value passwordauthentication)$(value kbdinteractiveauthentication)" != nono ] &&
         [ "$(value authorizedkeyscommand) $(value trustedusercakeys)" = "none none" ]; then
         while IFS=: read -r user _ uid _ _ home shell; do
@@ -296,7 +303,7 @@ commands:
         done </etc/passwd
       fi
       [ -n "$lost" ] || exit 0
-      echo "these would stop working:${lost%,}. Add keys or ssh_hardening_options, or set ssh_hardening_take_over"
+      echo "these would stop working:${lost%,}. Add keys or settings, or set ssh_hardening_take_over"
       exit 1
   # The next two commands only check. The files notify them before the reload, so a refused configuration is never in force.
   - name: ssh-options-count

@@ -59,6 +59,32 @@ func (r *rig) enrollObserved() {
 	r.waitMuster([]string{"host", "list", "mode:observed agent:online"}, host)
 }
 
+// observesAPlaybook checks that an observed host starts no Ansible, and that its plans say so.
+func observesAPlaybook(r *rig) {
+	r.sh(`printf '#!/bin/sh\ntouch /etc/ansible-has-run\n' >/usr/bin/ansible-playbook; chmod +x /usr/bin/ansible-playbook`)
+	r.local("applications/legacy/application.yaml", `trees: [{name: project, path: /srv/legacy}]
+playbooks: [{name: site, tree: project, playbook: site.yml}]
+`)
+	r.local(legacyDir+"site.yml", "- {hosts: all, tasks: [{command: touch /etc/task, check_mode: false}]}\n")
+	r.muster("apply", "--yes")
+
+	plan := r.muster("app", "install", "legacy", host, "--dry-run")
+	r.t.Logf("the plan of a playbook:\n%s", plan)
+	_, task, _ := strings.Cut(plan, "Apply playbook site")
+	r.contains(task, "not run")
+	r.contains(plan, "no playbook, script or handler is run")
+
+	r.contains(r.muster("app", "install", "legacy", host), "observed, so nothing was changed")
+	r.waitMuster([]string{"drift", "list", host}, legacyDrift)
+	r.muster("host", "reapply", host)
+	plan, _ = r.tryMuster("host", "manage", host, "--dry-run") // the guards fail
+	_, task, _ = strings.Cut(plan, "Apply playbook site")
+	r.contains(task, "it can't be checked while the host is observed")
+
+	r.muster("app", "uninstall", "legacy", host)
+	r.sh("test ! -e /etc/ansible-has-run; test ! -e /srv/legacy")
+}
+
 func TestLibraryIsOnlyObservedOnAHandMadeServerUntilItIsManaged(t *testing.T) {
 	r := startNode(t)
 	r.boot(host)
@@ -93,6 +119,8 @@ func TestLibraryIsOnlyObservedOnAHandMadeServerUntilItIsManaged(t *testing.T) {
 	r.contains(r.muster("apply", "--yes"), "observed, so")
 	r.contains(r.musterFails("run", host, "--", "touch", "/etc/command"), "observed")
 	r.contains(r.musterFails("reboot", host, "--yes"), "observed")
+	r.contains(r.musterFails("patch", host, "--yes"), "observed")
+	observesAPlaybook(r)
 	expectUnchanged("after changes")
 
 	r.guest.Reboot(t)
@@ -136,6 +164,8 @@ const handMadeFiles = `mkdir -p /etc/haproxy /etc/redis /etc/docker /etc/systemd
 	echo 'ARGS="--collector.systemd"' >/etc/default/prometheus-node-exporter
 	printf '[Time]\nNTP=time.example.org\n' >/etc/systemd/timesyncd.conf.d/own.conf
 	echo 'Unattended-Upgrade::Origins-Pattern { "origin=Vendor"; }; Unattended-Upgrade::Mail "ops";' >/etc/apt/apt.conf.d/51own
+	mkdir -p /etc/letsencrypt/renewal; touch /etc/letsencrypt/renewal/shop.example.org.conf
+	echo 'PermitRootLogin no' >/etc/ssh/sshd_config.d/50-own.conf
 	useradd -m -s /bin/sh ann; echo ann:secret | chpasswd
 	systemd-run -u listener systemd-socket-activate -l 8099 true
 	mariadb -e "create database shop; create user shop@localhost identified by 'old'; set global max_connections = 500"`
@@ -149,7 +179,7 @@ func TestLibraryNamesWhatItWouldBreak(t *testing.T) {
 	r.muster("setting", "set", "base_time_sync", "true", "--host", host)
 	r.muster("setting", "set", "mariadb_users", `[{"name": "shop"}]`, "--host", host)
 	for name := range strings.FieldsSeq(
-		"automatic-updates base docker firewall haproxy mariadb nginx node-exporter postgresql redis ssh-hardening") {
+		"acme automatic-updates base docker firewall haproxy mariadb nginx node-exporter postgresql redis ssh-hardening") {
 		r.createFromLibrary(name)
 		r.muster("app", "install", name, host)
 	}
@@ -167,7 +197,8 @@ func TestLibraryNamesWhatItWouldBreak(t *testing.T) {
 		"would be lost: --collector.systemd",
 		"would be lost: time.example.org",
 		"updates from origin=Vendor; mail to ops",
-		"the login of ann",
+		"the restriction permitrootlogin no, the login of ann",
+		"without the hooks of your own job: shop.example.org",
 		"ports that are in use: 8099/tcp",
 		"max_connections 500,LOAD DATA LOCAL,the password and privileges of shop@localhost",
 	)

@@ -36,11 +36,12 @@ steps:
   - run: nft 'add chain ip foreign closed { type filter hook input priority 0; policy drop; }; add rule ip foreign closed accept'
     set: {firewall_take_over: true}
     fails: another firewall would block the ports that this one opens (the nftables table ip foreign)
-  - run: nft delete chain ip foreign closed
+  # The guard runs again, and must not object to a port that is already closed.
+  - run: nft delete chain ip foreign closed; systemd-run --unit listener99 nc -lk 99; timeout 10 sh -c 'until nc -z 127.0.0.1 99; do sleep 0.1; done'
     set: {firewall_take_over: false}
   - set: {firewall_ssh_sources: [{name: jump, address: 192.0.2.3}], firewall_ping: false}
     check: open 3 22; closed 2 22; ip netns exec outside sh -c '! ping -c 1 -W 1 192.0.2.1'
   - set: {firewall_trusted_sources: [192.0.2.2], firewall_blocked_sources: [192.0.2.3]}
     check: open 2 5432; closed 3 22
 uninstalled: open 3 5432; nft list table ip foreign; test -z "$(nft list tables | grep muster)"
-cleanup: systemctl stop listener80 listener443 listener5432; ip netns delete outside
+cleanup: systemctl stop listener99 listener80 listener443 listener5432; ip netns delete outside
