@@ -40,8 +40,10 @@ func planned(w *rulestest.World, host string) (applications []string, problems s
 	for _, change := range w.Open(host) {
 		problems += strings.Join(change.Warnings, "")
 		for _, task := range change.Tasks {
-			applications = append(applications, task.Origin.Application)
 			problems += task.Fail
+			if !task.Guard { // the guards of all applications come first
+				applications = append(applications, task.Origin.Application)
+			}
 		}
 	}
 
