@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -43,6 +44,10 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 	action := model.HostAction{Action: rollout.ActionCommand, HostCommand: cmd}
 	hosts := []*model.HostRow{at.host}
 	if err := at.checkMayActOnAll(tx.Before(), hosts, &action); err != nil {
+		return nil, err
+	}
+
+	if err := instances.CheckManaged(at.host); err != nil {
 		return nil, err
 	}
 

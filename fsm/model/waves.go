@@ -43,7 +43,7 @@ const (
 	CheckSoaking CheckState = "soaking"
 	CheckPassed  CheckState = "passed"
 	CheckFailed  CheckState = "failed"
-	CheckSkipped CheckState = "skipped" // the host has no machine with an agent
+	CheckSkipped CheckState = "skipped" // the host is observed, or has no machine with an agent
 )
 
 // Verifies reports whether a host has to pass a health check or a soak period after its changes.

@@ -53,10 +53,17 @@ func TestRolloutSaysThatItChangedNothingOnAnObservedHost(t *testing.T) {
 func TestObservedHostDoesNotCountAsACanary(t *testing.T) {
 	s := newShop(t)
 	s.observe(s.p1)
-	s.expectState(s.do(set(prod, "v", bad).with("canary=1")), model.RolloutStopped)
+	s.expectState(s.do(set(prod, "v", bad).with("canary=p1")), model.RolloutStopped)
 	if s.p2.has(bad) == s.p3.has(bad) {
 		t.Errorf("exactly one host should have tried the value: p2 has %v, and p3 has %v", s.p2.files, s.p3.files)
 	}
+}
+
+func TestStartOfObserveModeRunsNoHealthCheck(t *testing.T) {
+	s := newShop(t)
+	s.expectState(s.do(action("name:p1", "observe", nil).with("check=true")), model.RolloutSucceeded)
+	s.expectObserved(s.p1, true)
+	s.expectUntouched(s.p1)
 }
 
 func TestManagingAHostAppliesWhatItOnlyObserved(t *testing.T) {

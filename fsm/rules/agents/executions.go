@@ -141,6 +141,8 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 	case e.Failure != "":
 	case e.Epoch < tx.Epoch():
 		e.Failure = RestoredFailure
+	case e.Token == "" && isObservedHost(tx, e.RunsOn()): // the agent may have queued it while it was managed
+		e.Failure = "refused: the host is observed"
 	case e.Token == "":
 		e.Token = token
 		e.Started = tx.Now()

@@ -47,8 +47,12 @@ func SetMode(tx *state.Tx, hostID string, mode model.HostMode) error {
 
 // isForObservedHost reports whether a change that is about to be sent only tells its agent what to watch.
 func isForObservedHost(r state.Reader, c *model.Change) bool {
-	host, ok := state.Get[model.HostRow](r, c.HostID)
-	return ok && host.Observed && c.Switch == ""
+	return c.Switch == "" && isObservedHost(r, c.HostID)
+}
+
+func isObservedHost(r state.Reader, hostID string) bool {
+	host, ok := state.Get[model.HostRow](r, hostID)
+	return ok && host.Observed
 }
 
 // recordSwitch updates a host's mode after its agent has reported on a change.

@@ -227,6 +227,11 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 		row.Wave = 0
 	}
 
+	// After a switch to observe mode, the agent would refuse the health check.
+	if result == model.RolloutSucceeded && isObservedHost(tx, row.HostID) {
+		row.Check = model.CheckSkipped
+	}
+
 	// Otherwise a change is skipped only if planning it again has left nothing to do.
 	row.Needless = result == model.RolloutSkipped && row.Turn == nil
 	return EndRolloutHost(tx, row, result, reason)
