@@ -83,7 +83,37 @@ func (p *Playbook) Validate(string) error {
 		checkPlainWords("roles", p.Roles),
 		checkPlainWords("tags", p.Tags),
 		checkPlainWords("skipTags", p.SkipTags),
+		checkVariableKeys(p.Vars),
 	)
+}
+
+// checkVariableKeys returns an error if a key anywhere in vars contains Jinja. Only values can be marked as data, and
+// Ansible evaluates a key as soon as a loop makes it a variable.
+func checkVariableKeys(vars map[string]json.RawMessage) error {
+	var plain any
+	_ = json.Unmarshal(encode(vars), &plain) // a number that is too large is skipped
+	if hasJinjaKey(plain) {
+		return errors.New("a key in vars contains {{ or {%, which Ansible would evaluate: use it as a value instead")
+	}
+
+	return nil
+}
+
+func hasJinjaKey(value any) bool {
+	switch value := value.(type) {
+	case []any:
+		return slices.ContainsFunc(value, hasJinjaKey)
+	case map[string]any:
+		for key, member := range value {
+			// The header #jinja2: would choose other delimiters.
+			isJinja := strings.Contains(key, "{{") || strings.Contains(key, "{%") || strings.HasPrefix(key, "#jinja2:")
+			if isJinja || hasJinjaKey(member) {
+				return true
+			}
+		}
+	}
+
+	return false
 }
 
 // checkTreePath returns an error unless name is empty or a clean path inside a tree. Ansible would take a name with a

@@ -36,6 +36,8 @@ const shopTasks = `
 - {name: Configure, template: {src: shop.j2, dest: /etc/shop.sh, validate: sh -n %s}, notify: restart}
 - {name: Log in, lineinfile: {path: /etc/shop.login, line: "{{ vault_password }}", create: true}}
 - {name: Start, service: {name: shop, state: started, enabled: true}}
+- {name: Migrate, service: {name: shop-migrate, state: restarted}}
+- {name: Stock, copy: {content: "1", dest: /var/tmp/stock}, become_user: nobody}
 `
 
 // The tests of agent/resource/playbooks cover what needs neither a server nor a service manager.
@@ -43,6 +45,12 @@ func TestAnsibleRolesRunUnmodifiedAndAreWatched(t *testing.T) {
 	r := start(t)
 	r.offerAnsible()
 	r.writeLegacySite()
+
+	// The largest known repository has this size.
+	for i := range 2540 {
+		r.local(fmt.Sprintf("%scollections/%d/%d.py", legacyDir, i/50, i), strings.Repeat(rand.Text(), 340))
+	}
+
 	installsRoles(r)
 	r.behavior("DriftNamesRoleAndTask", reportsDriftOfTasks)
 	r.behavior("DriftIsCorrectedOffline", correctsRolesOffline)
@@ -55,12 +63,24 @@ func TestAnsibleRolesRunUnmodifiedAndAreWatched(t *testing.T) {
 	r.sh("test ! -e /var/lib/legacy; test -e /etc/shop.sh; ! journalctl | grep " + legacySecret)
 }
 
+// Debian 13 has ansible-core 2.19, which has rewritten templating and runs each worker in its own session.
+func TestAnsibleRolesRunWithACurrentAnsible(t *testing.T) {
+	r := startOn(t, guest.Debian13)
+	r.offerAnsible()
+	r.writeLegacySite()
+	installsRoles(r)
+	r.behavior("DriftNamesRoleAndTask", reportsDriftOfTasks)
+	r.behavior("KilledAgentLeavesNoAnsible", reportsInterruptedRun)
+}
+
 // offerAnsible makes Ansible and the packages of the role shop available in the guest.
 func (r *rig) offerAnsible() {
 	repo := guest.NewRepo(r.t)
+	repo.System = r.system
 	repo.Fetch(r.t, "ansible-core", "python3-apt")
 	repo.Add(r.t, guest.Deb{Name: "tool", Version: "1"}, guest.Deb{Name: "shop", Version: "1", Files: map[string]string{
-		"/lib/systemd/system/shop.service": "[Service]\nExecStart=/bin/sh /etc/shop.sh\n[Install]\nWantedBy=multi-user.target\n",
+		"/lib/systemd/system/shop.service":         "[Service]\nExecStart=/bin/sh /etc/shop.sh\n[Install]\nWantedBy=multi-user.target\n",
+		"/lib/systemd/system/shop-migrate.service": "[Service]\nType=oneshot\nExecStart=/bin/true\n",
 	}})
 
 	repo.Use(r.t, r.guest)
@@ -69,7 +89,7 @@ func (r *rig) offerAnsible() {
 		apt-get -qy --no-install-recommends install ansible-core python3-apt`)
 }
 
-// writeLegacySite writes a site with an Ansible project that is as large as the largest known repository.
+// writeLegacySite writes a site with an Ansible project.
 func (r *rig) writeLegacySite() {
 	seal := r.asAdministrator("muster", "secret", "seal", "vault", "--yaml")
 	seal.Stdin = strings.NewReader("---\nvault_password: " + legacySecret + "\n")
@@ -93,9 +113,6 @@ func (r *rig) writeLegacySite() {
 	}
 
 	r.must(os.Symlink("../../shared", filepath.Join(r.dir, legacyDir, "roles/shop/templates")))
-	for i := range 2540 {
-		r.local(fmt.Sprintf("%scollections/%d/%d.py", legacyDir, i/50, i), strings.Repeat(rand.Text(), 340))
-	}
 }
 
 func (r *rig) ansibleRuns() string { return r.sh("cat /var/runs 2>/dev/null | wc -l") }
@@ -115,7 +132,8 @@ func installsRoles(r *rig) {
 	r.expect("head -1 /etc/shop.sh; systemctl is-active shop; stat -c %a /var/lib/legacy; ls /dev/shm",
 		"password="+legacySecret+"\nactive\n700")
 	r.sh("! grep -rlE '" + vaultPassword + "|ANSIBLE_VAULT;' /var/lib/legacy /var/lib/muster-agent")
-	r.contains(r.muster("host", "inspect", host, "playbooks", "site"), `"count": 5`, "shop : Configure")
+	r.contains(r.muster("host", "inspect", host, "playbooks", "site"), `"count": 6`, "shop : Configure")
+	r.expect("stat -c %U /var/tmp/stock", "nobody")
 
 	r.muster("apply", "--yes")
 	r.muster("host", "reapply", host, "--dry-run")

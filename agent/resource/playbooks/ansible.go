@@ -71,9 +71,14 @@ func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome,
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it took longer than its timeout of %s", timeout))
 	defer cancel()
 
+	env := append(environment(scratch), "MUSTER_HOST="+w.Host)
+	if !isCheck {
+		env = append(env, "MUSTER_NOTIFICATIONS="+c.stateFile(w.id, notificationsExtension))
+	}
+
 	result, runErr := c.supervise(ctx, job{
 		Argv: append([]string{c.options.Program}, arguments(scratch, w, isCheck)...),
-		Env:  append(environment(scratch), "MUSTER_HOST="+w.Host),
+		Env:  env,
 		Dir:  w.Directory,
 	})
 
@@ -84,10 +89,10 @@ func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome,
 
 	failure := explainFailure(tasks, result, runErr)
 	switch {
-	case len(tasks) > 0:
-		return outcome{tasks: tasks, failure: failure}, nil
-	case failure != nil:
+	case failure != nil && len(tasks) == 0:
 		return outcome{}, failure
+	case failure != nil, slices.ContainsFunc(tasks, func(t task) bool { return !t.isImplicit() }):
+		return outcome{tasks: tasks, failure: failure}, nil
 	}
 
 	return outcome{}, fmt.Errorf("no task ran, because no play matches the host %s or no task has the tags: "+

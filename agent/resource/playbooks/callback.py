@@ -7,9 +7,11 @@ A callback alone is not enough: it sees no arguments of a task with no_log, and 
 plugin also wraps the run method of every action. Workers inherit the wrapper, because Ansible forks them.
 """
 
+import hashlib
 import json
 import os
 
+from ansible.errors import AnsibleActionFail, AnsibleConnectionFailure
 from ansible.module_utils.parsing.convert_bool import boolean
 from ansible.playbook.handler import Handler
 from ansible.plugins.action import ActionBase
@@ -24,6 +26,7 @@ FILE_MODULES = ("assemble", "blockinfile", "copy", "file", "get_url", "ini_file"
 PACKAGE_MODULES = ("apk", "apt", "dnf", "dnf5", "package", "pacman", "yum", "zypper")
 SERVICE_MODULES = ("service", "systemd", "systemd_service", "sysvinit")
 MAX_TEXT = 256 * 1024
+STAND_IN = b"# Muster sends no encrypted files to hosts."  # see syncEntry in tree.go
 
 
 def emit(event):
@@ -136,7 +139,56 @@ def refusal_of(task, target):
     return None
 
 
-def wrap_actions():
+class Notifications:
+    """Keeps the notifications whose handlers have not run, and repeats them in the next run.
+
+    Ansible drops them when a run fails. The retry would find the file already changed, and succeed while the service
+    still has its old configuration. Each notification is an empty file, so it survives the agent's death too.
+    """
+
+    def __init__(self):
+        self.directory = os.environ.get("MUSTER_NOTIFICATIONS")  # a check has none
+        self.current = os.path.join(SCRATCH, "notifications")  # from this run, which workers cannot keep in memory
+        self.lost = set(os.listdir(self.directory)) if self.directory and os.path.isdir(self.directory) else set()
+
+    def after_call(self, task, result):
+        if not self.directory or not task.notify or task.check_mode or result.get("failed") or result.get("skipped"):
+            return
+
+        names = [task.notify] if isinstance(task.notify, str) else task.notify
+        key = hashlib.sha256(json.dumps([str(name) for name in names]).encode()).hexdigest()
+
+        # Other tasks may read a registered result, and repeat work that is not idempotent.
+        if key in self.lost and not task.register:
+            result["changed"] = True
+
+        if result.get("changed"):
+            for directory in (self.directory, self.current):
+                os.makedirs(directory, 0o700, exist_ok=True)
+                open(os.path.join(directory, key), "w").close()
+
+    def after_handlers(self):
+        for key in os.listdir(self.current) if os.path.isdir(self.current) else []:
+            self.lost.discard(key)
+            os.remove(os.path.join(self.directory, key))
+            os.remove(os.path.join(self.current, key))
+
+
+def guard_transfers():
+    """Keeps tasks from overwriting a file with the stand-in of an encrypted file."""
+    original_transfer = ActionBase._transfer_file
+
+    def transfer(action, local_path, remote_path):
+        with open(local_path, "rb") as source:
+            if STAND_IN in source.read(MAX_TEXT):
+                raise AnsibleActionFail("it needs a file that Ansible Vault has encrypted: pass the content in vars")
+
+        return original_transfer(action, local_path, remote_path)
+
+    ActionBase._transfer_file = transfer
+
+
+def wrap_actions(notifications):
     """Makes every action refuse the tasks of other hosts, and report what it was called with."""
     original_init = ActionBase.__init__
     running = []  # actions call other actions, as template calls copy, but only the outermost one is the task
@@ -150,9 +202,10 @@ def wrap_actions():
             if running:
                 return original_run(task_vars=task_vars)
 
+            # Unlike an ordinary failure, this one cannot be hidden by ignore_errors, failed_when or rescue.
             refusal = refusal_of(task, task_vars.get("inventory_hostname"))
             if refusal:
-                return {"failed": True, "msg": refusal}
+                raise AnsibleConnectionFailure(refusal)
 
             arguments = dict(task.args)  # some actions change them
             running.append(action)
@@ -161,6 +214,7 @@ def wrap_actions():
             finally:
                 running.pop()
 
+            notifications.after_call(task, result)
             emit(describe_call(task, arguments, result))
             return result
 
@@ -171,8 +225,8 @@ def wrap_actions():
 
 def failure_message(result):
     """Returns why a task failed, without the values of its loop items."""
-    items = [item for item in result.get("results") or [] if isinstance(item, dict) and item.get("failed")]
-    failure = items[0] if items else result
+    items = [item for item in result.get("results") or [] if isinstance(item, dict)]
+    failure = next((item for item in items if item.get("failed") or item.get("unreachable")), result)
     if "censored" in failure or failure.get("_ansible_no_log"):
         return "its message is hidden by no_log"
 
@@ -190,13 +244,17 @@ class CallbackModule(CallbackBase):
         if multiprocessing_context.get_start_method() != "fork":
             raise SystemExit("Muster does not support this version of Ansible, because it does not fork its workers")
 
-        wrap_actions()
+        self.notifications = Notifications()
+        self.handlers_ran = False
+        wrap_actions(self.notifications)
+        guard_transfers()
 
     def end_task(self, result, status, message=""):
         # Ansible 2.19 made these attributes public.
         task = getattr(result, "task", None) or result._task
         host = getattr(result, "host", None) or result._host
-        is_probe = task.changed_when in (False, [False]) and task.check_mode is False
+        hides_changes = task.changed_when in (False, [False])
+        self.handlers_ran = isinstance(task, Handler) and status != "failed"
         emit({"task": {
             "name": str(task.name or task.action),
             "role": task._role.get_name() if task._role else "",
@@ -204,9 +262,14 @@ class CallbackModule(CallbackBase):
             "status": status,
             "message": message,
             "isHandler": isinstance(task, Handler),
-            "isProbe": is_probe,
+            "isProbe": hides_changes and task.check_mode is False,
+            "hidesChanges": hides_changes,
             "isUnlisted": str(host.vars.get("inventory_file")).startswith(SCRATCH),
         }})
+
+    def v2_playbook_on_task_start(self, task, is_conditional):
+        if self.handlers_ran:
+            self.notifications.after_handlers()
 
     def v2_runner_on_ok(self, result):
         self.end_task(result, "changed" if result.is_changed() else "ok")

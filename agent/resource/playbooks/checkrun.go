@@ -102,7 +102,7 @@ func measureCoverage(r *record, w *wanted, ran, checked []task) (c coverage) {
 			c.AlwaysChanging.add(title)
 		case len(calls) > 0 && !slices.ContainsFunc(calls, func(c call) bool { return !index.covers(c) }):
 			c.Watched.add(title)
-		case isCheckable[t.Source] && w.interval() > 0:
+		case isCheckable[t.Source] && !t.HidesChanges && w.interval() > 0:
 			c.Periodic.add(title)
 		default:
 			c.NotChecked.add(title)

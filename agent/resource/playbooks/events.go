@@ -35,6 +35,8 @@ type task struct {
 	IsProbe    bool // it declares that it only reads, with changed_when: false and check_mode: false
 	IsUnlisted bool // the host is not in the project's inventory
 
+	HidesChanges bool // it has changed_when: false, so no check can find its drift
+
 	calls []call // one for each loop item and retry
 }
 
@@ -113,6 +115,13 @@ func (t task) label() string {
 // title names a task in a list, as Ansible's output does.
 func (t task) title() string {
 	return strings.TrimPrefix(fmt.Sprintf("%.60s : %.100s", t.Role, t.Name), " : ")
+}
+
+// isImplicit reports whether Ansible adds the task to a play or role by itself, whatever the tags are.
+func (t task) isImplicit() bool {
+	return slices.ContainsFunc(t.calls, func(c call) bool {
+		return c.Module == "gather_facts" || c.Module == "validate_argument_spec"
+	})
 }
 
 // effectiveCalls returns the calls that have managed something, or in a check would have.

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -84,6 +85,7 @@ type declaration struct {
 // wanted is a valid declaration with its secrets.
 type wanted struct {
 	declaration
+	id      string
 	input   string // digest of the declaration
 	secrets collection.Secrets
 }
@@ -95,7 +97,7 @@ func (c *Collection) decode(ctx context.Context, id string, want json.RawMessage
 		return nil, resource.ErrUnavailable
 	}
 
-	w := &wanted{secrets: resource.SecretsOf(ctx)}
+	w := &wanted{id: id, secrets: resource.SecretsOf(ctx)}
 	if err := collection.Decode(id, want, &w.declaration); err != nil {
 		return nil, err
 	}
@@ -257,6 +259,11 @@ func (c *Collection) recordRun(ctx context.Context, r *record, w *wanted, result
 			return err
 		}
 	} else {
+		// The run has ended with its handlers.
+		if err := os.RemoveAll(c.stateFile(w.id, notificationsExtension)); err != nil {
+			return err
+		}
+
 		if err := c.recordSubjects(ctx, r, w, result.tasks); err != nil {
 			return err
 		}

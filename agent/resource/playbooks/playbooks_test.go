@@ -106,6 +106,7 @@ m.exit_json(changed=missing)
 func TestPeriodicCheckCoversOtherModules(t *testing.T) {
 	p := newProject(t, countRuns+`
 - {name: Create shop, database: {name: "{{ d }}/shop"}}
+- {name: Quiet, database: {name: "{{ d }}/quiet"}, changed_when: false}
 - {name: Always, database: {name: "{{ d }}/other"}, changed_when: true, notify: again}
 - {name: Stamp, database: {name: "{{ d }}/{{ 1000000000 | random }}"}, notify: again}`)
 	p.files["library/database.py"] = databaseModule
@@ -128,7 +129,12 @@ func TestPeriodicCheckCoversOtherModules(t *testing.T) {
 func TestPlaybookStaysOnItsHost(t *testing.T) {
 	p := newProject(t, `
 - {name: Here, file: {path: "{{ d }}/here", state: touch}, delegate_to: localhost}
-- {name: There, file: {path: "{{ d }}/there", state: touch}, delegate_to: "{{ item }}", loop: "{{ groups.db }}"}`)
+- name: There
+  file: {path: "{{ d }}/there", state: touch}
+  delegate_to: "{{ item }}"
+  loop: "{{ groups.db }}"
+  failed_when: false
+  ignore_errors: true`)
 	p.files["host_vars/db1.yml"] = "ansible_connection: local"
 	p.contains(p.applyFails(), `task "There"`, "it is delegated to db1")
 	p.expectFile("here", "")
@@ -141,6 +147,46 @@ func TestPlaybookStaysOnItsHost(t *testing.T) {
 	for _, host := range []string{"db1", "unknown"} {
 		p.attributes["host"] = host
 		p.contains(p.applyFails(), "no play matches the host "+host)
+	}
+
+	// Facts are gathered whatever the tags are.
+	p.files["site.yml"] = "[{hosts: all, gather_subset: ['!all', '!min'], roles: [demo]}]"
+	p.attributes["tags"] = []string{"misspelled"}
+	p.contains(p.applyFails(), "no task has the tags")
+}
+
+func TestRetryRunsTheHandlersThatAFailureSkipped(t *testing.T) {
+	p := newProject(t, `
+- {copy: {content: a, dest: "{{ d }}/first"}, notify: first}
+- meta: flush_handlers
+- {copy: {content: a, dest: "{{ d }}/second"}, notify: second}
+- {fail: {}, when: broken}`)
+	p.files["roles/demo/handlers/main.yml"] = `
+- {name: first, shell: "echo first >>{{ d }}/handled"}
+- {name: second, shell: "echo second >>{{ d }}/handled"}`
+	p.attributes["interval"] = 0
+	p.attributes["vars"] = map[string]any{"broken": true}
+	p.applyFails()
+	p.expectFile("handled", "first\n")
+
+	p.restart()
+	p.attributes["vars"] = map[string]any{"broken": false}
+	p.apply()
+	p.contains(p.apply(), "0 changed")
+	p.expectFile("handled", "first\nsecond\n")
+}
+
+func TestEncryptedFileNeverOverwritesItsDestination(t *testing.T) {
+	p := newProject(t, "")
+	p.files["secrets/database.yml"] = "$ANSIBLE_VAULT;1.1;AES256\n00"
+	p.write("database.yml", "precious")
+	for _, source := range []string{
+		`template: {src: secrets/database.yml`,
+		`copy: {content: "a: {{ lookup('file', 'secrets/database.yml') }}"`,
+	} {
+		p.files["roles/demo/tasks/main.yml"] = "- " + source + `, dest: "{{ d }}/database.yml"}`
+		p.contains(p.applyFails(), "a file that Ansible Vault has encrypted")
+		p.expectFile("database.yml", "precious")
 	}
 }
 
@@ -276,6 +322,7 @@ func TestTreeIsPrivateRestoredAndRemoved(t *testing.T) {
 	p.must(err)
 	p.must(plan.Do(t.Context()))
 	p.expectFile("tree/site.yml", "missing")
+	p.expectFile("tree/generated", "password")
 	p.expectFile("out", "hello db1 canary web")
 	if left := p.Paths(t.Context(), id); len(left) > 0 || p.state() != `{"present":false}` {
 		t.Errorf("after the release, %v are watched, and the state is %s", left, p.state())

@@ -92,6 +92,8 @@ const (
 	// The copies are the masked texts of the watched files, by the digests of their real contents. They are read only to
 	// describe drift.
 	copiesExtension = ".copies"
+	// callback.py keeps the notifications whose handlers have not run yet in this directory.
+	notificationsExtension = ".notifications"
 )
 
 func (c *Collection) stateDir() string { return filepath.Join(c.options.State, "playbooks") }
@@ -171,8 +173,8 @@ func (c *Collection) publish(r *record) {
 
 // forget deletes everything about a playbook. The caller holds the turn.
 func (c *Collection) forget(id string) error {
-	for _, extension := range []string{copiesExtension, recordExtension} {
-		if err := os.Remove(c.stateFile(id, extension)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, extension := range []string{notificationsExtension, copiesExtension, recordExtension} {
+		if err := os.RemoveAll(c.stateFile(id, extension)); err != nil {
 			return err
 		}
 	}

@@ -141,6 +141,16 @@ func (s *snapshot) addService(ctx context.Context, cl *claim, found *subject) bo
 	}
 
 	want := resource.State{"running": cl.running, "enabled": cl.enabled}
+
+	// A one-shot unit is inactive after its work, and systemd forgets that Ansible has started it.
+	if state["oneshot"] == true {
+		if cl.enabled == nil {
+			return false
+		}
+
+		delete(want, "running")
+	}
+
 	d, err := s.setWant(ctx, found, servicesCollection, want)
 
 	// Ansible accepts some units as enabled that the agent does not, such as ones that are enabled only until a reboot.

@@ -70,7 +70,7 @@ func (c *Collection) syncTree(w *wanted) error {
 
 // openTree creates or opens the directory of a tree, and makes it private. It refuses a directory that unprivileged
 // users could replace, because root runs its files. It also refuses one that holds somebody else's files, because
-// uninstalling removes the directory.
+// the tree could overwrite them.
 func (c *Collection) openTree(dir string, entries []collection.TreeEntry) (*os.Root, error) {
 	if err := c.machine.CheckProtected(dir); err != nil {
 		return nil, err
@@ -126,13 +126,20 @@ func indexEntries(entries []collection.TreeEntry) map[string]collection.TreeEntr
 	return byPath
 }
 
-// removeFormerEntries removes what the previous version of the tree had and the new one lacks.
+// removeFormerEntries removes what the previous version of the tree had and the new one lacks. A directory stays if
+// tasks have put files into it.
 func removeFormerEntries(root *os.Root, entries []collection.TreeEntry) error {
 	manifest, _ := root.ReadFile(treeMarker) // a new directory has none
 	former, _ := collection.ParseManifest(manifest)
 	byPath := indexEntries(entries)
 	for _, e := range slices.Backward(former) {
 		if _, isKept := byPath[e.Path]; isKept {
+			continue
+		}
+
+		if e.IsDir() {
+			_ = root.RemoveAll(path.Join(e.Path, "__pycache__")) // Python compiles the tree's plugins
+			_ = root.Remove(e.Path)
 			continue
 		}
 
@@ -187,8 +194,7 @@ func isCurrent(root *os.Root, e collection.TreeEntry, info fs.FileInfo) bool {
 }
 
 // mayBeIncludedVariables reports whether vars_files or include_vars may name a file, and would fail without it. An
-// empty mapping then stands in for the encrypted file. A file that a task may copy must be missing instead, so that the
-// task fails and doesn't overwrite a key.
+// empty mapping then stands in for the encrypted file. callback.py fails a task that would copy this stand-in.
 func mayBeIncludedVariables(name string) bool {
 	isExcluded := func(dir string) bool {
 		return slices.Contains([]string{"files", "templates", "group_vars", "host_vars"}, dir)
@@ -235,7 +241,7 @@ func digestOf(root *os.Root, name string) string {
 }
 
 // removeTree removes the directory of a tree, unless the agent has not created it or another playbook uses it. id is
-// the playbook that no longer needs it.
+// the playbook that no longer needs it. Files that tasks have put there stay, such as generated passwords.
 func (c *Collection) removeTree(dir, id string) error {
 	if _, err := c.machine.Lstat(path.Join(dir, treeMarker)); err != nil || c.isTreeShared(dir, id) {
 		return nil //nolint:nilerr // a directory without a marker is not the agent's
@@ -247,5 +253,27 @@ func (c *Collection) removeTree(dir, id string) error {
 	}
 
 	defer parent.Close()
+
+	root, err := c.machine.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+
+	defer root.Close()
+
+	if err := errors.Join(removeFormerEntries(root, nil), root.RemoveAll(rolesPlaybook)); err != nil {
+		return err
+	}
+
+	left, err := fs.ReadDir(root.FS(), ".")
+	if err != nil {
+		return err
+	}
+
+	// The marker stays with the other files, so that the playbook can be installed again.
+	if len(left) > 1 {
+		return replaceFile(root, treeMarker, []byte("[]"), 0o600)
+	}
+
 	return parent.RemoveAll(path.Base(dir))
 }

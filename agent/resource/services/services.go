@@ -119,6 +119,10 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	}
 
 	state := resource.State{"present": true, "running": s.Running, "enabled": s.Enabled}
+	if s.oneshot {
+		state["oneshot"] = true
+	}
+
 	maps.Copy(state, s.details)
 	return state, nil
 }

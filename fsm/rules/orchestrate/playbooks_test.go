@@ -94,6 +94,34 @@ func TestPlanWarnsOfWhatNeedsAController(t *testing.T) {
 		"so remove it: keys/open\n")
 }
 
+func TestPlanFindsTasksInBracesAndBehindLinks(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	id := w.App(withPlaybook(`,"observe":true`))
+	tree, err := filetree.Read(fstest.MapFS{
+		"site.yml":  {Data: []byte("- hosts: all\n  roles: [web]\n")},
+		"roles/web": {Mode: fs.ModeSymlink, Data: []byte("../vendor/httpd")},
+		"vendor/httpd/tasks/main.yml": {Data: []byte(`- name: Harmless
+  debug: {msg: "uses check_mode: false"}
+  delegate_to: "{{ inventory_hostname }}"
+- {shell: reboot, "check_mode": false, run_once: true}
+- user: {password: "{{ lookup('password', 'credentials/web') }}"}
+`)},
+	}, ".")
+	w.Must(err)
+	w.Do(func(tx *state.Tx) error { return orchestrate.PutTree(tx, w.Org, id, "t", tree) })
+
+	warnings := w.DryRun(w.Install(w.Host("h1"), "legacy")).Hosts[0].Changes[0].Warnings
+	got := strings.Join(warnings, "\n") + "\n"
+	expectParts(t, got,
+		"only observes: vendor/httpd/tasks/main.yml:4\n",
+		"run_once will run on every host: vendor/httpd/tasks/main.yml:4\n",
+		"unless its file is in the tree: vendor/httpd/tasks/main.yml:5\n")
+	if strings.Contains(got, "another host") {
+		t.Errorf("a task that stays on its host has a warning:\n%s", got)
+	}
+}
+
 func TestOnlyTheTreeOfAPlaybookHasLinksAndItHasNoOptions(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -108,6 +136,7 @@ func TestOnlyTheTreeOfAPlaybookHasLinksAndItHasNoOptions(t *testing.T) {
 		`{"handlers":[{"on":["deploy"],"do":[{"action":"update","resource":"tree://t"}]}]}`: "belongs to a playbook",
 		withPlaybook(`,"roles":["web"]`):                                                    "but not both",
 		withPlaybook(`,"host":"all:!web1"`):                                                 "host must be one name",
+		withPlaybook(`,"vars":{"ports":[{"{{ lookup('pipe', 'id') }}":1}]}`):                "a key in vars",
 	} {
 		w.Refused(model.Invalid, want, patchApplication(w, id, patch))
 	}

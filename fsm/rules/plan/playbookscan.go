@@ -21,6 +21,7 @@ const (
 	delegatesLocally hazard = "tasks that are delegated to localhost will run on every host"
 	delegates        hazard = "tasks that are delegated to another host will fail"
 	readsHostvars    hazard = "hostvars has no facts of other hosts"
+	makesPasswords   hazard = "the password lookup generates a new password on each host, unless its file is in the tree"
 	ignoresCheckMode hazard = "tasks with check_mode: false will really run, although the playbook only observes"
 	hasEncryptedFile hazard = "encrypted files are not sent to hosts, so pass their variables in vars"
 	hasEncryptedText hazard = "hosts cannot decrypt !vault values, so pass these variables in vars"
@@ -30,8 +31,8 @@ const (
 // hazards returns the hazards in the order of their warnings.
 func hazards() []hazard {
 	return []hazard{
-		runsOnce, delegatesLocally, delegates, readsHostvars, ignoresCheckMode, hasEncryptedFile, hasEncryptedText,
-		hasPasswordFile,
+		runsOnce, delegatesLocally, delegates, readsHostvars, makesPasswords, ignoresCheckMode, hasEncryptedFile,
+		hasEncryptedText, hasPasswordFile,
 	}
 }
 
@@ -58,6 +59,7 @@ func scanProject(
 	s := &projectScan{read: read, waiting: map[string][]model.TreeEntry{}, places: map[hazard][]string{}}
 	roleDirs := findRoles(entries)
 	isPlaybook := regexp.MustCompile(`(?m)^(- +|  )(hosts|(ansible\.builtin\.)?import_playbook):`)
+	mentioned := slices.Clone(roles)
 	scansAll := playbook == "" && len(roles) == 0
 	for _, e := range entries {
 		role, isExample := roleOf(e.Path, roleDirs)
@@ -66,6 +68,8 @@ func scanProject(
 			s.add(hasEncryptedFile, e.Path)
 		case e.Vault == collection.VaultPassword:
 			s.add(hasPasswordFile, e.Path)
+		case e.Link != "" && !isExample: // it may be another name for a role or a playbook
+			mentioned = append(mentioned, e.Link)
 		case !isAnsibleSource(e) || isExample:
 		case role == "" && strings.Contains(e.Path, "ansible_collections/"):
 		case scansAll || e.Path == playbook:
@@ -79,7 +83,7 @@ func scanProject(
 		}
 	}
 
-	s.follow(strings.Join(roles, " "))
+	s.follow(strings.Join(mentioned, " "))
 	for i := 0; i < len(s.queue); i++ {
 		s.scanFile(s.queue[i])
 	}
@@ -156,46 +160,76 @@ func (s *projectScan) scanFile(e model.TreeEntry) {
 		}
 
 		s.follow(line)
-		item, startsItem := strings.CutPrefix(line, "- ")
-		key, value, _ := strings.Cut(item, ":")
-		value, _, _ = strings.Cut(value, " #")
-		value = strings.Trim(value, ` "'`)
-		if startsItem && key == "name" {
-			task = value
+
+		// A list item that is a mapping starts another task.
+		if item, ok := strings.CutPrefix(line, "- "); ok && strings.Contains(item, ":") {
+			task = ""
+			if name, isNamed := strings.CutPrefix(item, "name:"); isNamed {
+				task = strings.Trim(name, ` "'`)
+			}
 		}
 
-		h := hazardOf(key, value, line)
-		switch {
-		case h == ignoresCheckMode && task != "":
-			s.add(h, fmt.Sprintf("%s:%d (%.80s)", e.Path, number, task))
-		case h != "":
-			s.add(h, fmt.Sprintf("%s:%d", e.Path, number))
+		for _, h := range hazardsOf(line) {
+			place := fmt.Sprintf("%s:%d", e.Path, number)
+			if h == ignoresCheckMode && task != "" {
+				place += fmt.Sprintf(" (%.80s)", task)
+			}
+
+			s.add(h, place)
 		}
 	}
 }
 
-// hazardOf returns the hazard in a line of YAML or of a template, or "". key and value are the parts of the line.
-func hazardOf(key, value, line string) hazard {
-	isFalse := slices.ContainsFunc([]string{"false", "no", "off"}, func(word string) bool {
-		return strings.EqualFold(word, value)
-	})
-	isLocalhost := value == "localhost" || value == "127.0.0.1"
-
-	switch {
-	case key == "run_once" && !isFalse:
-		return runsOnce
-	case key == "local_action", key == "delegate_to" && isLocalhost:
-		return delegatesLocally
-	case key == "delegate_to":
-		return delegates
-	// A template in check_mode may be false too.
-	case key == "check_mode" && (isFalse || strings.Contains(value, "{{")):
-		return ignoresCheckMode
-	case strings.HasPrefix(value, "!vault"):
-		return hasEncryptedText
-	case strings.Count(line, "hostvars") > strings.Count(line, "hostvars[inventory_hostname]"):
-		return readsHostvars
+// keywordValue returns the value of a key in a line of YAML. The key may also be quoted, or within braces.
+func keywordValue(line, key string) (value string, ok bool) {
+	before, after, found := strings.Cut(line, key)
+	before = strings.TrimRight(before, ` "'`)
+	value, hasColon := strings.CutPrefix(strings.TrimLeft(after, ` "'`), ":")
+	if !found || !hasColon || (before != "" && !strings.ContainsAny(before[len(before)-1:], "-{,")) {
+		return "", false
 	}
 
-	return ""
+	if end := strings.IndexAny(value, ",}#"); end >= 0 {
+		value = value[:end]
+	}
+
+	return strings.Trim(value, ` "'`), true
+}
+
+// hazardsOf returns the hazards in a line of YAML or of a template.
+func hazardsOf(line string) (found []hazard) {
+	isAnyOf := func(value string, words ...string) bool { return slices.Contains(words, strings.ToLower(value)) }
+	if value, ok := keywordValue(line, "run_once"); ok && !isAnyOf(value, "false", "no", "off") {
+		found = append(found, runsOnce)
+	}
+
+	// A template in check_mode may be false too.
+	if value, ok := keywordValue(line, "check_mode"); ok && !isAnyOf(value, "true", "yes", "on") {
+		found = append(found, ignoresCheckMode)
+	}
+
+	_, isLocalAction := keywordValue(line, "local_action")
+	target, isDelegated := keywordValue(line, "delegate_to")
+	switch {
+	case isLocalAction, isAnyOf(target, "localhost", "127.0.0.1"):
+		found = append(found, delegatesLocally)
+	case isDelegated && !isAnyOf(target, "{{ inventory_hostname"):
+		found = append(found, delegates)
+	}
+
+	if strings.Contains(line, ": !vault") || strings.HasPrefix(line, "- !vault") {
+		found = append(found, hasEncryptedText)
+	}
+
+	if strings.Count(line, "hostvars") > strings.Count(line, "hostvars[inventory_hostname]") {
+		found = append(found, readsHostvars)
+	}
+
+	_, lookup, _ := strings.Cut(line, "lookup(")
+	plugin, _, _ := strings.Cut(lookup, ",")
+	if isAnyOf(strings.Trim(plugin, ` "'`), "password", "ansible.builtin.password") {
+		found = append(found, makesPasswords)
+	}
+
+	return found
 }
