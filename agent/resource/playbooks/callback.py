@@ -128,10 +128,10 @@ def describe_call(task, args, result):
     return {"call": call}
 
 
-def refusal_of(task, target):
+def refusal_of(task, variables):
     """Returns why a task must not run, or None. The local connection would run the task of any host on this machine."""
-    if target != HOST:
-        return "%s is also the name of a group, which would run the tasks of %s here: set host" % (HOST, target)
+    if variables.get("inventory_hostname") != HOST or HOST not in variables.get("groups", {}).get(HOST, [HOST]):
+        return "%s is also the name of a group, whose plays would run here: set host" % HOST
 
     if task.delegate_to and task.delegate_to not in LOCAL_NAMES + (HOST,):
         return "it is delegated to %s, but a playbook stays on its host" % task.delegate_to
@@ -203,7 +203,7 @@ def wrap_actions(notifications):
                 return original_run(task_vars=task_vars)
 
             # Unlike an ordinary failure, this one cannot be hidden by ignore_errors, failed_when or rescue.
-            refusal = refusal_of(task, task_vars.get("inventory_hostname"))
+            refusal = refusal_of(task, task_vars)
             if refusal:
                 raise AnsibleConnectionFailure(refusal)
 

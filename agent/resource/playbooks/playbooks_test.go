@@ -140,7 +140,8 @@ func TestPlaybookStaysOnItsHost(t *testing.T) {
 	p.expectFile("here", "")
 	p.expectFile("there", "missing")
 
-	// Ansible would take this name for the group.
+	// Ansible would run the group's plays, without its variables.
+	p.attributes["vars"] = map[string]any{"d": p.dir}
 	p.attributes["host"] = "web"
 	p.contains(p.applyFails(), "web is also the name of a group")
 
