@@ -87,6 +87,9 @@ func (r *rig) offerAnsible() {
 	r.sh(`echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg-divert --no-rename /usr/bin/py3compile
 		ln -sf true /usr/bin/py3compile; apt-get -q update
 		apt-get -qy --no-install-recommends install ansible-core python3-apt`)
+
+	// Otherwise sudo waits for a name server that the guest cannot reach.
+	r.sh("printf '127.0.1.1 web1\\n::1 web1\\n' >>/etc/hosts")
 }
 
 // writeLegacySite writes a site with an Ansible project.
