@@ -540,11 +540,12 @@ func (a *Agent) storeContents(c wire.Contents) {
 		a.contents.close(c.Order, c.Closed)
 	}
 
-	for _, part := range c.Contents {
-		if err := a.problems.record(writeContents, a.contents.put(part)); err != nil {
-			a.log.Error("a content could not be stored; it will be requested again", "order", c.Order, "error", err)
-			return
-		}
+	if len(c.Contents) == 0 {
+		return
+	}
+
+	if err := a.problems.record(writeContents, a.contents.put(c.Contents...)); err != nil {
+		a.log.Error("a content could not be stored; it will be requested again", "order", c.Order, "error", err)
 	}
 }
 

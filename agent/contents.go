@@ -77,17 +77,50 @@ func (c *contents) get(digest string) ([]byte, error) {
 	return data, nil
 }
 
-// put stores p, which is a whole downloaded file or its next part, and wakes the goroutines that wait for it. Data is
-// written to a temporary name until it is complete, and is rejected if it does not match its digest. A part that does
-// not continue at the stored offset is ignored, because the executor requests what is missing again.
-func (c *contents) put(p wire.Content) error {
-	if err := wire.CheckDigest(p.Digest); err != nil {
-		return err
-	}
-
+// put stores the files and parts of one message, and then wakes the waiting goroutines if any of them was new.
+//
+// The executor sends a request whenever it wakes. Waking it for each file, or for a duplicate response, would multiply
+// the requests until the download of a large tree consists only of duplicates.
+func (c *contents) put(parts ...wire.Content) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	hasProgress := false
+	defer func() {
+		if hasProgress {
+			c.signal()
+		}
+	}()
+
+	for _, p := range parts {
+		if err := wire.CheckDigest(p.Digest); err != nil {
+			return err
+		}
+
+		before := c.storedBytes(p.Digest)
+		if err := c.putPart(p); err != nil {
+			return err
+		}
+
+		hasProgress = hasProgress || c.storedBytes(p.Digest) != before
+	}
+
+	return nil
+}
+
+// storedBytes returns how much of a content has been downloaded, or -1 if it is complete.
+func (c *contents) storedBytes(digest string) int64 {
+	if _, err := os.Stat(c.path(digest)); err == nil {
+		return -1
+	}
+
+	return fileSize(c.path(digest) + partSuffix)
+}
+
+// putPart stores p, which is a whole downloaded file or its next part. Data is written to a temporary name until it is
+// complete, and is rejected if it does not match its digest. A part that does not continue at the stored offset is
+// ignored, because the executor requests what is missing again. The caller holds mu.
+func (c *contents) putPart(p wire.Content) error {
 	part := c.path(p.Digest) + partSuffix
 
 	// A file that arrives in one piece is verified in memory.
@@ -122,7 +155,6 @@ func (c *contents) put(p wire.Content) error {
 	}
 
 	if p.Offset+int64(len(p.Data)) < p.Size {
-		c.signal()
 		return nil
 	}
 
@@ -135,17 +167,15 @@ func (c *contents) put(p wire.Content) error {
 		return errors.Join(err, os.Remove(c.path(p.Digest)))
 	}
 
-	c.signal()
 	return nil
 }
 
-// complete renames a fully written file to its digest, and wakes the waiting goroutines. The caller holds mu.
+// complete renames a fully written file to its digest. The caller holds mu.
 func (c *contents) complete(part, digest string) error {
 	if err := os.Rename(part, c.path(digest)); err != nil {
 		return fmt.Errorf("store downloaded content: %w", err)
 	}
 
-	c.signal()
 	return nil
 }
 
