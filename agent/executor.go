@@ -209,6 +209,7 @@ func (ex *execution) afterStep(
 		}
 
 		resumeChecks(num, mayHaveChanged)
+		ex.a.recheckDriftedRunner(ctx, s)
 	}
 
 	if mayHaveChanged {

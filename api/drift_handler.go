@@ -138,7 +138,7 @@ func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *mode
 			diff, err := plannedDiff(c, r, tried, hostScope, task)
 			if err == nil {
 				task.Diff = diff.Diff
-				task.Note = diff.Note
+				replaceNote(task, diff.Note)
 				continue
 			}
 
@@ -151,9 +151,21 @@ func addMachineDiffs(c *call, r state.Reader, tried *state.Tx, at scope, p *mode
 	}
 }
 
+// replaceNote replaces the note about a task's diff, and keeps the agent's warnings, which start the old note.
+func replaceNote(task *model.PlanTask, note string) {
+	warnings := ""
+	for part := range strings.SplitSeq(task.Note, "; ") {
+		if strings.HasPrefix(part, "warning: ") {
+			warnings += part + "; "
+		}
+	}
+
+	task.Note = strings.TrimSuffix(warnings+note, "; ")
+}
+
 // noteUnread says why a task's diff doesn't start from the machine's file.
 func noteUnread(task *model.PlanTask, reason string) {
-	task.Note = "the file of the machine cannot be compared: " + reason
+	replaceNote(task, "the file of the machine cannot be compared: "+reason)
 
 	// The file must not look new.
 	if rest, ok := strings.CutPrefix(task.Diff, "--- /dev/null\n"); ok {
