@@ -108,7 +108,7 @@ func (c *contents) put(parts ...wire.Content) error {
 	return nil
 }
 
-// storedBytes returns how much of a content has been downloaded, or -1 if it is complete.
+// storedBytes returns how much of a file has been downloaded, or -1 if it is complete.
 func (c *contents) storedBytes(digest string) int64 {
 	if _, err := os.Stat(c.path(digest)); err == nil {
 		return -1
