@@ -204,7 +204,7 @@ commands:
       refuse() { echo "$1. Copy what you need into settings, and set postgresql_take_over"; exit 1; }
       as_postgres() { setpriv --reuid postgres --regid postgres --init-groups "$@"; }
       option() { as_postgres /usr/lib/postgresql/$VERSION/bin/postgres -C $1 -c config_file=$directory/postgresql.conf; }
-      # The options of a rule are left out, because they may contain a password.
+      # The options of a rule are omitted, because they may contain a password.
       rules() { awk '{ sub(/#.*/, "") } NF { line = $1 " " $2 " " $3 " " $4 ($1 == "local" ? "" : " " $5); sub(/ +$/, "", line); print line }'; }
       other=$(pg_lsclusters -h | awk -v own=$VERSION/main -v port=$PORT '$1 "/" $2 != own && $3 == port { print $1 "/" $2 }')
       [ -z "$other" ] || refuse "the cluster $other uses port $PORT: set postgresql_version or postgresql_port"
