@@ -384,6 +384,10 @@ func sendSetting(s *session, op client.Op) error {
 		s.warnUnused(op)
 	}
 
+	if (before == noSetting || s.cmd.Parent().Name() == "secret") && !s.rollout.HasChanges() {
+		s.warnOverridden(op)
+	}
+
 	return nil
 }
 
@@ -431,6 +435,43 @@ func (s *session) warnUnused(bulk client.Op) {
 
 	s.note("%s",
 		oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
+}
+
+// warnOverridden prints a warning if the key that a request has set on the organization or an environment is also set
+// on a more specific level. Someone who rotates a password on the wrong level would otherwise consider the old one gone.
+func (s *session) warnOverridden(bulk client.Op) {
+	if bulk.Level != string(model.LevelOrganization) && bulk.Level != string(model.LevelEnvironment) {
+		return
+	}
+
+	tree, err := s.readLevelSettings(client.Op{
+		Name:   "tree.settings.list",
+		Params: map[string]string{"org": bulk.Params["org"]},
+		Query:  url.Values{"obfuscate": {"true"}},
+	})
+	if err != nil {
+		return // the setting was stored
+	}
+
+	env := bulk.Params["env"]
+	var levels []string
+	for _, row := range settingRows(tree) {
+		setting, _ := row.Object.(model.Setting)
+		switch {
+		case setting.Key != s.args[0]:
+		case strings.HasPrefix(row.Of, "role "):
+			levels = append(levels, row.Of)
+		case row.Host != "" && (env == "" || env == row.Environment):
+			levels = append(levels, "host "+row.Environment+"/"+row.Host)
+		case row.Environment != "" && env == "":
+			levels = append(levels, "environment "+row.Environment)
+		}
+	}
+
+	if len(levels) > 0 {
+		s.note("%s", oneLine(fmt.Sprintf("warning: %s is also set on %s, which takes precedence: see %s list --all",
+			s.args[0], someHosts(slices.Compact(levels)), s.cmd.Parent().CommandPath())))
+	}
 }
 
 // noSetting is the text for a setting that does not exist.

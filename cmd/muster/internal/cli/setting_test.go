@@ -55,3 +55,18 @@ func TestRevisionOfADeepValueHasBoundedIndentation(t *testing.T) {
 		t.Errorf("the diff is\n%s", diff)
 	}
 }
+
+func TestSettingThatAMoreSpecificLevelOverridesGetsAWarning(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1)
+	e.ok("role create db -l * --detach")
+	e.ok("secret set password --generate --role db --detach")
+
+	const warning = "warning: password is also set on role db, which takes precedence"
+	e.expect("secret set password --generate --env Dev --detach", exitDone, warning)
+	e.expect("secret set password --generate --env Dev --detach", exitDone, warning)
+	e.expect("secret set password --generate --detach", exitDone, "is also set on role db, environment Dev")
+	if _, stderr, _ := e.run("secret set password --generate --role db --detach"); strings.Contains(stderr, "also set") {
+		t.Errorf("the most specific level: %s", stderr)
+	}
+}
