@@ -33,7 +33,7 @@ func (t *Table) isOfStream(s subject, r row) bool {
 	return slices.Contains(strings.Fields(canonical(streams)), canonical(s.module))
 }
 
-// likelyStreams returns the streams of a modular advisory that doesn't name them, or "". They are those of the other
+// likelyStreams returns the streams of a modular advisory that doesn't name them, or "". They come from the other
 // advisories that resemble it most. A single package can't tell, because streams share some of their versions.
 func (t *Table) likelyStreams(id string) string {
 	type advisoryKey string

@@ -486,7 +486,7 @@ func (d *dice) setting(key string) object {
 		return object{"key": key, "sealed": d.sealed}
 	case key == "primary":
 		return object{"key": key, "value": "yes"}
-	case key == "web:login", d.chance(10):
+	case key == "web:login" || d.chance(10):
 		return object{"key": key, "value": d.reference()}
 	case key == "linked", d.chance(10):
 		return object{"key": key, "link": d.link()}

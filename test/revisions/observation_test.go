@@ -26,7 +26,7 @@ func (s *shop) expectObserved(m *machine, want bool) {
 // planText returns the dry run of a request as JSON.
 func (s *shop) planText(r request) string {
 	s.t.Helper()
-	return string(s.try(r.with("dry_run=true")).body)
+	return s.try(r.with("dry_run=true")).body
 }
 
 func TestRolloutSaysThatItChangedNothingOnAnObservedHost(t *testing.T) {

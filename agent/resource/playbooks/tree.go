@@ -244,7 +244,7 @@ func digestOf(root *os.Root, name string) string {
 // the playbook that no longer needs it. Files that tasks have put there stay, such as generated passwords.
 func (c *Collection) removeTree(dir, id string) error {
 	if _, err := c.machine.Lstat(path.Join(dir, treeMarker)); err != nil || c.isTreeShared(dir, id) {
-		return nil //nolint:nilerr // a directory without a marker is not the agent's
+		return nil // a directory without a marker is not the agent's
 	}
 
 	parent, err := c.machine.OpenRoot(path.Dir(dir))

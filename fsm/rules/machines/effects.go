@@ -20,20 +20,7 @@ func NoteDestruction(tx *state.Tx, hostID string) { tx.Note(laterDestruction(hos
 func Effects(
 	tx *state.Tx, mayRead func(*model.HostRow) bool, driver func(class string) (DriverInfo, bool),
 ) (effects []model.PlanMachine) {
-	byHost := map[string]*model.MachineWork{}
-	for _, hostID := range state.Notes[laterDestruction](tx) {
-		if instance, ok := state.Get[model.InstanceRow](tx, string(hostID)); ok {
-			byHost[instance.HostID] = &model.MachineWork{Do: model.ActionDestroy, PlatformID: instance.PlatformID}
-		}
-	}
-
-	for _, change := range state.Changed[model.MachineWork](tx) {
-		if work := change.New; work != nil && work.Blocks() && work.Do != model.ActionAttach {
-			byHost[work.HostID] = work
-		}
-	}
-
-	for hostID, work := range byHost {
+	for hostID, work := range requestedWork(tx) {
 		host, hasHost := state.Get[model.HostRow](tx, hostID)
 		platform, hasPlatform := state.Get[model.PlatformRow](tx, work.PlatformID)
 		if !hasHost || !hasPlatform || !mayRead(host) {
@@ -63,6 +50,24 @@ func Effects(
 
 	slices.SortFunc(effects, func(a, b model.PlanMachine) int { return cmp.Compare(a.Host, b.Host) })
 	return effects
+}
+
+// requestedWork returns what a transaction asks drivers to do, now or later, by host ID.
+func requestedWork(tx *state.Tx) map[string]*model.MachineWork {
+	byHost := map[string]*model.MachineWork{}
+	for _, hostID := range state.Notes[laterDestruction](tx) {
+		if instance, ok := state.Get[model.InstanceRow](tx, string(hostID)); ok {
+			byHost[instance.HostID] = &model.MachineWork{Do: model.ActionDestroy, PlatformID: instance.PlatformID}
+		}
+	}
+
+	for _, change := range state.Changed[model.MachineWork](tx) {
+		if work := change.New; work != nil && work.Blocks() && work.Do != model.ActionAttach {
+			byHost[work.HostID] = work
+		}
+	}
+
+	return byHost
 }
 
 func virtualEffect(action model.MachineAction) string {

@@ -92,7 +92,7 @@ func tables() []state.TableDef {
 		}),
 		define(plaintext, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
 
-		// Advisories are public, but only an encrypted row keeps a content from being collected.
+		// Advisories are public, but only an encrypted row keeps content from being collected.
 		define(sealed, state.TableOptions[model.AdvisoryRow]{}),
 
 		// Logins produce no events.

@@ -63,7 +63,7 @@ func (s *session) refreshSources() error {
 // checkCVEPatch names the hosts that still have the vulnerability, or can't be judged. outcome is the result of the
 // rollout, and checkCVEPatch returns the result of the command.
 //
-// These hosts don't fail the rollout itself, because a held package or a pending reboot is no reason to stop its waves.
+// These hosts don't fail the rollout itself, because a held package or a pending reboot shouldn't stop its waves.
 func (s *session) checkCVEPatch(outcome error) error {
 	p := s.cvePatch
 	if p == nil || (outcome != nil && exitStatus(outcome) != exitTasksFailed) {

@@ -438,7 +438,7 @@ func (s *session) warnUnused(bulk client.Op) {
 }
 
 // warnOverridden prints a warning if the key that a request has set on the organization or an environment is also set
-// on a more specific level. Someone who rotates a password on the wrong level would otherwise consider the old one gone.
+// on a more specific level. Otherwise, someone who rotates a password on the wrong level believes it is replaced.
 func (s *session) warnOverridden(bulk client.Op) {
 	if bulk.Level != string(model.LevelOrganization) && bulk.Level != string(model.LevelEnvironment) {
 		return

@@ -24,7 +24,7 @@ The advisories come from the OSV database, for Debian, Ubuntu, AlmaLinux, Rocky 
 A download can take 1 GB in the temporary directory, but only a small table is sent to the server.
 
 If your network is isolated, use --save outside of it, and --from inside. The file keeps the time of
-its download. --from also reads OSV's own all.zip, and takes the file's time as that of the download.`
+its download. --from also reads OSV's own all.zip, and treats the file's time as the download time.`
 
 func vulnUpdateCommand() command {
 	sourceFlags := func(f *pflag.FlagSet) {

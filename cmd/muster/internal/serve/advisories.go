@@ -62,7 +62,7 @@ func (d *duties) updateAdvisories(ctx context.Context, lead *cluster.Lead) error
 func (c config) downloadAdvisories(ctx context.Context, releases []vuln.Release, etag string) ([]vuln.Snapshot, error) {
 	mirror := vuln.Mirror{URL: c.AdvisoriesURL, Dir: c.Data}
 	if free, _, err := storage.DiskSpace(c.Data); err == nil {
-		mirror.MaxBytes = min(int64(free/2)+1, vuln.MaxDumpBytes)
+		mirror.MaxBytes = min(free/2+1, vuln.MaxDumpBytes)
 	}
 
 	return mirror.Download(ctx, releases, etag)
