@@ -2,21 +2,19 @@
 
 package main
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
 // TestCommitsSection runs real nodes of both systems for a short time.
 func TestCommitsSection(t *testing.T) {
-	lines, err := results(t, options{sections: []section{commitsSection()}, store: storeWAL, quick: true})
-	if err != nil {
+	s := commitsSection()
+	r := &run{options: options{store: storeWAL, quick: true}, dir: t.TempDir()}
+	if err := s.run(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
 
-	for _, l := range lines {
-		if strings.Contains(l, `"ratio":0,`) {
-			t.Errorf("not measured: %s", l)
+	for _, row := range complete(s, r.rows) {
+		if row.Value == 0 {
+			t.Errorf("not measured: %s", row.Name)
 		}
 	}
 }
