@@ -79,12 +79,8 @@ func TestDocumentationIsChecked(t *testing.T) {
 				continue
 			}
 
-			// Validating such a site would fetch its repository, which is only an example.
-			if strings.Contains(b.Text, "git: https://git.example.org/") && strings.HasPrefix(b.Text, "applications:") {
-				continue
-			}
-
-			if err := validateDocument(t.Context(), filepath.Join(sites, b.Page), b.Text); err != nil {
+			text := withLocalRepository(t, b.Text)
+			if err := validateDocument(t.Context(), filepath.Join(sites, b.Page), text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
 
@@ -104,6 +100,31 @@ func TestDocumentationIsChecked(t *testing.T) {
 
 const serverFile = "/etc/muster/server.yaml"
 
+// withLocalRepository replaces the example repository and commit in a site with real ones, because validating a site
+// fetches its applications. It returns any other document unchanged.
+func withLocalRepository(t *testing.T, site string) string {
+	t.Helper()
+	example := regexp.MustCompile(`git: https://git\.example\.org/apps\.git(\s+)commit: [0-9a-f]{40}\b`)
+	if !example.MatchString(site) {
+		return site
+	}
+
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	cmd := exec.Command("sh", "-ec", `git init -q
+		mkdir shop
+		echo 'packages: [nginx]' >shop/application.yaml
+		git add shop
+		git -c user.name=test -c user.email=test@example.org -c commit.gpgsign=false commit -qm shop
+		git rev-parse HEAD`)
+	cmd.Dir = t.TempDir()
+	commit, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("create the example repository: %v", err)
+	}
+
+	return example.ReplaceAllString(site, "git: file://"+cmd.Dir+"${1}commit: "+strings.TrimSpace(string(commit)))
+}
+
 // validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is
 // an excerpt, which for an application is in format 2. A site has the applications that its page has shown before.
 func validateDocument(ctx context.Context, dir, text string) error {
@@ -111,7 +132,7 @@ func validateDocument(ctx context.Context, dir, text string) error {
 		return err
 	}
 
-	if regexp.MustCompile(`(?m)^(site|library|settings|environments|roles|hosts):`).MatchString(text) {
+	if regexp.MustCompile(`(?m)^(site|library|applications|settings|environments|roles|hosts):`).MatchString(text) {
 		if !regexp.MustCompile(`(?m)^site:`).MatchString(text) {
 			text += "site: example\n"
 		}
