@@ -346,8 +346,8 @@ func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)
 	next := b.next
-	next.rows = b.trees.rows.CommitOnly()
-	next.members = b.trees.members.CommitOnly()
+	next.rows = b.trees.rows.Commit()
+	next.members = b.trees.members.Commit()
 	b.st.publish(&next)
 	wait := b.st.startFlush()
 	b.st.historyMu.Unlock()

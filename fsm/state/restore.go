@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
+	"github.com/muster-hq/muster/fsm/state/radix"
 )
 
 // Restore replaces the whole state with a snapshot and wakes all watchers. Only the goroutine that applies the log may
@@ -68,7 +68,7 @@ func (s *Store) Restore(r io.Reader) error {
 type builder struct {
 	st      *Store
 	next    published
-	rows    *iradix.Txn[*record]
+	rows    *radix.Txn[*record]
 	members *memberLoader
 	left    [][]byte // keys of the tombstones in the tree of members
 	stored  map[string]int64
@@ -78,7 +78,7 @@ func (s *Store) newBuilder() *builder {
 	return &builder{
 		st:      s,
 		next:    published{layout: s.layout},
-		rows:    iradix.New[*record]().Txn(),
+		rows:    radix.Tree[*record]{}.Txn(),
 		members: newMemberLoader(),
 		stored:  map[string]int64{},
 	}
@@ -86,7 +86,8 @@ func (s *Store) newBuilder() *builder {
 
 // insert adds a row to the trees.
 func (b *builder) insert(rec *record) {
-	b.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
+	var buf [128]byte
+	b.rows.Insert(treeKey(buf[:0], rec.table, rec.key), rec)
 	b.members.add(rec)
 }
 
@@ -117,8 +118,8 @@ func (b *builder) end(l *loader, err error) error {
 	next.schema = l.info.Schema
 	next.ring = l.ring
 	next.restores = s.pub.Load().restores + 1
-	next.rows = b.rows.CommitOnly()
-	next.members = members.CommitOnly()
+	next.rows = b.rows.Commit()
+	next.members = members.Commit()
 
 	// A running flush would attach the old database to the new state.
 	s.waitForFlush()
@@ -137,13 +138,13 @@ func (b *builder) end(l *loader, err error) error {
 type memberLoader struct {
 	batch   []*record
 	batches chan []*record
-	done    chan *iradix.Txn[string]
+	done    chan *radix.Txn[string]
 }
 
 func newMemberLoader() *memberLoader {
-	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *iradix.Txn[string], 1)}
+	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *radix.Txn[string], 1)}
 	go func() {
-		txn := iradix.New[string]().Txn()
+		txn := radix.Tree[string]{}.Txn()
 		for batch := range m.batches {
 			members := map[string]string{}
 			for _, rec := range batch {
@@ -171,7 +172,7 @@ func (m *memberLoader) add(rec *record) {
 	}
 }
 
-func (m *memberLoader) end() *iradix.Txn[string] {
+func (m *memberLoader) end() *radix.Txn[string] {
 	m.batches <- m.batch
 	close(m.batches)
 	return <-m.done
