@@ -83,6 +83,13 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 	malformed := Result{Outcome: Malformed, Index: b.next.index}
 	old := make([]*record, len(c.Writes))
 	for i := range c.Writes {
+		// The proposer has searched the disk for new content, and nobody has created it since, or the commit would have
+		// been refused. Searching again on every node would gain nothing: contents are in no range, and their keys derive
+		// from their bytes.
+		if c.Writes[i].Create && c.Writes[i].Table == tableContents {
+			continue
+		}
+
 		var err error
 		if old[i], err = b.row(c.Writes[i].Table, c.Writes[i].Key); err != nil {
 			return Result{}, fmt.Errorf("apply commit %s at index %d: %w", c.ID, b.next.index, err)
@@ -134,7 +141,7 @@ func (b *Batch) refusal(c *Commit) (Result, bool) {
 	return Result{}, false
 }
 
-// row returns a row as this batch has left it so far, or nil if there is none.
+// row returns a row that is about to be written, as this batch has left it so far, or nil if there is none.
 func (b *Batch) row(table, key string) (*record, error) {
 	var buf [128]byte
 	rec, ok := b.trees.rows.Get(treeKey(buf[:0], table, key))
@@ -142,7 +149,7 @@ func (b *Batch) row(table, key string) (*record, error) {
 		return rec, nil
 	}
 
-	return b.next.disk.row(table, key)
+	return b.next.disk.rowToReplace(table, key)
 }
 
 // raiseSchema applies a write that raises the schema. It returns false if the write is invalid, and a *SchemaError if

@@ -271,3 +271,24 @@ func TestSmallContentTakesOneRow(t *testing.T) {
 		}
 	}
 }
+
+// Applying a commit doesn't check whether new content exists, so verification alone must refuse the second writer.
+func TestContentThatWasCreatedConcurrentlyIsStoredOnce(t *testing.T) {
+	db := newDB(t)
+	putContent(t, db, "a", "creates the keys")
+	late := attempt(t, db, func(tx *state.Tx) error {
+		_, err := state.PutContent(tx, "a", []byte("same"))
+		return err
+	})
+
+	digest := putContent(t, db, "a", "same")
+	if got := propose(t, db, late).Outcome; got != state.Conflict {
+		t.Errorf("the second commit: %s, want %s", got, state.Conflict)
+	}
+
+	view := db.Local()
+	wantContent(t, view, "a", digest, "same")
+	if got, want := state.StoredBytes(view, "a"), state.CountStoredBytes(view)["a"]; got != want {
+		t.Errorf("%d bytes are counted, but %d are stored", got, want)
+	}
+}

@@ -51,9 +51,37 @@ func (v *diskView) row(table, key string) (*record, error) {
 		return cached.rec, nil
 	}
 
+	rec, err := v.load(table, key)
+	if err != nil {
+		return nil, err
+	}
+
+	if table == tableChunks || table == tableLog { // these are large, and not decoded into objects
+		return rec, nil
+	}
+
+	if isSameRecord(cached.rec, rec) {
+		rec = cached.rec // it has the decoded object
+	}
+
+	v.d.cache.put(name, cachedRow{rec, v.number})
+	return rec, nil
+}
+
+// rowToReplace is like row, but adds nothing to the cache, because the trees are about to hide the result.
+func (v *diskView) rowToReplace(table, key string) (*record, error) {
+	if cached := v.d.cache.get(rowName{table, key}); cached.view == v.number {
+		return cached.rec, nil
+	}
+
+	return v.load(table, key)
+}
+
+// load reads a row from the database. It returns nil if there is none.
+func (v *diskView) load(table, key string) (*record, error) {
 	var rec *record
 	err := v.read(func() (err error) {
-		diskKey := treeKey([]byte{diskRow}, table, key)
+		diskKey := treeKey(append(make([]byte, 0, len(table)+len(key)+2), diskRow), table, key)
 		if getErr := v.snapshot.Get(diskKey, func(value []byte) {
 			rec, err = decodeDiskRow(diskKey[1:], value)
 		}); getErr != nil {
@@ -66,15 +94,6 @@ func (v *diskView) row(table, key string) (*record, error) {
 		return nil, fmt.Errorf("row %s %q: %w", table, key, err)
 	}
 
-	if table == tableChunks || table == tableLog { // these are large, and not decoded into objects
-		return rec, nil
-	}
-
-	if isSameRecord(cached.rec, rec) {
-		rec = cached.rec // it has the decoded object
-	}
-
-	v.d.cache.put(name, cachedRow{rec, v.number})
 	return rec, nil
 }
 
