@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 
 	jsonv2 "github.com/go-json-experiment/json"
@@ -277,6 +278,7 @@ type field struct {
 
 // fieldsOf appends the fields of a struct and of its embedded structs to list.
 func fieldsOf(list []field, s reflect.Value) []field {
+	list = slices.Grow(list, s.NumField())
 	for i := range s.NumField() {
 		f := s.Type().Field(i)
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")

@@ -84,10 +84,10 @@ func (tx *Tx) CheckSize() error {
 // Created returns the rows of T's table that the transaction creates, sorted by key. Do not change them.
 func Created[T any, P rowPtr[T]](tx *Tx) []*T {
 	var out []*T
-	for _, p := range tx.sorted(func(p *pending) bool {
-		return p.old == nil && p.rec != nil && p.table == P(nil).Table()
-	}) {
-		out = append(out, shared[T](tx, p.rec))
+	for _, p := range tx.changedIn(P(nil).Table()) {
+		if p.old == nil {
+			out = append(out, shared[T](tx, p.rec))
+		}
 	}
 
 	return out
@@ -100,7 +100,7 @@ type RowChange[T any] struct{ Old, New *T }
 // Changed returns the rows of T's table that the transaction puts or deletes, sorted by key.
 func Changed[T any, P rowPtr[T]](tx *Tx) []RowChange[T] {
 	var out []RowChange[T]
-	for _, p := range tx.sorted(func(p *pending) bool { return p.changed() && p.table == P(nil).Table() }) {
+	for _, p := range tx.changedIn(P(nil).Table()) {
 		var e RowChange[T]
 		if p.old != nil {
 			e.Old = shared[T](tx, p.old)

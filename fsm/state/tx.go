@@ -28,6 +28,7 @@ type Tx struct {
 	opts     TxOptions
 	reads    map[Read]struct{}
 	written  map[rowName][]string // by table and range: keys of pending rows that were in it at any time
+	tables   map[string]bool      // tables that had a pending row at any time
 	appends  []LogAppend
 	cached   map[any]any // results of Cached
 	cache    Cache       // see TxCache
@@ -52,7 +53,7 @@ type pending struct {
 func (s *Store) Begin(o TxOptions) *Tx { return newTx(s.View().WithTime(o.Now), o) }
 
 func newTx(v *View, o TxOptions) *Tx {
-	tx := &Tx{base: v, opts: o, reads: map[Read]struct{}{}, written: map[rowName][]string{}}
+	tx := &Tx{base: v, opts: o, reads: map[Read]struct{}{}, written: map[rowName][]string{}, tables: map[string]bool{}}
 	tx.txReader = txReader{tx: tx, writes: map[rowName]*pending{}, tracked: true}
 	return tx
 }
@@ -123,9 +124,10 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 	}
 
 	// p.old is the stored row. p.rec is its current value in this transaction, which may have written it already.
+	// Only a stored row can have fields from a newer version.
 	p := tx.pending(rec.table, rec.key)
 	previous := p.rec
-	if previous != nil && known != nil {
+	if p.old != nil && previous != nil && known != nil {
 		old, err := openValue(tx, previous)
 		if err != nil {
 			return unreadable(err)
@@ -157,6 +159,7 @@ func (tx *Tx) pending(table, key string) *pending {
 		old := tx.base.peek(table, key)
 		p = &pending{rowName: name, old: old}
 		tx.writes[name] = p
+		tx.tables[table] = true
 		tx.set(p, old)
 	}
 
@@ -190,6 +193,16 @@ func (tx *Tx) sorted(cond func(*pending) bool) []*pending {
 		return cmp.Or(strings.Compare(a.table, b.table), strings.Compare(a.key, b.key))
 	})
 	return out
+}
+
+// changedIn returns the rows of a table that the transaction changes, sorted by key.
+func (tx *Tx) changedIn(table string) []*pending {
+	// The checks of a request ask about dozens of tables, and it writes only a few of them.
+	if !tx.tables[table] {
+		return nil
+	}
+
+	return tx.sorted(func(p *pending) bool { return p.table == table && p.changed() })
 }
 
 // changed reports whether the transaction changes the row.
@@ -300,6 +313,7 @@ func (tx *Tx) addReads(c *Commit) (size int) {
 		}
 	}
 
+	c.Reads = slices.Grow(c.Reads, len(tx.reads))
 	for r := range tx.reads {
 		p := tx.writes[rowName{r.Table, r.Name}]
 		if p != nil && p.changed() && (r.Kind == ReadRow || r.Kind == ReadExists) {

@@ -223,7 +223,23 @@ func exists(r state.Reader, table, key string) bool {
 
 // isSame reports whether two versions of a row agree in everything that revisions cover. Either may be nil.
 func isSame(r state.Reader, a, b state.Row) bool {
+	if hasOtherValue(a, b) {
+		return false
+	}
+
 	return bytes.Equal(model.ToJSON(versionedPart(r, a)), model.ToJSON(versionedPart(r, b)))
+}
+
+// hasOtherValue reports whether a and b are settings with different versioned values. That is the most common change,
+// and a value may be large. Stored values are compact JSON, so comparing their bytes is enough.
+func hasOtherValue(a, b state.Row) bool {
+	hasValue := func(setting *model.SettingRow) bool {
+		return setting != nil && setting.Hosts == "" && len(setting.Value) > 0
+	}
+
+	x, _ := a.(*model.SettingRow)
+	y, _ := b.(*model.SettingRow)
+	return hasValue(x) && hasValue(y) && !bytes.Equal(x.Value, y.Value)
 }
 
 // DigestOf returns a digest of a row's key and of the fields that revisions cover. It depends on secret values, so
