@@ -515,13 +515,17 @@ func pack(s *Store, content []byte) ([]byte, error) {
 		return nil, model.Errorf(model.TooLarge, "content of %d bytes is too large: at most %d", len(content), MaxContent)
 	}
 
-	if len(content) >= minCompressed {
-		if packed := s.enc.EncodeAll(content, []byte{packedZstd}); len(packed) <= len(content) {
-			return packed, nil
-		}
+	if len(content) < minCompressed {
+		return append([]byte{packedPlain}, content...), nil
 	}
 
-	return append([]byte{packedPlain}, content...), nil
+	// The encoder would grow a smaller buffer step by step, and so copy incompressible content several times.
+	buf := make([]byte, 0, 1+s.enc.MaxEncodedSize(len(content)))
+	if packed := s.enc.EncodeAll(content, append(buf, packedZstd)); len(packed) <= len(content) {
+		return slices.Clone(packed), nil // transactions limit the length of what they hold, not its capacity
+	}
+
+	return append(append(buf, packedPlain), content...), nil
 }
 
 // unpack reverses pack. It fails unless the result is exactly size bytes long.
