@@ -79,13 +79,15 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 		return errors.ErrUnsupported
 	}
 
+	// A list can have thousands of structs, so keep their fields on the stack.
+	fields := make([]field, 0, 32)
 	document, preservesFields := v.(preserver)
 	if !preservesFields {
 		if _, hasUnmarshaler := v.(json.Unmarshaler); hasUnmarshaler || dec.PeekKind() != '{' {
 			return errors.ErrUnsupported
 		}
 
-		return readFields(dec, fieldsOf(nil, s), nil, false)
+		return readFields(dec, fieldsOf(fields, s), nil, false)
 	}
 
 	if dec.PeekKind() == '{' {
@@ -95,7 +97,7 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 		}
 
 		// In the resources and handlers of an application, any field may hold a template.
-		return readFields(dec, fieldsOf(nil, s), document.preservedFields(), isPart(v))
+		return readFields(dec, fieldsOf(fields, s), document.preservedFields(), isPart(v))
 	}
 
 	if f, ok := v.(*File); ok && dec.PeekKind() == '"' { // old exports list only the names of files
