@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -35,8 +36,8 @@ import (
 const defaultMemory = 96 << 20
 
 // freeMemoryDelay is how long after its start or its last order the agent returns unused memory to the system. The
-// checks that follow an order have finished by then.
-const freeMemoryDelay = 5 * time.Second
+// checks of newly watched resources, the last of which start after about 6 seconds, have finished by then.
+const freeMemoryDelay = 8 * time.Second
 
 // trialRun is how long a new binary keeps running during its upgrade trial after it has reached the bus, so that an
 // early crash is noticed.
@@ -325,7 +326,10 @@ func runAgent(
 	defer stopFacts()
 
 	// An order needs several times the memory of an idle agent, and the runtime would keep much of that.
-	freeMemory := time.AfterFunc(freeMemoryDelay, debug.FreeOSMemory)
+	freeMemory := time.AfterFunc(freeMemoryDelay, func() {
+		runtime.GC() // pooled buffers, such as the JSON encoder's, survive one collection
+		debug.FreeOSMemory()
+	})
 	defer freeMemory.Stop()
 
 	id := *state.Identity

@@ -20,7 +20,7 @@ import (
 // The agent runs on every host, so it should grow only by decision.
 const (
 	binaryBudget = 19 // MB
-	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget
+	initBudget   = 3  // MB that packages allocate before main, which count against memoryBudget
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )
 
@@ -81,7 +81,7 @@ func BenchmarkIdleMemory(b *testing.B) {
 	})
 
 	poll.Until(b, "200 files", func() bool { return o.Completed(order) })
-	waitIdle(8 * time.Second) // until the last Watch has started and garbage was collected
+	waitIdle(freeMemoryDelay + 3*time.Second) // until the last Watch has started and garbage was collected
 	before := cpu(b, p.cmd.Process.Pid)
 	idle := 10 * time.Second
 	waitIdle(idle)
