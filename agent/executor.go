@@ -84,6 +84,8 @@ type step struct {
 	num int // from 0
 	// first is the number of the first step in the same catalog. The indexes in Restart are relative to it.
 	first int
+	// unjournaled means that no record of the step is needed after a crash. Only Local sets it.
+	unjournaled bool
 }
 
 // execution is the state of an order while the executor runs it.
@@ -554,7 +556,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	// debt sets or clears a pending service restart or handler run. If there is none and the step changed nothing, skip
 	// the disk sync: the step can run again after a crash.
 	debt := ex.restartDebt(s, r.Status)
-	if debt == nil && begun == nil && isSafeToRepeat(s, r) {
+	if s.unjournaled || (debt == nil && begun == nil && isSafeToRepeat(s, r)) {
 		return r, nil
 	}
 

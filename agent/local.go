@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -152,8 +153,29 @@ func (l *Local) Begin(steps []wire.Step) {
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
 
+	markUnjournaled(l.ex.steps)
 	l.ex.addCommands()
 	l.ex.owned = l.ex.newChange() // its Begin is never called, because standalone runs have no uninstall
+}
+
+// markUnjournaled marks the steps that write a file on which no restart, handler or rollback depends. A file is
+// replaced atomically, and the run after a crash compares all files again, so it has nothing to learn from the journal
+// about such a step.
+func markUnjournaled(steps []step) {
+	if slices.ContainsFunc(steps, func(s step) bool { return s.Risky != nil }) {
+		return
+	}
+
+	for i, s := range steps {
+		isFile := s.Collection == filesCollection && s.Verb == wire.VerbApply
+		steps[i].unjournaled = isFile && len(s.Notifies) == 0 && s.Handles == "" && len(s.Restart) == 0
+	}
+
+	for _, s := range steps {
+		for _, n := range s.Restart {
+			steps[n].unjournaled = false
+		}
+	}
 }
 
 // Pass skips the next step, which has nothing to do.
@@ -167,13 +189,13 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 		return wire.StepResult{}, fmt.Errorf("read which resources the enrolled agent manages: %w", err)
 	}
 
-	if !l.pending {
+	s := &l.ex.steps[len(l.ex.results)]
+	if !l.pending && !s.unjournaled {
 		if err := l.accept(); err != nil {
 			return wire.StepResult{}, err
 		}
 	}
 
-	s := &l.ex.steps[len(l.ex.results)]
 	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
 		// A resource that needs no change is allowed, so that a shared service can still be restarted.
 		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() {
@@ -187,8 +209,8 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	return r, err
 }
 
-// accept journals the catalog as an order. It is delayed until a step runs, so that a catalog with nothing to do writes
-// nothing.
+// accept journals the catalog as an order. It is delayed until a step needs the journal, so that a catalog with nothing
+// to do writes nothing.
 func (l *Local) accept() error {
 	data, err := json.Marshal(l.ex.steps)
 	if err != nil {

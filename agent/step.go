@@ -249,6 +249,10 @@ func (ex *execution) desiredDigest(s step) string {
 // begin journals that a step is about to change the machine. Everything needed to revert the change reaches the disk
 // first. note may be nil. If the agent dies during the step, the next run finds note in journal.Begun.
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
+	if s.unjournaled {
+		return nil
+	}
+
 	if err := ex.recordForUndo(ctx, s); err != nil {
 		return err
 	}
