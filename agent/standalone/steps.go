@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/collection"
@@ -163,6 +164,10 @@ func hasCheck(s wire.Step) bool {
 func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
+
+	ctx, closeDirs := sys.WithOpenDirs(ctx)
+	defer closeDirs()
+
 	return firstFailure(len(steps), func(i int) bool {
 		if steps[i].Collection != model.TypeFiles {
 			return false

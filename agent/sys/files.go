@@ -40,16 +40,23 @@ type Attr struct {
 // inParentDir safely opens name's parent directory, and calls do with it and with the last element of name. do must not
 // follow a link at that element. An error from do is wrapped in an fs.PathError for op, unless it is ErrUnsafePath.
 func (m *Machine) inParentDir(op Op, name string, do func(dir directory, base string) error) error {
+	if op == OpStat || op == OpOpen { // these sync nothing
+		return m.withParentDir(m.atDir, op, name, do)
+	}
+
+	return m.withParentDir(m.inDir, op, name, do)
+}
+
+// dirOpener safely opens the directory name, and calls do with it.
+type dirOpener func(name string, do func(dir directory) error) error
+
+// withParentDir is like inParentDir, but opens the directory with open.
+func (m *Machine) withParentDir(open dirOpener, op Op, name string, do func(dir directory, base string) error) error {
 	if err := m.checkHook(op, name); err != nil {
 		return err
 	}
 
-	in := m.inDir
-	if op == OpStat || op == OpOpen { // these sync nothing
-		in = m.atDir
-	}
-
-	return in(path.Dir(name), func(dir directory) error {
+	return open(path.Dir(name), func(dir directory) error {
 		err := do(dir, path.Base(name))
 		if err == nil || errors.Is(err, ErrUnsafePath) {
 			return err
@@ -159,7 +166,7 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 		return err
 	}
 
-	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
+	err = m.withParentDir(m.readingOpener(ctx), OpOpen, name, func(dir directory, base string) error {
 		// Check the type before opening, because opening a device may have an effect. Check it again afterward, in case the
 		// file was replaced in between.
 		if err := requireRegular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {

@@ -247,10 +247,11 @@ const maxShown = 64 << 20
 func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
 
-	// Fast path: most files are small and already have the right content.
+	// Fast path: most files exist and are small.
 	if w.digest != "" {
-		if info, digest, err := c.sys.Inspect(ctx, id, 1<<20); err == nil && digest == w.digest {
+		if info, digest, err := c.sys.Inspect(ctx, id, 1<<20); err == nil {
 			w.declared.Compare(c.sys, info, &d)
+			w.compareDigest(digest, &d)
 			return d, info, nil
 		}
 	}
@@ -280,11 +281,15 @@ func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource
 		return d, info, fmt.Errorf("file %s: %w", id, err)
 	}
 
+	w.compareDigest(digest, &d)
+	return d, info, nil
+}
+
+// compareDigest adds the content to d unless digest is the declared digest.
+func (w wanted) compareDigest(digest string, d *resource.Diff) {
 	if digest != w.digest {
 		d.Add("content", "sha256:"+w.digest, "sha256:"+digest)
 	}
-
-	return d, info, nil
 }
 
 // observedDigest returns the SHA-256 of a file. For a file that is too large to be worth hashing, it returns a note
