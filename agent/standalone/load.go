@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"syscall"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -18,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
 )
 
 // local is the name of the organization and of the environment in templates.
@@ -29,6 +32,7 @@ type description struct {
 	rows     *state.Static
 	app      *model.ApplicationRow
 	context  *model.ContextRow
+	contents map[string][]byte // of the application's files, uploaded and rendered, by digest
 	warnings []string
 }
 
@@ -51,7 +55,11 @@ func load(path string, stdin io.Reader) (*description, error) {
 		return nil, err
 	}
 
-	doc, err := parseApplication(model.ToJSON(input.Document))
+	if !input.IsJSON() {
+		text = model.ToJSON(input.Document)
+	}
+
+	doc, err := parseApplication(text)
 	if err != nil {
 		return nil, input.Locate(err)
 	}
@@ -65,6 +73,7 @@ func load(path string, stdin io.Reader) (*description, error) {
 	env := &model.EnvironmentRow{Object: model.NewObject(org.ID, org.ID, local)}
 	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
 	d := &description{rows: state.NewStatic(), app: &model.ApplicationRow{Document: doc}, warnings: input.Warnings()}
+	d.contents = make(map[string][]byte, len(doc.Files))
 	d.app.Object = model.NewObject(org.ID, org.ID, doc.Name)
 	d.app.Files = make(map[string]model.FileState, len(doc.Files))
 
@@ -149,17 +158,19 @@ func (d *description) loadContents(dir string) error {
 		return filepath.Join(dir, archive.FilesDir, archive.FileName(doc.Files[i].Name, ""))
 	}
 
-	// An application may have thousands of files, so read them in parallel. The function always returns true, so that all
-	// are read.
+	// An application may have thousands of files, so read and hash them in parallel. The function always returns true, so
+	// that all are read.
 	contents := make([][]byte, len(doc.Files))
+	digests := make([]string, len(doc.Files))
 	errs := make([]error, len(doc.Files))
 	firstFailure(len(doc.Files), func(i int) bool {
 		if inline := doc.Files[i].Content; inline != nil {
 			contents[i] = []byte(*inline)
 		} else {
-			contents[i], errs[i] = os.ReadFile(source(i))
+			contents[i], errs[i] = readSource(source(i))
 		}
 
+		digests[i] = d.rows.AddContent(contents[i])
 		return true
 	})
 
@@ -169,7 +180,7 @@ func (d *description) loadContents(dir string) error {
 
 		err := errs[i]
 		if err == nil {
-			err = d.addContent(file, content)
+			err = d.setContent(file, content, digests[i])
 		} else if errors.Is(err, fs.ErrNotExist) {
 			d.warnMissingContent(file, source(i))
 			continue
@@ -193,8 +204,29 @@ func (d *description) loadContents(dir string) error {
 	return nil
 }
 
-// addContent stores the content of one of the application's files.
-func (d *description) addContent(file *model.File, content []byte) error {
+// readSource is like os.ReadFile, but takes half as many system calls, because it does not offer the file to the
+// runtime's poller.
+func readSource(name string) ([]byte, error) {
+	fd, err := syscall.Open(name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return os.ReadFile(name) // it retries after a signal, and its error names the file
+	}
+
+	f := os.NewFile(uintptr(fd), name)
+	defer f.Close() //nolint:errcheck // read only
+
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+
+	content := bytes.NewBuffer(make([]byte, 0, info.Size()+bytes.MinRead))
+	_, err = content.ReadFrom(f)
+	return content.Bytes(), err
+}
+
+// setContent sets the content of one of the application's files. The state must have it already.
+func (d *description) setContent(file *model.File, content []byte, digest string) error {
 	// The planner finds the mistakes in templates that are valid UTF-8.
 	if !utf8.Valid(content) {
 		if err := plan.CheckTemplate(d.rows, d.app.OrgID, file, content); err != nil {
@@ -202,8 +234,22 @@ func (d *description) addContent(file *model.File, content []byte) error {
 		}
 	}
 
-	d.app.Files[file.Name] = model.FileState{Content: d.rows.AddContent(content)}
+	d.app.Files[file.Name] = model.FileState{Content: digest}
+	d.contents[digest] = content
 	return nil
+}
+
+// markPlainFiles declares the files without any template syntax as verbatim, so that the planner does not parse, render
+// and hash them only to get the same content.
+func (d *description) markPlainFiles() {
+	app := d.expanded()
+	for i := range app.Document.Files {
+		file := &app.Document.Files[i]
+		start, end := file.Marks()
+		if start == "${" && end == "}" && freemarker.IsPlain(d.contents[app.Files[file.Name].Content]) {
+			file.Literal = true
+		}
+	}
 }
 
 // warnMissingContent warns that a file will be empty because source does not exist. If the application is a template,

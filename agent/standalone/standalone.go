@@ -62,8 +62,7 @@ type run struct {
 	stored      []byte // the history on the disk
 	generated   []byte // the content of generatedFile, if it has new secrets
 	steps       []wire.Step
-	contents    map[string][]byte // rendered, by digest
-	secret      []string          // sorted paths of the files that read secrets
+	secret      []string // sorted paths of the files that read secrets
 	collections resource.Set
 	executor    *agent.Local // nil in a dry run
 	summary     Summary
@@ -75,7 +74,7 @@ type run struct {
 // Invalid input is an error and changes nothing. A step that fails is not an error: the summary counts it, and the
 // later steps are skipped. If ctx ends, Apply finishes the running step first.
 func Apply(ctx context.Context, o Options) (Summary, error) {
-	r := &run{Options: o, contents: map[string][]byte{}, collections: resource.Set{}}
+	r := &run{Options: o, collections: resource.Set{}}
 	if err := r.loadInput(); err != nil {
 		return r.summary, err
 	}
@@ -327,6 +326,7 @@ func (r *run) plan(ctx context.Context) error {
 	}
 
 	triggers := r.history.attempt(&r.expanded().Document, plan.WithComputedDefaults(r.rows, r.context, settings))
+	r.markPlainFiles()
 	draft := plan.Converge(revision.ViewOf(r.rows, r.context.HostID), r.context, triggers)
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
@@ -347,14 +347,14 @@ func (r *run) plan(ctx context.Context) error {
 		}
 
 		// A file that is not a template has its content in the state. Steps for other resources have none.
-		content, rendered := draft.Contents[i]
-		if !rendered {
-			content, _ = state.Content(r.rows, r.app.OrgID, task.Content)
+		if content, rendered := draft.Contents[i]; rendered {
+			r.contents[task.Content] = content
+		} else if r.contents[task.Content] == nil {
+			r.contents[task.Content], _ = state.Content(r.rows, r.app.OrgID, task.Content)
 		}
 
-		r.contents[task.Content] = content
 		if task.Collection == collection.Playbooks {
-			r.addTreeContents(content)
+			r.addTreeContents(r.contents[task.Content])
 		}
 
 		step := stepOf(task)

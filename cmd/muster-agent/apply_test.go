@@ -250,3 +250,42 @@ files:
 	r.run("apply --set sites=5", 1, "file site on ", "each: gives a number", "Nothing was changed")
 	r.expect("etc/shop", "80 true")
 }
+
+func TestApplyRendersOtherDelimitersNextToPlainFiles(t *testing.T) {
+	t.Parallel()
+	r := newTrial(t, `name: a
+files:
+- {name: plain, path: /plain}
+- {name: marked, path: /marked, template: {delimiter: {start: "[[", end: "]]"}}}
+`, "files/plain", "[[port]]\n", "files/marked", "[[port]]\n")
+	r.run("apply --set port=80", 2)
+	r.expect("plain", "[[port]]\n")
+	r.expect("marked", "80\n")
+
+	r.write(r.root, "plain", "edited\n")
+	r.run("apply --set port=80 --diff", 2, "+[[port]]", "1 changed, 1 unchanged")
+	r.expect("plain", "[[port]]\n")
+}
+
+func TestHandlerOfAKilledApplyRunsNextTime(t *testing.T) {
+	t.Parallel()
+	began := filepath.Join(t.TempDir(), "began")
+	r := newTrial(t, `name: a
+files:
+- {path: /a, content: a}
+- {path: /b, content: b, notify: "run echo notified >>log"}
+- {path: /c, content: c, validate: [sh, -c, 'test -e $0 && exit; : >$0; exec sleep 120', '`+began+`', '%s']}
+`)
+	p := start(t, "apply", r.app, "--root", r.root)
+	poll.Until(t, "the validation of the third file", func() bool {
+		_, err := os.Stat(began)
+		return err == nil
+	})
+
+	p.end(syscall.SIGKILL)
+	r.expectMissing("log")
+	r.run("apply", 2)
+	r.expect("c", "c")
+	r.expect("log", "notified\n")
+	r.run("apply", 0)
+}

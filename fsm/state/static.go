@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -13,6 +14,7 @@ type Static struct {
 	ranges   map[[2]string][]string // keys, by table and range
 	contents map[string][]byte      // by digest
 	cache    Cache                  // see NodeCache
+	adding   sync.Mutex             // serializes AddContent
 }
 
 // NewStatic returns a Static without rows.
@@ -34,9 +36,13 @@ func (s *Static) Add(rows ...Row) {
 	}
 }
 
-// AddContent adds content that is visible in all domains, and returns its digest.
+// AddContent adds content that is visible in all domains, and returns its digest. Calls may overlap with each other,
+// but not with reads.
 func (s *Static) AddContent(content []byte) string {
 	digest := Digest(content)
+	s.adding.Lock()
+	defer s.adding.Unlock()
+
 	s.contents[digest] = content
 	return digest
 }

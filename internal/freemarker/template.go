@@ -4,6 +4,7 @@
 package freemarker
 
 import (
+	"bytes"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -113,6 +114,20 @@ func Parse(budget *Budget, name, src string, o Options) (*Template, error) {
 	}
 
 	return t, err
+}
+
+// IsPlain reports whether src is text that Parse accepts and that renders as itself with the default delimiters. It is
+// much cheaper than parsing.
+func IsPlain(src []byte) bool {
+	for _, mark := range []string{"${", "#{", "<#", "</#", "<@", "</@"} {
+		if bytes.Contains(src, []byte(mark)) {
+			return false
+		}
+	}
+
+	// A template of only white space may be stripped.
+	isBlank := !bytes.ContainsFunc(src, func(c rune) bool { return c > ' ' })
+	return !isBlank && len(src) <= MaxTemplateBytes && utf8.Valid(src)
 }
 
 // parse implements Parse, and also returns the number of nodes and operators in the template.

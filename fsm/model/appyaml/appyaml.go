@@ -76,6 +76,9 @@ func ReadFile(file string, text []byte, name string) (*Application, error) {
 	return Read(file, text, Options{Name: cmp.Or(name, nameOfFile(file)), ReadSource: sourcesIn(filepath.Dir(file))})
 }
 
+// IsJSON reports whether the application was read from JSON, so that its text already is the API's document.
+func (a *Application) IsJSON() bool { return a.node == nil }
+
 // isJSON decides by the file's extension, or else by how the text starts. JSON is also valid YAML, but it has a
 // different meaning, so JSON with a syntax error must not be read as YAML.
 func isJSON(file string, text []byte) bool {
