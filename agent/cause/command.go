@@ -2,9 +2,10 @@ package cause
 
 import (
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Programs and words of command lines.
@@ -48,12 +49,12 @@ func onlyReads(command string) bool {
 }
 
 // simpleName matches the usual names of programs and hosts.
-var simpleName = regexp.MustCompile(`^[\w./:@%+-]{1,100}$`)
+var simpleName = pattern.Lazy(`^[\w./:@%+-]{1,100}$`)
 
 // nameOrDots returns name if it is simple, and "..." otherwise. A crafted name could imitate the rest of a cause, or
 // push it out of the line.
 func nameOrDots(name string) string {
-	if simpleName.MatchString(name) {
+	if simpleName().MatchString(name) {
 		return name
 	}
 

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // entry is a message of the systemd journal. A sender cannot choose the fields that begin with an underscore.
@@ -76,12 +76,12 @@ func parseJournal(text string) (entries []entry) {
 }
 
 var (
-	sudoLine = regexp.MustCompile(
+	sudoLine = pattern.Lazy(
 		`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; (?:.*? ; )??COMMAND=(.*)`)
-	sessionLine = regexp.MustCompile(`^pam_unix\(\S+\): session (opened|closed) for user ([^\s(]+)(?:\S* by ([^\s(]*))?`)
-	sshLine     = regexp.MustCompile(`^Accepted \S+ for (\S+) from (\S+) port`)
-	accountName = regexp.MustCompile(`(?:name=|'|changed for |^user |(?:to|from|of) group )([\w.$-]+)`)
-	unitEnd     = regexp.MustCompile(`: Main process exited, code=(\w+), status=(\S+)$`)
+	sessionLine = pattern.Lazy(`^pam_unix\(\S+\): session (opened|closed) for user ([^\s(]+)(?:\S* by ([^\s(]*))?`)
+	sshLine     = pattern.Lazy(`^Accepted \S+ for (\S+) from (\S+) port`)
+	accountName = pattern.Lazy(`(?:name=|'|changed for |^user |(?:to|from|of) group )([\w.$-]+)`)
+	unitEnd     = pattern.Lazy(`: Main process exited, code=(\w+), status=(\S+)$`)
 )
 
 // addEntries adds the journal messages that only root can have sent, so that users cannot forge a cause. sudo logs its
@@ -121,11 +121,11 @@ func isOwnUnit(unit string) bool { return strings.HasPrefix(unit, "muster-") }
 // addSession updates the logins and sessions from one journal message of sshd, sudo or su, which may open or close one.
 // command is the line with the command that the same sudo process logged earlier, if any.
 func (l *logs) addSession(e entry, command string) {
-	if m := sshLine.FindStringSubmatch(e.Message); m != nil && strings.HasPrefix(e.Program, "sshd") {
+	if m := sshLine().FindStringSubmatch(e.Message); m != nil && strings.HasPrefix(e.Program, "sshd") {
 		l.logins = append(l.logins, session{period: period{from: e.time()}, pid: e.PID, user: m[1], as: m[1], origin: m[2]})
 	}
 
-	m := sessionLine.FindStringSubmatch(e.Message)
+	m := sessionLine().FindStringSubmatch(e.Message)
 	switch {
 	case m == nil:
 	case m[1] == "closed":
@@ -148,7 +148,7 @@ func (l *logs) addSession(e entry, command string) {
 
 // parseSudo parses the line of a command that sudo has allowed.
 func parseSudo(message string, pid int, t time.Time) (session, bool) {
-	m := sudoLine.FindStringSubmatch(message)
+	m := sudoLine().FindStringSubmatch(message)
 	if m == nil {
 		return session{}, false
 	}
@@ -171,7 +171,7 @@ func (l *logs) addAccountRecord(e entry) {
 	}
 
 	r := record{at: e.time(), text: e.Program + " changed it"}
-	for _, m := range accountName.FindAllStringSubmatch(e.Message, -1) {
+	for _, m := range accountName().FindAllStringSubmatch(e.Message, -1) {
 		r.accounts = append(r.accounts, m[1])
 	}
 
@@ -183,7 +183,7 @@ func (l *logs) addAccountRecord(e entry) {
 // are an effect and not a cause.
 func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	r := record{at: e.time(), unit: e.Unit}
-	m := unitEnd.FindStringSubmatch(e.Message) // m[1] is how the process ended, and m[2] its status or signal
+	m := unitEnd().FindStringSubmatch(e.Message) // m[1] is how the process ended, and m[2] its status or signal
 	switch {
 	case strings.HasPrefix(e.Message, "Start"):
 		stopping[e.Unit] = false

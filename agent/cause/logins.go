@@ -3,13 +3,14 @@ package cause
 import (
 	"cmp"
 	"encoding/binary"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // session is a login, or a command of sudo or su.
@@ -106,7 +107,7 @@ func parseWtmp(data []byte) (logins []session) {
 	return logins
 }
 
-var syslogSudo = regexp.MustCompile(`^(?:(\w+ +\d+ \S+)|(\S+)) \S+ (?:auth\w*\.\w+ )?sudo(?:\[\d+\])?: (.*)`)
+var syslogSudo = pattern.Lazy(`^(?:(\w+ +\d+ \S+)|(\S+)) \S+ (?:auth\w*\.\w+ )?sudo(?:\[\d+\])?: (.*)`)
 
 // maxSudoLine is the length in bytes above which a line is taken as forged: sudo splits its messages at 980. The work
 // of searching a line grows with the square of its length.
@@ -116,7 +117,7 @@ const maxSudoLine = 2048
 // shows that its user was logged in at its terminal.
 func (l *logs) addAuthLog(text string, now time.Time) {
 	for line := range strings.Lines(text) {
-		m := syslogSudo.FindStringSubmatch(line)
+		m := syslogSudo().FindStringSubmatch(line)
 		if m == nil || len(line) > maxSudoLine {
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // change is what a package transaction did to one package.
@@ -16,7 +18,7 @@ type change struct {
 }
 
 // ownCommand matches the agent's calls of apt and apk.
-var ownCommand = regexp.MustCompile(`-o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=|apk --wait=600 `)
+var ownCommand = pattern.Lazy(`-o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=|apk --wait=600 `)
 
 // packageLog is a log with one line for each changed package. Its patterns have the groups time, command, verb and
 // name.

@@ -183,7 +183,7 @@ func (s *search) byTransaction() string {
 // whole seconds, so a change counts as the agent's if the agent was working at the time.
 func (s *search) isOwn(c change) bool {
 	switch {
-	case ownCommand.MatchString(c.command):
+	case ownCommand().MatchString(c.command):
 		return true
 	case c.user != "":
 		return false

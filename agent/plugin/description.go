@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -17,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/jsonschema"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const (
@@ -79,7 +79,7 @@ type property struct {
 	compiled                    *jsonschema.Schema
 }
 
-var propertyName = regexp.MustCompile(`^[A-Za-z]\w{0,62}$`)
+var propertyName = pattern.Lazy(`^[A-Za-z]\w{0,62}$`)
 
 // parseDescription decodes and validates a plugin's response to "describe", fills in the default limits, and compiles
 // its schema.
@@ -137,7 +137,7 @@ func (d *Description) compile() (err error) {
 
 	d.properties = map[string]*property{}
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
-		if !propertyName.MatchString(name) || slices.Contains([]string{"ensure", "present", "error", "differs"}, name) {
+		if !propertyName().MatchString(name) || slices.Contains([]string{"ensure", "present", "error", "differs"}, name) {
 			return fmt.Errorf("rename the property %.70q: use letters, digits and _, and not ensure, present or error", name)
 		}
 

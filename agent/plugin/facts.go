@@ -174,7 +174,7 @@ func (f *Facts) Update(ctx context.Context) {
 		return
 	}
 
-	programs = slices.DeleteFunc(programs, func(p *Program) bool { return !pluginName.MatchString(p.Name()) })
+	programs = slices.DeleteFunc(programs, func(p *Program) bool { return !pluginName().MatchString(p.Name()) })
 	programs = programs[:min(len(programs), maxFactPlugins)]
 
 	// Wait is deferred before Unlock, so it runs after it: the goroutines need the lock.

@@ -31,7 +31,7 @@ func (f *Family) Name() string { return "plugin" }
 
 // Member implements resource.Family.
 func (f *Family) Member(name string) resource.Collection {
-	if !pluginName.MatchString(name) {
+	if !pluginName().MatchString(name) {
 		return nil
 	}
 

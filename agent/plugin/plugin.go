@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // The directories of plugins. The name of a file is the name of its plugin.
@@ -28,7 +28,7 @@ const (
 
 var (
 	errNotInstalled = errors.New("is not installed")
-	pluginName      = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,62}$`)
+	pluginName      = pattern.Lazy(`^[a-z][a-z0-9_-]{0,62}$`)
 )
 
 // Program is the executable of a plugin, which need not exist yet. It is safe for concurrent use.
@@ -73,7 +73,7 @@ func (p *Program) version() (sys.Info, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return i, fmt.Errorf("plugin %s %w: put it at %s with mode 755, for example as a file of the application",
 			p.Name(), errNotInstalled, p.Path)
-	case !pluginName.MatchString(p.Name()):
+	case !pluginName().MatchString(p.Name()):
 		return i, fmt.Errorf("%q is ignored: name a plugin with small letters, digits, - and _, without an extension", p.Path)
 	case err != nil:
 		return i, fmt.Errorf("plugin %s is not run: %w", p.Name(), err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const (
@@ -28,8 +28,8 @@ const (
 
 // The client's environment variables reach programs that run as root, so their values must not contain paths.
 var (
-	localeName = regexp.MustCompile(`^(LANG|LC_[A-Z_]{1,32})$`)
-	plainValue = regexp.MustCompile(`^[A-Za-z0-9_.@+-]{0,64}$`)
+	localeName = pattern.Lazy(`^(LANG|LC_[A-Z_]{1,32})$`)
+	plainValue = pattern.Lazy(`^[A-Za-z0-9_.@+-]{0,64}$`)
 )
 
 var errRefused = errors.New("the request is not supported")
@@ -150,8 +150,8 @@ func (c *channel) signal(payload []byte) error {
 
 func (c *channel) setLocale(payload []byte) error {
 	var v struct{ Name, Value string }
-	if ssh.Unmarshal(payload, &v) != nil || !localeName.MatchString(v.Name) ||
-		!plainValue.MatchString(v.Value) || len(c.locale) >= maxVariables {
+	if ssh.Unmarshal(payload, &v) != nil || !localeName().MatchString(v.Name) ||
+		!plainValue().MatchString(v.Value) || len(c.locale) >= maxVariables {
 		return errRefused
 	}
 
@@ -174,7 +174,7 @@ func (c *channel) openTerminal(payload []byte) (err error) {
 		return err
 	}
 
-	if plainValue.MatchString(r.Term) {
+	if plainValue().MatchString(r.Term) {
 		c.term = r.Term
 	}
 

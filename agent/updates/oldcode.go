@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // staleFile is a deleted program or library that a service runs.
@@ -32,7 +32,7 @@ func (f staleFile) isOrphan() bool {
 }
 
 // temporarySuffix matches what dpkg and rpm append to the name of a file while they replace it.
-var temporarySuffix = regexp.MustCompile(`(\.dpkg-\w+|;[0-9a-f]{8})$`)
+var temporarySuffix = pattern.Lazy(`(\.dpkg-\w+|;[0-9a-f]{8})$`)
 
 // staleFiles returns the deleted files that services run, without their owners. boot is the time of the boot.
 func staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
@@ -43,8 +43,8 @@ func staleFiles(root fs.FS, boot time.Time) (files []staleFile) {
 			continue
 		}
 
-		for _, m := range deletedCode.FindAllStringSubmatch(maps, -1) {
-			f := staleFile{unit: p.unit, path: temporarySuffix.ReplaceAllString(m[1], ""), started: startOf(root, p.dir, boot)}
+		for _, m := range deletedCode().FindAllStringSubmatch(maps, -1) {
+			f := staleFile{unit: p.unit, path: temporarySuffix().ReplaceAllString(m[1], ""), started: startOf(root, p.dir, boot)}
 
 			// A worker has the code that its parent loaded, so the oldest process counts.
 			if i, ok := positions[f.unit+f.path]; !ok {
@@ -77,7 +77,7 @@ func startOf(root fs.FS, dir string, boot time.Time) time.Time {
 }
 
 // libraryVersion matches the end of a library's name that often changes with an upgrade, as in libssl.so.3.0.7.
-var libraryVersion = regexp.MustCompile(`(\.so\.\d+)(\.\w+)+$`)
+var libraryVersion = pattern.Lazy(`(\.so\.\d+)(\.\w+)+$`)
 
 // ownedStaleFiles returns the deleted files that services run, with their owners.
 func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
@@ -87,7 +87,7 @@ func (m *Machine) ownedStaleFiles(ctx context.Context) ([]staleFile, error) {
 	}
 
 	// The link with the library's short name belongs to the same package, and outlasts upgrades.
-	link := func(f staleFile) string { return libraryVersion.ReplaceAllString(f.path, "$1") }
+	link := func(f staleFile) string { return libraryVersion().ReplaceAllString(f.path, "$1") }
 	var paths []string
 	for _, f := range files {
 		paths = append(paths, f.path, link(f))

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const (
@@ -57,11 +57,11 @@ func (m *Machine) shutdownBlockers(ctx context.Context) []string {
 }
 
 // inhibitor matches what, who, why, mode, user and process in the response to ListInhibitors.
-var inhibitor = regexp.MustCompile(`"([a-z:-]+)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]+)" \d+ (\d+)`)
+var inhibitor = pattern.Lazy(`"([a-z:-]+)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]+)" \d+ (\d+)`)
 
 func parseBlockers(text string) (blockers []string) {
 	const maxBlockers = 5
-	for _, m := range inhibitor.FindAllStringSubmatch(text, -1) {
+	for _, m := range inhibitor().FindAllStringSubmatch(text, -1) {
 		if !strings.Contains(m[1], "shutdown") || m[4] != "block" || len(blockers) == maxBlockers {
 			continue
 		}

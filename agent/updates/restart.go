@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // RestartStale restarts the services that still run deleted code, unless they are excluded or a restart would do harm.
@@ -48,7 +49,7 @@ func (m *Machine) RestartStale(ctx context.Context, args patch.Restart) (restart
 
 // sparedNames matches the services whose restart ends more than the service: the sessions of users, or the containers
 // and virtual machines that it runs.
-var sparedNames = regexp.MustCompile(`^(dbus|dbus-broker|systemd-logind|(serial-|console-|container-)?getty|` +
+var sparedNames = pattern.Lazy(`^(dbus|dbus-broker|systemd-logind|(serial-|console-|container-)?getty|` +
 	`gdm3?|sddm|lightdm|docker|containerd|podman|crio|cri-docker|kubelet|k3s(-\w+)?|rke2-\w+|lxc|lxcfs|lxd|incus|` +
 	`libvirtd|virt\w+d|systemd-nspawn|snap\.(docker|lxd|microk8s)\..*)(@.*)?\.service$`)
 
@@ -63,7 +64,7 @@ func splitRestartable(
 	}
 
 	agent := unitOf(root, "proc/self")
-	excluded := append(needrestartExclusions(root), sparedNames)
+	excluded := append(needrestartExclusions(root), sparedNames())
 	for _, u := range units {
 		isExcluded := slices.ContainsFunc(excluded, func(pattern *regexp.Regexp) bool { return pattern.MatchString(u.name) })
 
@@ -97,11 +98,11 @@ func needrestartExclusions(root fs.FS) (patterns []*regexp.Regexp) {
 }
 
 var (
-	perlComment = regexp.MustCompile(`(?m)(^|\s)#.*$`)
+	perlComment = pattern.Lazy(`(?m)(^|\s)#.*$`)
 	// needrestartSetting matches a statement about services, and captures the setting and the rest of the statement.
-	needrestartSetting = regexp.MustCompile(`(override_rc|blacklist_rc)['"]?\s*\}([^;]*)`)
+	needrestartSetting = pattern.Lazy(`(override_rc|blacklist_rc)['"]?\s*\}([^;]*)`)
 	// needrestartEntry matches a quoted pattern, with one level of parentheses inside it, and the value that it may have.
-	needrestartEntry = regexp.MustCompile(`(?:\bq[rq]?\s*(?:\(((?:[^()]|\([^()]*\))+)\)|\{([^{}]+)\}|/([^/]+)/)|` +
+	needrestartEntry = pattern.Lazy(`(?:\bq[rq]?\s*(?:\(((?:[^()]|\([^()]*\))+)\)|\{([^{}]+)\}|/([^/]+)/)|` +
 		`'([^']+)'|"([^"]+)")(?:\s*\}?\s*=>?\s*(\d))?`)
 )
 
@@ -109,8 +110,8 @@ var (
 // The file is a Perl program, of which only the usual assignments are understood.
 func parseNeedrestart(text string) map[string]bool {
 	isExcluded := map[string]bool{}
-	for _, setting := range needrestartSetting.FindAllStringSubmatch(perlComment.ReplaceAllString(text, ""), -1) {
-		for _, entry := range needrestartEntry.FindAllStringSubmatch(setting[2], -1) {
+	for _, setting := range needrestartSetting().FindAllStringSubmatch(perlComment().ReplaceAllString(text, ""), -1) {
+		for _, entry := range needrestartEntry().FindAllStringSubmatch(setting[2], -1) {
 			isExcluded[strings.Join(entry[1:6], "")] = setting[1] == "blacklist_rc" || entry[6] != "1"
 		}
 	}

@@ -7,22 +7,22 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // deletedCode matches an executable mapping of a deleted file, and captures its path. Programs that generate code map
 // files outside these directories.
-var deletedCode = regexp.MustCompile(`(?m)^\S+ ..x. \S+ \S+ \d+ +(/(?:usr|lib\w*|s?bin|opt|srv)/.*) \(deleted\)$`)
+var deletedCode = pattern.Lazy(`(?m)^\S+ ..x. \S+ \S+ \d+ +(/(?:usr|lib\w*|s?bin|opt|srv)/.*) \(deleted\)$`)
 
 // staleServices returns the sorted units of systemd whose processes run deleted programs or libraries. root is the root
 // directory.
 func staleServices(root fs.FS) (units []string) {
 	for _, p := range serviceProcesses(root) {
-		if !slices.Contains(units, p.unit) && deletedCode.MatchString(readText(root, p.dir+"/maps")) {
+		if !slices.Contains(units, p.unit) && deletedCode().MatchString(readText(root, p.dir+"/maps")) {
 			units = append(units, p.unit)
 		}
 	}
@@ -54,11 +54,11 @@ func serviceProcesses(root fs.FS) (processes []process) {
 }
 
 // serviceGroup captures the outermost slice and the service of a process. A service can choose any slice.
-var serviceGroup = regexp.MustCompile(`(?m):/([^/\n]+)\.slice/(?:[^/\n]+\.slice/)*([\w:.@\\-]+\.service)(/|$)`)
+var serviceGroup = pattern.Lazy(`(?m):/([^/\n]+)\.slice/(?:[^/\n]+\.slice/)*([\w:.@\\-]+\.service)(/|$)`)
 
 // unitOf returns the system service of a process, or "".
 func unitOf(root fs.FS, dir string) string {
-	if m := serviceGroup.FindStringSubmatch(readText(root, dir+"/cgroup")); m != nil && m[1] != "user" {
+	if m := serviceGroup().FindStringSubmatch(readText(root, dir+"/cgroup")); m != nil && m[1] != "user" {
 		return m[2]
 	}
 
@@ -91,7 +91,7 @@ func markedReasons(root fs.FS) (reasons []string) {
 
 // kernelNumber matches the release of a kernel without its flavor. Debian 13 numbers its rebuilds after the name of the
 // distribution, as in 6.12.90+deb13.1-amd64.
-var kernelNumber = regexp.MustCompile(`^\d+([.-]\d+)*(\+deb\d+([.+]\d+)*)?`)
+var kernelNumber = pattern.Lazy(`^\d+([.-]\d+)*(\+deb\d+([.+]\d+)*)?`)
 
 // kernelBuild returns the version string in the header of an x86 kernel image, which ends like the output of uname -v.
 // It returns "" for any other file. See "The Linux/x86 Boot Protocol".
@@ -129,8 +129,8 @@ func rebootReasons(root fs.FS, stale []string) []string {
 	images, _ := fs.Glob(root, "boot/vmlinu[xz]-*") // the pattern is valid
 	newest := running
 	for _, image := range images {
-		if _, release, _ := strings.Cut(image, "-"); version.Debian(kernelNumber.FindString(release),
-			kernelNumber.FindString(newest)) > 0 {
+		if _, release, _ := strings.Cut(image, "-"); version.Debian(kernelNumber().FindString(release),
+			kernelNumber().FindString(newest)) > 0 {
 			newest = release
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Times of the refresh of the package index. The random parts spread the load of a fleet on its mirrors.
@@ -197,12 +197,12 @@ func (m *Machine) rescan() {
 	m.scanned = time.Time{}
 }
 
-var urls = regexp.MustCompile(`(\w+://)(?:[^/\s]*@)?([^/\s?]*)\S*`)
+var urls = pattern.Lazy(`(\w+://)(?:[^/\s]*@)?([^/\s?]*)\S*`)
 
 // publicText returns an error as one short line. It keeps only the host of a URL, whose other parts may have a password
 // or a token.
 func publicText(err error) string {
-	text := strings.Join(strings.FieldsFunc(urls.ReplaceAllString(err.Error(), "$1$2"), func(r rune) bool {
+	text := strings.Join(strings.FieldsFunc(urls().ReplaceAllString(err.Error(), "$1$2"), func(r rune) bool {
 		return unicode.IsSpace(r) || unicode.IsControl(r)
 	}), " ")
 	return strings.ToValidUTF8(text[:min(len(text), patch.MaxText)], "")

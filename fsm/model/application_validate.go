@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/collection/aptsource"
 	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,
@@ -107,8 +108,8 @@ func (c *checker) unique(what, value string) {
 
 // The names that agents accept.
 var (
-	serviceName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,239}$`)
-	accountName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
+	serviceName = pattern.Lazy(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,239}$`)
+	accountName = pattern.Lazy(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 )
 
 const accountLetters = "a letter, then letters, digits and _ . - (32 at most)"
@@ -124,7 +125,7 @@ func (c *checker) machineName(kind, name string, form *regexp.Regexp, letters st
 }
 
 func (s *Service) validate(c *checker) {
-	c.machineName("service", s.Name, serviceName, "letters, digits and - . _ : @ \\")
+	c.machineName("service", s.Name, serviceName(), "letters, digits and - . _ : @ \\")
 	c.unique("service", s.Name)
 }
 
@@ -146,10 +147,10 @@ func (d *Directory) validate(c *checker) {
 }
 
 func (u *UserResource) validate(c *checker) {
-	c.machineName("user", u.Name, accountName, accountLetters)
+	c.machineName("user", u.Name, accountName(), accountLetters)
 	for _, group := range append([]string{u.LoginGroup}, u.Groups...) {
 		if _, err := strconv.ParseUint(group, 10, 32); group != "" && err != nil {
-			c.machineName("group of user "+u.Name, group, accountName, accountLetters)
+			c.machineName("group of user "+u.Name, group, accountName(), accountLetters)
 		}
 	}
 
@@ -169,12 +170,12 @@ func (u *UserResource) validate(c *checker) {
 }
 
 func (g *GroupResource) validate(c *checker) {
-	c.machineName("group", g.Name, accountName, accountLetters)
+	c.machineName("group", g.Name, accountName(), accountLetters)
 	c.unique("group", g.Name)
 	c.ensure("group", g.Name, g.Ensure)
 	c.number("group", g.Name, "gid", g.GID)
 	for _, member := range g.Members {
-		c.machineName("member of group "+g.Name, member, accountName, accountLetters)
+		c.machineName("member of group "+g.Name, member, accountName(), accountLetters)
 	}
 }
 

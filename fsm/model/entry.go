@@ -8,11 +8,11 @@ import (
 	"maps"
 	"path"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -239,10 +239,10 @@ func (e *Entry) checkShape() error {
 	return definition.CheckShape(e.attributes())
 }
 
-var pluginCollection = regexp.MustCompile(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
+var pluginCollection = pattern.Lazy(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
 
 func (e *Entry) checkCollection() error {
-	if _, ok := collection.Get(e.Collection); ok || pluginCollection.MatchString(e.Collection) {
+	if _, ok := collection.Get(e.Collection); ok || pluginCollection().MatchString(e.Collection) {
 		return nil
 	}
 

@@ -6,9 +6,10 @@ import (
 	"io/fs"
 	"net/url"
 	"path"
-	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Archive is a tar or zip archive that is unpacked into a directory.
@@ -72,9 +73,9 @@ func Excludes(patterns []string, relative string) bool {
 	return false
 }
 
-var downloadMode = regexp.MustCompile(`^0?[0-7][0145]{2}$`)
+var downloadMode = pattern.Lazy(`^0?[0-7][0145]{2}$`)
 
-var archiveChecksum = regexp.MustCompile(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
+var archiveChecksum = pattern.Lazy(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
 
 // Validate implements Attributes. It checks the attributes of an archive resource, and returns an error for the first
 // one that is invalid. The source is not checked if ensure is "absent".
@@ -94,11 +95,11 @@ func (a *Archive) Validate(string) error {
 	switch {
 	case strings.Contains(a.Path, "#"): // it separates the parts of the id
 		return errors.New("path must not contain #")
-	case a.Checksum != "" && !archiveChecksum.MatchString(a.Checksum):
+	case a.Checksum != "" && !archiveChecksum().MatchString(a.Checksum):
 		return errors.New("checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
 	case a.File != "" && (!isPlainName || hasUnpackOptions):
 		return errors.New("file must be a name without a directory, and goes with neither strip nor exclude")
-	case a.Mode != "" && (a.File == "" || !downloadMode.MatchString(a.Mode)):
+	case a.Mode != "" && (a.File == "" || !downloadMode().MatchString(a.Mode)):
 		return errors.New("mode needs file, and three octal digits that let only the owner write, such as 755")
 	case a.Strip < 0:
 		return errors.New("strip must not be negative")

@@ -3,8 +3,9 @@ package collection
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Block is a group of lines between two markers in a file. The rest of the file is left alone.
@@ -43,12 +44,12 @@ func blocks() Definition {
 // ID returns PATH#NAME.
 func (b *Block) ID(name string) string { return b.Path + "#" + name }
 
-var blockMarker = regexp.MustCompile(`(BEGIN|END) muster "(.*)"`)
+var blockMarker = pattern.Lazy(`(BEGIN|END) muster "(.*)"`)
 
 // ParseMarker returns the name of the block if line is a marker, and whether the marker opens the block. For other
 // lines, the name is "".
 func ParseMarker(line string) (name string, begins bool) {
-	if found := blockMarker.FindStringSubmatch(line); found != nil {
+	if found := blockMarker().FindStringSubmatch(line); found != nil {
 		return found[2], found[1] == "BEGIN"
 	}
 
@@ -86,7 +87,7 @@ func (b *Block) Validate(string) error {
 	switch {
 	case b.Comment != "" && (strings.Count(b.Comment, "%s") != 1 || strings.Contains(b.Comment, `"`)):
 		return errors.New(`comment must have %s once, and no quotation mark, as in "// %s" or "<!-- %s -->"`)
-	case blockMarker.MatchString(b.Content):
+	case blockMarker().MatchString(b.Content):
 		return errors.New("content contains the marker of a block: remove it")
 	case strings.ContainsRune(b.Content, 0):
 		return errors.New("content contains a NUL character")

@@ -3,9 +3,10 @@ package collection
 import (
 	"errors"
 	"net/url"
-	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Checkout is a working copy of a git repository.
@@ -51,9 +52,9 @@ func (c *Checkout) ID(string) string { return c.Path }
 
 var (
 	// gitURL matches a URL, a path, and [user@]host:path. No part that git passes to ssh begins like an option.
-	gitURL = regexp.MustCompile(
+	gitURL = pattern.Lazy(
 		`^((https?|ssh|git)://(\w[^@/]*@)?[\w\[][^@/]*/.*|(file://)?/.+|(\w[\w.-]*@)?\w[\w.-]*:/?[\w~.].*)$`)
-	gitRevision = regexp.MustCompile(`^[\pL\w][\pL\w./+@#=,-]*$`) // a counted repetition of all letters would take 7 MB
+	gitRevision = pattern.Lazy(`^[\pL\w][\pL\w./+@#=,-]*$`) // a counted repetition of all letters would take 7 MB
 )
 
 // Validate implements Attributes. It rejects values that git or ssh could mistake for options, and credentials in the
@@ -67,7 +68,7 @@ func (c *Checkout) Validate(string) error {
 	u, err := url.Parse(c.URL)
 	switch {
 	case c.Revision != "" &&
-		(len(c.Revision) > 255 || !gitRevision.MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
+		(len(c.Revision) > 255 || !gitRevision().MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
 		return errors.New("revision must be the name of a branch or tag, or the id of a commit")
 	case c.Depth < 0:
 		return errors.New("depth must not be negative")
@@ -75,7 +76,7 @@ func (c *Checkout) Validate(string) error {
 		return errors.New("url, username and password must not contain control characters")
 	case c.Ensure == "absent":
 		return nil
-	case !gitURL.MatchString(c.URL) || (err != nil && strings.Contains(c.URL, "://")):
+	case !gitURL().MatchString(c.URL) || (err != nil && strings.Contains(c.URL, "://")):
 		return errors.New(
 			"url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
 	case err == nil && u.User != nil && (u.Scheme != "ssh" || strings.Contains(u.User.String(), ":")):

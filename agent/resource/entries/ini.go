@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 type ini struct{ editor *textfile.Editor }
@@ -103,13 +103,13 @@ func (k ini) Read(_ context.Context, id string) (resource.State, error) {
 }
 
 // dropIn matches the path of a file that adds to a unit of systemd.
-var dropIn = regexp.MustCompile(
+var dropIn = pattern.Lazy(
 	`[./](service|socket|timer|path|mount|automount|swap|slice|scope|target|network|conf)\.d/[^/]+\.conf$`)
 
 // inEffect returns the assignments after the last reset, which is an empty assignment that empties a list. In a drop-in
 // file of systemd the list may come from another file, so there a reset needs no assignment after it.
 func inEffect(found []statement, file, value string) []statement {
-	mayEndWithReset := value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file)
+	mayEndWithReset := value != "" && strings.Contains(file, "/systemd/") && dropIn().MatchString(file)
 	for i, s := range slices.Backward(found) {
 		if s.value == "" && (i < len(found)-1 || mayEndWithReset) {
 			return found[i+1:]

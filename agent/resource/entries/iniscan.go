@@ -1,8 +1,9 @@
 package entries
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // splitKey returns the key and the value of a line. Comments and empty lines have no key.
@@ -22,7 +23,7 @@ func endsWithBackslash(line string) bool { return strings.HasSuffix(line, ` \`) 
 func indentation(line string) string { return line[:len(line)-len(strings.TrimLeft(line, " \t"))] }
 
 // statementStart matches a line that can be a key with a value, or a heading.
-var statementStart = regexp.MustCompile(`^\s*([\w$][\w$.:/@*\- ]*(\[\w*])?\s*=|\[[^]]*]+\s*([#;].*)?$)`)
+var statementStart = pattern.Lazy(`^\s*([\w$][\w$.:/@*\- ]*(\[\w*])?\s*=|\[[^]]*]+\s*([#;].*)?$)`)
 
 // statement is a heading, or a key with the lines of its value.
 type statement struct {
@@ -45,7 +46,7 @@ func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 		return false
 	case !afterBlank && endsWithBackslash(previous):
 		return true
-	case !statementStart.MatchString(lines[i]):
+	case !statementStart().MatchString(lines[i]):
 		return deeper || (!afterBlank && strings.HasSuffix(previous, `\`))
 	case deeper && !afterBlank && len(s.indexes) > 1 && !strings.HasSuffix(first, `\`):
 		return true
@@ -71,7 +72,7 @@ func (s *statement) isOpen() bool {
 // cutHeading returns the name of the section that a line starts, or false if the line is not a heading.
 func cutHeading(line string) (string, bool) {
 	name, _, closed := strings.Cut(strings.TrimSpace(line), "]")
-	if !closed || !strings.HasPrefix(name, "[") || shellTest.MatchString(line) {
+	if !closed || !strings.HasPrefix(name, "[") || shellTest().MatchString(line) {
 		return "", false
 	}
 

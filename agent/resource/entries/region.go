@@ -6,11 +6,12 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // blockStart matches a line that changes the meaning of all lines up to the next such line: a section, or Match and
 // Host of OpenSSH.
-var blockStart = regexp.MustCompile(
+var blockStart = pattern.Lazy(
 	`^\s*(\[[^]\s][^]]*]+\s*([#;].*)?$|(Host|Match)\s|(?i:match\s+(all|user|group|host|address|local\w+)\b))`)
 
 func isComment(line string) bool {
@@ -39,12 +40,12 @@ func findRegion(lines []string, a *collection.Line, replaced func(line string) b
 	for i, line := range lines {
 		switch isAnchor := pattern.MatchString(line) && !replaced(line); {
 		case isAnchor && a.Before != "":
-			return region{to: i, block: blockStart.MatchString(line)}
-		case isAnchor && blockStart.MatchString(line):
+			return region{to: i, block: blockStart().MatchString(line)}
+		case isAnchor && blockStart().MatchString(line):
 			r = region{from: i + 1, to: len(lines), block: true}
 		case isAnchor && r.from == 0:
 			r.from = i + 1
-		case !isAnchor && r.block && i < r.to && blockStart.MatchString(line) && !replaced(line):
+		case !isAnchor && r.block && i < r.to && blockStart().MatchString(line) && !replaced(line):
 			r.to = i
 		}
 	}
@@ -59,7 +60,7 @@ func spansBlocks(lines []string, indexes []int) bool {
 	}
 
 	for n, i := range indexes[1:] {
-		if slices.ContainsFunc(lines[indexes[n]+1:i], blockStart.MatchString) {
+		if slices.ContainsFunc(lines[indexes[n]+1:i], blockStart().MatchString) {
 			return true
 		}
 	}
@@ -71,12 +72,12 @@ func spansBlocks(lines []string, indexes []int) bool {
 // if its "after" anchor matches nothing, or if it has none and the block is a conditional Match block of sshd. It
 // returns the index of the block's first line, or -1.
 func findUnintendedBlock(lines []string, a *collection.Line) int {
-	if isComment(a.Line) || blockStart.MatchString(a.Line) || placeLine(lines, a) < len(lines) {
+	if isComment(a.Line) || blockStart().MatchString(a.Line) || placeLine(lines, a) < len(lines) {
 		return -1
 	}
 
 	for i, line := range slices.Backward(lines) {
-		if !blockStart.MatchString(line) {
+		if !blockStart().MatchString(line) {
 			continue
 		}
 

@@ -3,6 +3,8 @@ package entries
 import (
 	"regexp"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Files of the form KEY=value are often shell scripts, as in /etc/default. These patterns recognize the commands in
@@ -10,25 +12,25 @@ import (
 var (
 	// shellTest matches a line that starts with a test in brackets. Headings can have spaces in their brackets too, as
 	// in openssl.cnf, so the test must have an operator or an operand of the shell, or be followed by another command.
-	shellTest = regexp.MustCompile(`^\s*\[\[?\s+([-!"'$(\\` + "`" + `]|[^]]*\s([!=]?=|=~|-\w\w)\s|[^]]*]+\s*(&&|\|\|))`)
+	shellTest = pattern.Lazy(`^\s*\[\[?\s+([-!"'$(\\` + "`" + `]|[^]]*\s([!=]?=|=~|-\w\w)\s|[^]]*]+\s*(&&|\|\|))`)
 	// shellBlockStart matches the line that opens a condition, a loop or a function.
-	shellBlockStart = regexp.MustCompile(
+	shellBlockStart = pattern.Lazy(
 		`(^|;)\s*(then|do)\s*(\s#.*)?$|^\s*case\s.*\sin\s*$|(&&|\|\||\(\))\s*\{\s*$`)
-	shellBlockEnd = regexp.MustCompile(`^\s*(fi|done|esac|})(\s|;|$)`)
-	shellKeyword  = regexp.MustCompile(`^\s*(if|elif|while|until|test)\s+[^=\s]`)
-	shellName     = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+	shellBlockEnd = pattern.Lazy(`^\s*(fi|done|esac|})(\s|;|$)`)
+	shellKeyword  = pattern.Lazy(`^\s*(if|elif|while|until|test)\s+[^=\s]`)
+	shellName     = pattern.Lazy(`^[A-Za-z_]\w*$`)
 )
 
 // isShellCondition reports whether a line is a shell's condition, in which "=" compares.
 func isShellCondition(line string) bool {
-	return shellTest.MatchString(line) || shellKeyword.MatchString(line)
+	return shellTest().MatchString(line) || shellKeyword().MatchString(line)
 }
 
 // shellOverrides returns the indexes of the lines that keep an edit of a key without a section from deciding its value
 // in a shell. last is the index of the key's last plain assignment, or -1. That line is returned if it is conditional,
 // and so are later commands that set or unset the variable.
 func shellOverrides(lines []string, key string, last int) (indexes []int) {
-	if !shellName.MatchString(key) {
+	if !shellName().MatchString(key) {
 		return nil
 	}
 
@@ -46,9 +48,9 @@ func shellOverrides(lines []string, key string, last int) (indexes []int) {
 		case isComment(line):
 		case i == last && depth > 0, i > last && sets.MatchString(quoted.ReplaceAllString(line, "")):
 			indexes = append(indexes, i)
-		case shellBlockEnd.MatchString(line):
+		case shellBlockEnd().MatchString(line):
 			depth = max(depth-1, 0)
-		case shellBlockStart.MatchString(line) && !strings.HasPrefix(strings.TrimSpace(line), "elif"):
+		case shellBlockStart().MatchString(line) && !strings.HasPrefix(strings.TrimSpace(line), "elif"):
 			depth++
 		}
 	}

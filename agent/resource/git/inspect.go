@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const (
@@ -25,12 +25,12 @@ const (
 )
 
 var (
-	commitID    = regexp.MustCompile(`^[[:xdigit:]]{7,64}$`)
-	credentials = regexp.MustCompile(`(https?://)[^/\s]*@`)
+	commitID    = pattern.Lazy(`^[[:xdigit:]]{7,64}$`)
+	credentials = pattern.Lazy(`(https?://)[^/\s]*@`)
 )
 
 // redact removes credentials from the URLs in a string.
-func redact(text string) string { return credentials.ReplaceAllString(text, "$1") }
+func redact(text string) string { return credentials().ReplaceAllString(text, "$1") }
 
 func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
@@ -264,7 +264,7 @@ func (co *checkout) readSubmodule(ctx context.Context, dir, pinned string) error
 // parseStatus returns the commit, the branch and the edited files in version 2 of git's porcelain format.
 func parseStatus(out string) (at position, edits []string) {
 	for line := range strings.SplitSeq(out, "\x00") {
-		if commit, ok := strings.CutPrefix(line, "# branch.oid "); ok && commitID.MatchString(commit) {
+		if commit, ok := strings.CutPrefix(line, "# branch.oid "); ok && commitID().MatchString(commit) {
 			at.Commit = commit
 		} else if branch, ok := strings.CutPrefix(line, "# branch.head "); ok && branch != "(detached)" {
 			at.Branch = branch
@@ -284,7 +284,7 @@ func (co *checkout) isAt(ctx context.Context, revision string) (bool, error) {
 	switch {
 	case co.Commit == "":
 		return false, nil
-	case revision == "", commitID.MatchString(revision) && strings.HasPrefix(co.Commit, strings.ToLower(revision)):
+	case revision == "", commitID().MatchString(revision) && strings.HasPrefix(co.Commit, strings.ToLower(revision)):
 		return true, nil
 	case revision != co.Branch:
 		commit, err := co.commitOf(ctx, "refs/tags/"+revision)

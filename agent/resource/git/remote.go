@@ -141,7 +141,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	case strings.Contains(refs+"\n", "\trefs/tags/"+revision+"\n"):
 		revision = "refs/tags/" + revision
 		_, err = ch.remote(ctx, command, "+"+revision+":"+revision)
-	case commitID.MatchString(revision):
+	case commitID().MatchString(revision):
 		err = ch.fetchCommit(ctx, command)
 	default:
 		return to, fmt.Errorf("the repository has no branch or tag %s", revision)

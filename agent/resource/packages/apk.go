@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // apk is the provider for Alpine, with apk-tools 2 or 3. apk keeps exactly the packages that its file "world" lists,
@@ -141,13 +141,13 @@ func (p apk) providers(ctx context.Context, name string) ([]string, error) {
 }
 
 var (
-	apkPurged   = regexp.MustCompile(`\) Purging ([^\s@]+)`)
-	apkUpgraded = regexp.MustCompile(`\) Upgrading ([^\s@]+)\S* \(\S+ -> (\S+)\)`)
+	apkPurged   = pattern.Lazy(`\) Purging ([^\s@]+)`)
+	apkUpgraded = pattern.Lazy(`\) Upgrading ([^\s@]+)\S* \(\S+ -> (\S+)\)`)
 )
 
 func (p apk) candidate(ctx context.Context, name string) (string, error) {
 	text, _, err := p.dryRun(ctx, transaction{install: name, from: status{state: fullyInstalled}})
-	for _, match := range apkUpgraded.FindAllStringSubmatch(text, -1) {
+	for _, match := range apkUpgraded().FindAllStringSubmatch(text, -1) {
 		if match[1] == name {
 			return match[2], err
 		}
@@ -188,7 +188,7 @@ func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[
 // these are omitted unless t.orphans asks for them.
 func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 	text, world, err := p.dryRun(ctx, t)
-	purged := sorted(captures(apkPurged, text))
+	purged := sorted(captures(apkPurged(), text))
 	if err != nil || t.orphans {
 		return purged, err
 	}
@@ -215,7 +215,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 		return err
 	}
 
-	for _, name := range captures(apkPurged, text) {
+	for _, name := range captures(apkPurged(), text) {
 		if slices.Contains(t.declared, name) { // it came as a dependency, and stays only with an entry
 
 			// Lifting a hold writes a world entry without a version, which is what keeps the package.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // offers implements updater. It returns the available updates by package name. It reads the candidates from apt-cache
@@ -64,9 +64,9 @@ func (p aptGet) unclassifiedReason(ctx context.Context) (string, error) {
 }
 
 var (
-	aptSource          = regexp.MustCompile(`^ +-?\d+ (\S*[:/].*)$`)
-	aptSecurityRelease = regexp.MustCompile(`(?i)^ +release (.*,)?[anl]=[^,]*security`)
-	aptVersion         = regexp.MustCompile(`^ (?:\*\*\*|   ) (\S+) (-?\d+)( \(phased)?`)
+	aptSource          = pattern.Lazy(`^ +-?\d+ (\S*[:/].*)$`)
+	aptSecurityRelease = pattern.Lazy(`(?i)^ +release (.*,)?[anl]=[^,]*security`)
+	aptVersion         = pattern.Lazy(`^ (?:\*\*\*|   ) (\S+) (-?\d+)( \(phased)?`)
 )
 
 // parseSources returns the indexes in the output of apt-cache policy, and whether each is for security.
@@ -75,10 +75,10 @@ func parseSources(text string) map[string]bool {
 	last := ""
 	text, _, _ = strings.Cut(text, "Pinned packages:")
 	for line := range strings.SplitSeq(text, "\n") {
-		if m := aptSource.FindStringSubmatch(line); m != nil {
+		if m := aptSource().FindStringSubmatch(line); m != nil {
 			last = m[1]
 			sources[last] = false
-		} else if aptSecurityRelease.MatchString(line) {
+		} else if aptSecurityRelease().MatchString(line) {
 			sources[last] = true
 		}
 	}
@@ -114,7 +114,7 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 		}
 
 		// The version table has a line for each version with its priority, followed by a line for each of its sources.
-		if m := aptVersion.FindStringSubmatch(line); m != nil {
+		if m := aptVersion().FindStringSubmatch(line); m != nil {
 			listedVersion = m[1]
 			if priority, _ := strconv.Atoi(m[2]); priority > 0 {
 				o.allowed = append(o.allowed, listedVersion)
@@ -123,7 +123,7 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 			if listedVersion == o.version && m[3] != "" {
 				o.held = patch.Phased
 			}
-		} else if m := aptSource.FindStringSubmatch(line); m != nil &&
+		} else if m := aptSource().FindStringSubmatch(line); m != nil &&
 			security[m[1]] && version.Debian(listedVersion, installed) > 0 {
 			o.security = true
 		}
@@ -149,7 +149,7 @@ func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []
 	return args
 }
 
-var aptInstalls = regexp.MustCompile(`(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)`)
+var aptInstalls = pattern.Lazy(`(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)`)
 
 func (p aptGet) simulateArguments(ctx context.Context, args []string) (simulation, error) {
 	r, err := p.sys.Run(ctx, sys.Command{
@@ -165,7 +165,7 @@ func (p aptGet) simulateArguments(ctx context.Context, args []string) (simulatio
 	}
 
 	installed := map[string]string{}
-	for _, m := range aptInstalls.FindAllStringSubmatch(r.Stdout, -1) {
+	for _, m := range aptInstalls().FindAllStringSubmatch(r.Stdout, -1) {
 		installed[m[1]] = m[2]
 	}
 

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // dnf is the provider for dnf 4, dnf5 and yum, with only the commands that all three have. dnf5 does not accept "--".
@@ -62,12 +62,12 @@ func (p dnf) command(args ...string) []string {
 
 const dnfIgnoreHolds = "--setopt=disable_excludes=main"
 
-var dnfFoundNothing = regexp.MustCompile(`(?i)no match|no enabled repo`)
+var dnfFoundNothing = pattern.Lazy(`(?i)no match|no enabled repo`)
 
 // search returns the output of a command that fails if it finds nothing.
 func (p dnf) search(ctx context.Context, args ...string) (string, error) {
 	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("-y", dnfIgnoreHolds), args...)...)
-	if r.ExitCode == 1 && dnfFoundNothing.MatchString(r.Stderr+r.Stdout) {
+	if r.ExitCode == 1 && dnfFoundNothing().MatchString(r.Stderr+r.Stdout) {
 		return "", nil
 	}
 
@@ -80,12 +80,12 @@ func (p dnf) versions(ctx context.Context, name string) ([]string, error) {
 }
 
 var (
-	dnfListRow  = regexp.MustCompile(`(?m)^(\S+\.\w+)\s+(?:0:)?(\S+-\S+)`) // yum breaks long rows
-	dnfProvider = regexp.MustCompile(`(?m)^(?:\d+:)?(\S+)-[^-\s]+-[^-\s]+\.\w+ +:`)
+	dnfListRow  = pattern.Lazy(`(?m)^(\S+\.\w+)\s+(?:0:)?(\S+-\S+)`) // yum breaks long rows
+	dnfProvider = pattern.Lazy(`(?m)^(?:\d+:)?(\S+)-[^-\s]+-[^-\s]+\.\w+ +:`)
 )
 
 func parseDnfList(text, name string) (versions []string) {
-	for _, row := range dnfListRow.FindAllStringSubmatch(text, -1) {
+	for _, row := range dnfListRow().FindAllStringSubmatch(text, -1) {
 		if rpmName(row[1]) == name {
 			versions = append(versions, row[2])
 		}
@@ -96,7 +96,7 @@ func parseDnfList(text, name string) (versions []string) {
 
 func (p dnf) providers(ctx context.Context, name string) ([]string, error) {
 	text, err := p.search(ctx, "provides", name)
-	return sorted(captures(dnfProvider, text)), err
+	return sorted(captures(dnfProvider(), text)), err
 }
 
 func (p dnf) candidate(ctx context.Context, name string) (string, error) {
@@ -157,13 +157,13 @@ func (p dnf) resolve(ctx context.Context, args ...string) (simulation, error) {
 }
 
 // dnfRow matches a heading, a row with name, architecture and version, or the package that a row replaces.
-var dnfRow = regexp.MustCompile(`(?m)^(?:(\w.*):$| (\S+)\s+(\w+)\s+(?:0:)?(\S+-\S+)| +replacing +(\S+))`)
+var dnfRow = pattern.Lazy(`(?m)^(?:(\w.*):$| (\S+)\s+(\w+)\s+(?:0:)?(\S+-\S+)| +replacing +(\S+))`)
 
 func parseDnfTransaction(text string) simulation {
 	result := simulation{installed: map[string]string{}, successors: map[string][]string{}}
 	heading := ""
 	last := "" // the package that a "replacing" line belongs to
-	for _, row := range dnfRow.FindAllStringSubmatch(text, -1) {
+	for _, row := range dnfRow().FindAllStringSubmatch(text, -1) {
 		switch name := rpmName(row[2] + "." + row[3]); {
 		case row[1] != "":
 			heading = row[1]

@@ -128,7 +128,7 @@ func (p dnf) markAutomatic(ctx context.Context, s status, on bool) error {
 		marks = []string{"remove", "dependency"}
 	}
 
-	target := rpmArch.ReplaceAllString(s.name, "") + "." + s.arch
+	target := rpmArch().ReplaceAllString(s.name, "") + "." + s.arch
 	argv := []string{p.program, "-y", "-q", "--disablerepo=*", dnfIgnoreHolds, "mark"}
 	r, err := pkgmgr.Change(ctx, p.sys, append(argv, marks[0], target)...)
 	if r.ExitCode == dnfUsageError {
@@ -139,13 +139,13 @@ func (p dnf) markAutomatic(ctx context.Context, s status, on bool) error {
 }
 
 func (p zypper) isAutomatic(ctx context.Context, _ database, s status) (bool, error) {
-	automatic, err := p.automatic(ctx, []string{rpmArch.ReplaceAllString(s.name, "")})
+	automatic, err := p.automatic(ctx, []string{rpmArch().ReplaceAllString(s.name, "")})
 	return len(automatic) > 0, err
 }
 
 // markAutomatic implements provider by editing zypper's list, for which it has no command.
 func (p zypper) markAutomatic(_ context.Context, s status, on bool) error {
-	line := rpmArch.ReplaceAllString(s.name, "") + "\n"
+	line := rpmArch().ReplaceAllString(s.name, "") + "\n"
 	return pkgmgr.Edit(p.sys, zypperMarks, func(text string) string {
 		text = strings.Join(without(slices.Collect(strings.Lines(text)), []string{line}), "")
 		if on {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // pacman is the provider for Arch Linux.
@@ -23,13 +24,13 @@ const pacmanCache = "/var/cache/pacman/pkg"
 
 func (pacman) holds() holdList { return holdList{pkgmgr.PacmanConf, "options", []string{"IgnorePkg"}} }
 
-var pacmanDBPath = regexp.MustCompile(`(?m)^[ \t]*DBPath[ \t]*=[ \t]*(\S+)`)
+var pacmanDBPath = pattern.Lazy(`(?m)^[ \t]*DBPath[ \t]*=[ \t]*(\S+)`)
 
 // checkDatabase returns an error if pacman keeps its database where the agent does not look, so that all packages would
 // seem missing.
 func (p pacman) checkDatabase() error {
 	conf, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
-	for _, dir := range captures(pacmanDBPath, conf) {
+	for _, dir := range captures(pacmanDBPath(), conf) {
 		if usual := path.Dir(pkgmgr.PacmanLocal); path.Clean(dir) != usual {
 			return fmt.Errorf(
 				"%s sets DBPath to %s, but the agent reads only %s: move the database there and remove the setting",
@@ -96,14 +97,14 @@ func (p pacman) refresh(ctx context.Context) error {
 	return err
 }
 
-var pacmanSection = regexp.MustCompile(`(?m)^\[(.+)\]`)
+var pacmanSection = pattern.Lazy(`(?m)^\[(.+)\]`)
 
 // run runs pacman with args. It hides repositories whose index was never fetched, because pacman would otherwise refuse
 // to install anything. changes says that the command modifies the machine, so it must continue if the agent dies.
 func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Result, error) {
 	all, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	usable := all
-	for _, name := range without(captures(pacmanSection, all), []string{"options"}) {
+	for _, name := range without(captures(pacmanSection(), all), []string{"options"}) {
 		if _, err := p.sys.Lstat("/var/lib/pacman/sync/" + name + ".db"); errors.Is(err, fs.ErrNotExist) {
 			before, _, after := pkgmgr.CutSection(usable, name)
 			usable = before + after
@@ -195,8 +196,8 @@ func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	}
 
 	for _, file := range files {
-		match := pacmanArchive.FindStringSubmatch(file)
-		if match != nil && match[1] == name && (slices.Contains(files, file+".sig") || pacmanUnsigned.MatchString(conf)) {
+		match := pacmanArchive().FindStringSubmatch(file)
+		if match != nil && match[1] == name && (slices.Contains(files, file+".sig") || pacmanUnsigned().MatchString(conf)) {
 			all = append(all, pacmanInfo{target: path.Join(pacmanCache, file), name: match[1], version: match[2]})
 		}
 	}
@@ -205,9 +206,9 @@ func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 }
 
 // pacmanUnsigned matches a setting by which the machine accepts unsigned packages from a repository.
-var pacmanUnsigned = regexp.MustCompile(`(?m)^\s*SigLevel\s*=[\w \t]*\b(Package)?(Never|Optional)\b`)
+var pacmanUnsigned = pattern.Lazy(`(?m)^\s*SigLevel\s*=[\w \t]*\b(Package)?(Never|Optional)\b`)
 
-var pacmanArchive = regexp.MustCompile(`^(.+)-([^-]+-[^-]+)-\w+\.pkg\.tar\.(zst|xz|gz)$`)
+var pacmanArchive = pattern.Lazy(`^(.+)-([^-]+-[^-]+)-\w+\.pkg\.tar\.(zst|xz|gz)$`)
 
 func (p pacman) versions(ctx context.Context, name string) (versions []string, err error) {
 	offers, err := p.offers(ctx, name)

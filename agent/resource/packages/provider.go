@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // provider drives one package manager. It only reads, simulates and commits. All decisions are made by manager, so that
@@ -129,9 +130,9 @@ func (c *Collection) manager() (manager, error) {
 }
 
 var (
-	notDebian = regexp.MustCompile(`[A-Z_]`)
+	notDebian = pattern.Lazy(`[A-Z_]`)
 	// The other tools would take such a name for a file or for a kind of object: "pattern:x".
-	notPlain = regexp.MustCompile(`:|\.(rpm|apk)$`)
+	notPlain = pattern.Lazy(`:|\.(rpm|apk)$`)
 )
 
 func checkName(id, manager string) error {
@@ -144,10 +145,10 @@ func checkName(id, manager string) error {
 		return nil
 	}
 
-	refused := notPlain
+	refused := notPlain()
 	advice := "letters, digits and + - . _"
 	if manager == pkgname.Apt {
-		refused = notDebian
+		refused = notDebian()
 		advice = "small letters, digits and + - ."
 	}
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // rpmDatabase is the database of dnf and zypper. Listing it takes up to a second, so the checks that follow one event
@@ -78,12 +78,12 @@ func parseRPMs(text string) (packages []status) {
 	return packages
 }
 
-var rpmArch = regexp.MustCompile(
+var rpmArch = pattern.Lazy(
 	`\.(noarch|x86_64(_v\d)?|i[3-6]86|aarch64|armv\dh?l|ppc64(le)?|s390x|riscv64|loongarch64)$`)
 
 // rpmName returns NAME.ARCH without the architecture, unless that is foreign.
 func rpmName(name string) string {
-	arch := rpmArch.FindString(name)
+	arch := rpmArch().FindString(name)
 	if strings.HasPrefix(arch, ".i") && runtime.GOARCH != "386" {
 		return name
 	}
@@ -93,7 +93,7 @@ func rpmName(name string) string {
 
 // rpmTarget returns the package to install as NAME-VERSION.ARCH.
 func rpmTarget(t transaction) string {
-	arch := rpmArch.FindString(t.install)
+	arch := rpmArch().FindString(t.install)
 	t.install = strings.TrimSuffix(t.install, arch)
 	return t.target("-") + arch
 }

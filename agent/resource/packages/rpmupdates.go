@@ -2,12 +2,12 @@ package packages
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // dnfHasUpdates is the exit status of check-update if it lists any.
@@ -32,17 +32,17 @@ func (p dnf) checkUpdate(ctx context.Context, options ...string) (map[string]off
 
 // dnfObsoleteRow matches a successor, or one of the indented packages below it that it replaces. yum continues a long
 // row on an indented line, which starts with a version and so doesn't match.
-var dnfObsoleteRow = regexp.MustCompile(`(?m)^( *)(\S+\.\w+)\s+(?:0:)?(\S+-\S+)`)
+var dnfObsoleteRow = pattern.Lazy(`(?m)^( *)(\S+\.\w+)\s+(?:0:)?(\S+-\S+)`)
 
 func parseCheckUpdate(text string) map[string]offer {
 	offers := map[string]offer{}
 	upgrades, obsoletes, _ := strings.Cut(text, "Obsoleting ")
-	for _, row := range dnfListRow.FindAllStringSubmatch(upgrades, -1) {
+	for _, row := range dnfListRow().FindAllStringSubmatch(upgrades, -1) {
 		offers[rpmName(row[1])] = offer{version: row[2]}
 	}
 
 	var successor patch.Upgrade
-	for _, row := range dnfObsoleteRow.FindAllStringSubmatch(obsoletes, -1) {
+	for _, row := range dnfObsoleteRow().FindAllStringSubmatch(obsoletes, -1) {
 		name := rpmName(row[2])
 		if row[1] == "" {
 			successor = patch.Upgrade{Name: name, After: row[3]}
@@ -89,7 +89,7 @@ func (p dnf) offers(ctx context.Context, _ map[string]status, keep []status) (ma
 }
 
 // dnfAdvisedPackage matches the package in a row of dnf updateinfo, and captures its name.
-var dnfAdvisedPackage = regexp.MustCompile(`(?m)\s(\S+)-[^-\s]+-[^-\s]+\.[a-z]\w+(?:\s|$)`)
+var dnfAdvisedPackage = pattern.Lazy(`(?m)\s(\S+)-[^-\s]+-[^-\s]+\.[a-z]\w+(?:\s|$)`)
 
 // unclassifiedReason implements updater. dnf knows a security update only by its advisory. Only advisories for the
 // distribution's own packages count: CentOS has none, even though EPEL has some.
@@ -117,7 +117,7 @@ func (p dnf) unclassifiedReason(ctx context.Context) (string, error) {
 
 	// rpm itself always comes from the distribution.
 	distribution, isKnown := vendors["rpm"]
-	for _, name := range captures(dnfAdvisedPackage, advisories.Stdout) {
+	for _, name := range captures(dnfAdvisedPackage(), advisories.Stdout) {
 		if !isKnown || vendors[name] == distribution {
 			return "", nil
 		}
@@ -149,9 +149,9 @@ func (p dnf) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep 
 }
 
 var (
-	zypperUpdate = regexp.MustCompile(`<update ([^>]*)>`)
+	zypperUpdate = pattern.Lazy(`<update ([^>]*)>`)
 	// zypperFix matches what a patch conflicts with: the versions before the fix.
-	zypperFix = regexp.MustCompile(`(\S+) < ([^\s,]+)`)
+	zypperFix = pattern.Lazy(`(\S+) < ([^\s,]+)`)
 )
 
 // list returns the updates or patches that a command lists, with their versions. A repository that it skips is an
@@ -160,7 +160,7 @@ func (p zypper) list(ctx context.Context, args ...string) (map[string]string, er
 	r, err := pkgmgr.Query(ctx, p.sys,
 		append([]string{"zypper", "--non-interactive", "--no-refresh", "--xmlout"}, args...)...)
 	versions := map[string]string{}
-	for _, element := range zypperUpdate.FindAllStringSubmatch(r.Stdout, -1) {
+	for _, element := range zypperUpdate().FindAllStringSubmatch(r.Stdout, -1) {
 		values := zypperAttributes(element[1])
 		versions[rpmName(values["name"]+"."+values["arch"])] = values["edition"]
 	}
@@ -209,7 +209,7 @@ func (p zypper) securityFixes(ctx context.Context, installed map[string]status) 
 	}
 
 	r, err := pkgmgr.Query(ctx, p.sys, argv...)
-	for _, fix := range zypperFix.FindAllStringSubmatch(r.Stdout, -1) {
+	for _, fix := range zypperFix().FindAllStringSubmatch(r.Stdout, -1) {
 		if s, ok := installed[rpmName(fix[1])]; ok && compareComplete(s.version, fix[2]) < 0 {
 			names = append(names, s.name)
 		}
@@ -245,7 +245,7 @@ func (p zypper) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, 
 	// zypper doesn't say why it removes a package.
 	for _, name := range result.removed {
 		obsoleting, err := p.query(ctx, false, "search", "--details", "--type=package", "--obsoletes", "--match-exact",
-			"--case-sensitive", "--", rpmArch.ReplaceAllString(name, ""))
+			"--case-sensitive", "--", rpmArch().ReplaceAllString(name, ""))
 		if err != nil {
 			return simulation{}, err
 		}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // zypper is the provider for SUSE.
@@ -29,17 +29,17 @@ const (
 )
 
 var (
-	zypperLock = regexp.MustCompile(`(?m)^solvable_name:\s*(\S+)`)
+	zypperLock = pattern.Lazy(`(?m)^solvable_name:\s*(\S+)`)
 	// zypperElement matches the start of a list or a package in XML. A parser for all of XML would make the agent larger.
-	zypperElement   = regexp.MustCompile(`<(to-[a-z-]+|solvable )([^>]*)>`)
-	zypperAttribute = regexp.MustCompile(`([a-z-]+)="([^"]*)"`)
-	zypperProblem   = regexp.MustCompile(`<(?:description|message type="error")>([^<]+)`)
+	zypperElement   = pattern.Lazy(`<(to-[a-z-]+|solvable )([^>]*)>`)
+	zypperAttribute = pattern.Lazy(`([a-z-]+)="([^"]*)"`)
+	zypperProblem   = pattern.Lazy(`<(?:description|message type="error")>([^<]+)`)
 )
 
 func (p zypper) read(ctx context.Context) (database, error) {
 	packages, err := p.rpm.read(ctx)
 	locks, locksErr := pkgmgr.ReadFile(p.sys, zypperLocks)
-	return database{packages: packages, holds: captures(zypperLock, locks)}, errors.Join(err, locksErr)
+	return database{packages: packages, holds: captures(zypperLock(), locks)}, errors.Join(err, locksErr)
 }
 
 func (p zypper) watch(ctx context.Context, changed func()) error {
@@ -70,7 +70,7 @@ type solvable struct{ list, name, version string }
 
 func parseSolvables(text string) (all []solvable) {
 	list := ""
-	for _, element := range zypperElement.FindAllStringSubmatch(text, -1) {
+	for _, element := range zypperElement().FindAllStringSubmatch(text, -1) {
 		if element[1] != "solvable " {
 			list = element[1]
 			continue
@@ -85,7 +85,7 @@ func parseSolvables(text string) (all []solvable) {
 
 func zypperAttributes(element string) map[string]string {
 	values := map[string]string{}
-	for _, attribute := range zypperAttribute.FindAllStringSubmatch(element, -1) {
+	for _, attribute := range zypperAttribute().FindAllStringSubmatch(element, -1) {
 		values[attribute[1]] = attribute[2]
 	}
 
@@ -117,7 +117,7 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 		return parseSolvables(r.Stdout), nil
 	}
 
-	if problems := captures(zypperProblem, r.Stdout); len(problems) > 0 {
+	if problems := captures(zypperProblem(), r.Stdout); len(problems) > 0 {
 		unescape := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;", "&")
 		text := unescape.Replace(strings.Join(problems, "; "))
 		err = fmt.Errorf("zypper refuses the change: %.1000s", strings.Join(strings.Fields(text), " "))
@@ -128,7 +128,7 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 
 func (p zypper) search(ctx context.Context, name string) ([]solvable, error) {
 	return p.query(ctx, false, "search", "--details", "--type=package", "--provides", "--match-exact",
-		"--case-sensitive", "--", rpmArch.ReplaceAllString(name, ""))
+		"--case-sensitive", "--", rpmArch().ReplaceAllString(name, ""))
 }
 
 func (p zypper) versions(ctx context.Context, name string) (versions []string, err error) {
@@ -145,7 +145,7 @@ func (p zypper) versions(ctx context.Context, name string) (versions []string, e
 func (p zypper) providers(ctx context.Context, name string) (names []string, err error) {
 	found, err := p.search(ctx, name)
 	for _, s := range found {
-		if rpmArch.FindString(s.name) == rpmArch.FindString(name) {
+		if rpmArch().FindString(s.name) == rpmArch().FindString(name) {
 			names = append(names, s.name)
 		}
 	}

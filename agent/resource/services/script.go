@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 const scriptDir = "/etc/init.d"
@@ -79,14 +79,14 @@ func loadScript(m System, id string) (script, error) {
 }
 
 var (
-	assignment  = regexp.MustCompile(`^\s*(\w+)=["']?([\w/.${}@-]+)["']?\s*$`)
-	startBranch = regexp.MustCompile(`\bstart["']?\s*[|)]`)
+	assignment  = pattern.Lazy(`^\s*(\w+)=["']?([\w/.${}@-]+)["']?\s*$`)
+	startBranch = pattern.Lazy(`\bstart["']?\s*[|)]`)
 	// mayHaveStatus matches a branch or a function of that name, and a call of another program with the script's
 	// arguments.
-	mayHaveStatus = regexp.MustCompile(`\bstatus["']?\s*[|()]|\$\{?[@*]`)
+	mayHaveStatus = pattern.Lazy(`\bstatus["']?\s*[|()]|\$\{?[@*]`)
 	// saysStopped matches a response of one line, such as "web is not running".
-	saysStopped = regexp.MustCompile(`(?i)^([\w.-]+:? )?(is )?(not running|stopped)[.!]*$`)
-	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
+	saysStopped = pattern.Lazy(`(?i)^([\w.-]+:? )?(is )?(not running|stopped)[.!]*$`)
+	pidFileName = pattern.Lazy(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
 )
 
 // parse fills in s from the text of an init script. It finds the pid files and the daemon's name, expanding only the
@@ -95,7 +95,7 @@ var (
 func (s *script) parse(text string) {
 	first, _, _ := strings.Cut(text, "\n")
 	s.native = strings.HasSuffix(first, "openrc-run") || strings.HasSuffix(first, "runscript")
-	s.noStatus = startBranch.MatchString(text) && !mayHaveStatus.MatchString(text)
+	s.noStatus = startBranch().MatchString(text) && !mayHaveStatus().MatchString(text)
 	variables := map[string]string{"RC_SVCNAME": s.name, "SVCNAME": s.name}
 	lookUp := func(name string) string {
 		if value, ok := variables[name]; ok {
@@ -108,11 +108,11 @@ func (s *script) parse(text string) {
 
 	for line := range strings.Lines(text) {
 		line = os.Expand(line, lookUp)
-		if m := assignment.FindStringSubmatch(line); m != nil && len(m[2]) < 256 {
+		if m := assignment().FindStringSubmatch(line); m != nil && len(m[2]) < 256 {
 			variables[m[1]] = m[2]
 		}
 
-		if m := pidFileName.FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil &&
+		if m := pidFileName().FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil &&
 			!slices.Contains(s.pidFiles, m[1]) {
 			s.pidFiles = append(s.pidFiles, m[1])
 		}
@@ -152,8 +152,8 @@ func (s script) lsbState(ctx context.Context, m System) (string, error) {
 		return "", err
 	case lacksAction(r), s.noStatus && r.Stdout+r.Stderr == "" && r.ExitCode <= 3:
 		return s.stateByProcess(m)
-	case r.ExitCode == 0 && saysStopped.MatchString(strings.TrimSpace(r.Stdout)): // many scripts never set their exit code
-		return stateStopped, nil
+	case r.ExitCode == 0 && saysStopped().MatchString(strings.TrimSpace(r.Stdout)):
+		return stateStopped, nil // many scripts never set their exit code
 	case r.ExitCode == 0:
 		return stateStarted, nil
 	case r.ExitCode <= 2:

@@ -9,12 +9,12 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // System is the part of the machine that the collection uses.
@@ -73,10 +73,10 @@ const (
 	TryReload  = "try-reload"
 )
 
-var nameForm = regexp.MustCompile(`^[A-Za-z0-9:_.@\\][A-Za-z0-9:_.@\\-]*$`)
+var nameForm = pattern.Lazy(`^[A-Za-z0-9:_.@\\][A-Za-z0-9:_.@\\-]*$`)
 
 func validateID(id string) error {
-	if len(id) > 240 || !nameForm.MatchString(id) || id[0] == '.' {
+	if len(id) > 240 || !nameForm().MatchString(id) || id[0] == '.' {
 		return fmt.Errorf("%q cannot be the name of a service", id)
 	}
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // MaxIndexAge is the age from which a package index no longer shows whether a machine has updates.
@@ -192,12 +192,12 @@ func Format(all []Upgrade) string {
 	return b.String()
 }
 
-var outputLine = regexp.MustCompile(`^(\S+) (?:(\S+) )?-> (?:(\S+) )??([^\s(]+)(?: \((\w+)\))?$`)
+var outputLine = pattern.Lazy(`^(\S+) (?:(\S+) )?-> (?:(\S+) )??([^\s(]+)(?: \((\w+)\))?$`)
 
 // ParseOutput returns the upgrades in the output of a step. It ignores lines that Format has not written.
 func ParseOutput(text string) (all []Upgrade) {
 	for line := range strings.Lines(text) {
-		m := outputLine.FindStringSubmatch(strings.TrimSpace(line))
+		m := outputLine().FindStringSubmatch(strings.TrimSpace(line))
 		if m == nil {
 			continue
 		}
@@ -262,11 +262,11 @@ type Restart struct {
 	Packages []string `json:"packages,omitempty"`
 }
 
-var unitPatterns = regexp.MustCompile(`^[\w:.@*-]+(,[\w:.@*-]+)*$`)
+var unitPatterns = pattern.Lazy(`^[\w:.@*-]+(,[\w:.@*-]+)*$`)
 
 // Validate returns an error unless Except is empty or a list of patterns.
 func (r Restart) Validate() error {
-	if r.Except != "" && (len(r.Except) > MaxText || !unitPatterns.MatchString(r.Except)) {
+	if r.Except != "" && (len(r.Except) > MaxText || !unitPatterns().MatchString(r.Except)) {
 		return fmt.Errorf("%.40q is not a list of services: separate names or patterns with commas, as in mysql,php*",
 			r.Except)
 	}

@@ -2,13 +2,14 @@ package patch
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
 	jsonv2 "github.com/go-json-experiment/json"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Sources is the value of the inventory document sources, which is matched against security advisories. It has both
@@ -90,8 +91,8 @@ func (u Update) BaseName() string {
 // IsIn reports whether the update is for one of the packages, which are named as in Sources.
 func (u Update) IsIn(packages []string) bool { return slices.Contains(packages, u.BaseName()) }
 
-var sessionServices = regexp.MustCompile(
+var sessionServices = pattern.Lazy(
 	`^(dbus|dbus-broker|systemd-logind|(serial-|console-|container-)?getty|gdm3?|sddm|lightdm)(@.*)?\.service$`)
 
 // NeedsReboot reports whether a service carries the sessions of users, so that only a reboot replaces it safely.
-func NeedsReboot(unit string) bool { return sessionServices.MatchString(unit) }
+func NeedsReboot(unit string) bool { return sessionServices().MatchString(unit) }
