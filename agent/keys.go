@@ -96,6 +96,7 @@ type keyring struct {
 	ca       string             // digest of the pinned CA
 	sealing  sealingKeys
 	private  []*ecdh.PrivateKey // of sealing
+	messages *wire.MessageKeys
 }
 
 func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.PrivateKey) (*keyring, error) {
@@ -117,6 +118,7 @@ func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.Privat
 		ca:       pinnedDigest(dir, id),
 		sealing:  sealing,
 		private:  sealing.private(),
+		messages: &wire.MessageKeys{},
 	}, nil
 }
 
@@ -129,6 +131,7 @@ func (k *keyring) current() wire.Agent {
 		Chain:        k.signing.Chain,
 		SealingKeys:  k.private,
 		Organization: k.identity.Keys,
+		MessageKeys:  k.messages,
 	}
 }
 
@@ -244,6 +247,7 @@ func (k *keyring) confirm(recorded wire.SealingKey) {
 func (k *keyring) use(keys sealingKeys) {
 	k.sealing = keys
 	k.private = keys.private()
+	k.messages = &wire.MessageKeys{} // the old ones could decrypt messages for a deleted key
 	if err := keys.write(k.dir); err != nil {
 		k.log.Warn("the sealing key is not stored", "error", err)
 	}

@@ -100,7 +100,7 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 		response.Closed = "the change was ended or deleted before this machine had its files; retry it"
 	}
 
-	body, err := seal(view, agent, wire.KindContents, response)
+	body, err := d.seal(view, agent, wire.KindContents, response)
 	if err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (m *machine) startCommand() string {
 }
 
 // TestOperationsKeepTheirMessages complements test/costs, whose agents are simulated. Each message costs a signature
-// and a key exchange on both sides, which is most of the cost of a command.
+// and its verification, which are the largest part of the cost of a command.
 func TestOperationsKeepTheirMessages(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, r *rig) {

@@ -104,6 +104,8 @@ type Dispatcher struct {
 	// These limit how often a sender's excess and invalid messages are logged.
 	excessReports, invalidReports *limits.Rates
 
+	messageKeys sync.Map // *wire.MessageKeys by agent id
+
 	mu     sync.Mutex
 	links  map[string]*link // by hub name
 	wake   chan struct{}    // wakes the outbox
@@ -256,6 +258,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		for id := range previous {
 			if !current[id] {
 				d.presence.forget(id)
+				d.messageKeys.Delete(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
 					return bus.DeleteAgentQueue(ctx, s, id)
 				})

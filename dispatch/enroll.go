@@ -154,11 +154,11 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 
 	// The machine is not accepted yet, and should ask again.
 	if why := notYetError(""); errors.As(refused, &why) {
-		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
+		return d.seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
 	}
 
 	if refused != nil {
-		return seal(view, receiver, wire.KindRefusal, wire.Refusal{
+		return d.seal(view, receiver, wire.KindRefusal, wire.Refusal{
 			Agent:   e.Agent,
 			Reason:  refusalReason(refused),
 			Deleted: model.CodeOf(refused) == model.Gone,
@@ -179,7 +179,7 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 		w.Host = h.Name
 	}
 
-	return seal(view, receiver, wire.KindWelcome, w)
+	return d.seal(view, receiver, wire.KindWelcome, w)
 }
 
 // refusalReason returns the text of an error for the person at the machine. Internal errors appear only in

@@ -223,7 +223,7 @@ func (d *Dispatcher) sendLater(
 			return
 		}
 
-		data, err := sealFor(view, to.id, kind, message)
+		data, err := d.sealFor(view, to.id, kind, message)
 		if err == nil {
 			err = d.sendToAgent(ctx, to.id, data, spread)
 		}

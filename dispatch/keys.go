@@ -20,15 +20,29 @@ const foreignKeyProblem = "it trusts a key of the organization that this cluster
 	"as after a restore without the newest cluster key: " +
 	"restore with the newest exported keys, or run muster agent reenroll"
 
+// orchestratorFor returns the leader's end of the messages with an agent, without the organization's keys.
+func (d *Dispatcher) orchestratorFor(a *model.Agent) wire.Orchestrator {
+	o := wire.Orchestrator{AgentID: a.ID, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
+
+	// A machine that is enrolling has no id, and must not take up memory.
+	if a.ID != "" {
+		keys, _ := d.messageKeys.LoadOrStore(a.ID, &wire.MessageKeys{})
+		o.MessageKeys = keys.(*wire.MessageKeys)
+	}
+
+	return o
+}
+
 // seal signs and encrypts a message for an agent. If the agent still trusts earlier keys of its organization, the
 // message includes a succession: the current keys, signed with the key that the agent trusts.
-func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
+func (d *Dispatcher) seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
 	k, err := agents.KeysOf(r, a.OrgID)
 	if err != nil {
 		return nil, err
 	}
 
-	o := wire.Orchestrator{Key: k.Signing, AgentID: a.ID, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
+	o := d.orchestratorFor(a)
+	o.Key = k.Signing
 	if !a.OrgKeys.Equal(k.Public) {
 		if earlier := k.SigningKeyOf(r, a.OrgKeys); earlier != nil {
 			o.Succession, err = wire.SignSuccession(earlier, wire.OrganizationKeys(k.Public))
@@ -43,13 +57,13 @@ func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, err
 }
 
 // sealFor is seal for the agent with an id.
-func sealFor(r state.Reader, agentID string, kind wire.Kind, body any) ([]byte, error) {
+func (d *Dispatcher) sealFor(r state.Reader, agentID string, kind wire.Kind, body any) ([]byte, error) {
 	a, ok := state.Get[model.Agent](r, agentID)
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "agent %s was deleted", agentID)
 	}
 
-	return seal(r, a, kind, body)
+	return d.seal(r, a, kind, body)
 }
 
 // agentOf returns the agent that a message claims to come from. It does not verify the claim.
@@ -76,9 +90,10 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 		return nil, err
 	}
 
-	keys, err := agents.SealingKeysOf(view, a.OrgID)
+	o := d.orchestratorFor(a)
+	o.SealingKeys, err = agents.SealingKeysOf(view, a.OrgID)
 	if err == nil {
-		err = wire.Orchestrator{SealingKeys: keys, AgentID: a.ID, AgentKey: a.PublicKey}.Open(data, kind, into)
+		err = o.Open(data, kind, into)
 	}
 
 	if err != nil {
@@ -217,7 +232,7 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 
 	receiver := *agent
 	receiver.SealingKey = reported.Sealing.Public // an agent whose disk was rolled back lacks the recorded key
-	body, err := seal(view, &receiver, wire.KindSealingKey, response)
+	body, err := d.seal(view, &receiver, wire.KindSealingKey, response)
 	if err != nil {
 		return err
 	}

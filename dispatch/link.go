@@ -549,7 +549,7 @@ func (d *Dispatcher) sendReceipt(ctx context.Context, l *link, agent *model.Agen
 	}
 
 	receipt := wire.Receipt{Agent: agent.ID, Sequences: []uint64{sequence}}
-	body, err := seal(d.cfg.Store.Local(), agent, wire.KindReceipt, receipt)
+	body, err := d.seal(d.cfg.Store.Local(), agent, wire.KindReceipt, receipt)
 	if err != nil {
 		return err
 	}

@@ -468,5 +468,5 @@ func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, er
 		}
 	}
 
-	return sealFor(r, order.AgentID, wire.KindOrder, message)
+	return d.sealFor(r, order.AgentID, wire.KindOrder, message)
 }

@@ -196,7 +196,7 @@ func (d *Dispatcher) sendPolicy(ctx context.Context, view *state.View, p policy)
 	m.Epoch = view.Epoch()
 	m.Index = view.Index()
 	m.Issued = view.Now()
-	body, err := sealFor(view, m.Agent, wire.KindPolicy, m)
+	body, err := d.sealFor(view, m.Agent, wire.KindPolicy, m)
 	if err != nil {
 		d.log.Log(ctx, d.levelFor(m.Agent), "cannot make a policy", "agent", m.Agent, "error", err)
 	} else if err := d.sendToAgent(ctx, m.Agent, body, false); err != nil {

@@ -140,7 +140,7 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 	defer done()
 
 	// seal signs the query and encrypts it for the agent.
-	body, err := seal(view, agent, wire.KindQuery, pending.query)
+	body, err := d.seal(view, agent, wire.KindQuery, pending.query)
 	if err != nil {
 		return wire.Answer{}, err
 	}

@@ -196,7 +196,7 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 		c.Known = doc.Latest.Digest
 	}
 
-	return seal(view, a, wire.KindCollect, c)
+	return d.seal(view, a, wire.KindCollect, c)
 }
 
 // runCleanup does periodic housekeeping until ctx ends. Every minute it deletes old inventory runs and the encryption

@@ -92,7 +92,7 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 	}
 
 	q.Proof = proof
-	body, err := seal(view, a, wire.KindSyncRequest, q)
+	body, err := o.d.seal(view, a, wire.KindSyncRequest, q)
 	if err != nil {
 		log.Error("cannot make a sync request", "error", err)
 		return

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"crypto/ecdh"
+	"crypto/hpke"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -127,6 +128,25 @@ func OpenAnswer(q Query, s SealedAnswer, key *ecdh.PrivateKey) (Answer, error) {
 	}
 
 	return a, nil
+}
+
+// encrypt uses HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20-Poly1305.
+func encrypt(receiver, info, text []byte) ([]byte, error) {
+	to, err := hpke.DHKEM(ecdh.X25519()).NewPublicKey(receiver)
+	if err != nil {
+		return nil, err
+	}
+
+	return hpke.Seal(to, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, text)
+}
+
+func decryptWith(key *ecdh.PrivateKey, info, encrypted []byte) ([]byte, error) {
+	k, err := hpke.NewDHKEMPrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+
+	return hpke.Open(k, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, encrypted)
 }
 
 // maxAnswerText is the maximum length of Answer.Text and Answer.Tag in bytes.

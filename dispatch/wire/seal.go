@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/ecdh"
 	"crypto/ed25519"
-	"crypto/hpke"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -60,6 +59,7 @@ type Orchestrator struct {
 	AgentID         string            // if empty, it is derived from AgentKey
 	AgentKey        ed25519.PublicKey // opens messages that it or a successor has signed
 	AgentSealingKey []byte
+	MessageKeys     *MessageKeys // for this agent; may be nil
 }
 
 // Agent seals (signs and encrypts) an agent's messages, and opens the messages from its organization.
@@ -69,6 +69,7 @@ type Agent struct {
 	Key          ed25519.PrivateKey
 	SealingKeys  []*ecdh.PrivateKey // all are tried for decryption
 	Organization OrganizationKeys
+	MessageKeys  *MessageKeys // may be nil
 }
 
 // The directions of a message.
@@ -101,14 +102,14 @@ func SignSuccession(earlier ed25519.PrivateKey, keys OrganizationKeys) ([]byte, 
 
 // Seal signs body and encrypts it for the agent. It fails if a key is invalid, or if the envelope exceeds MaxSize.
 func (o Orchestrator) Seal(kind Kind, body any) ([]byte, error) {
-	return seal(address{kind, o.id(), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
+	return o.MessageKeys.seal(address{kind, o.id(), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
 }
 
 // Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion,
 // ErrKind, ErrSealed or ErrSignature.
 func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
 	at := address{kind, o.id(), fromAgent}
-	header, body, err := decrypt(data, at, o.SealingKeys)
+	header, body, err := o.MessageKeys.unseal(data, at, o.SealingKeys)
 	if err != nil {
 		return err
 	}
@@ -131,7 +132,7 @@ func (o Orchestrator) id() string {
 
 // Seal signs body and encrypts it for the organization. It fails like Orchestrator.Seal.
 func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
-	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
+	return a.MessageKeys.seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
 }
 
 // Open decrypts and verifies a message from the organization, and decodes its body. It returns the keys that the agent
@@ -140,7 +141,7 @@ func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
 func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
 	at := address{kind, a.id(), toAgent}
 	keys := a.Organization
-	header, body, err := decrypt(data, at, a.SealingKeys)
+	header, body, err := a.MessageKeys.unseal(data, at, a.SealingKeys)
 	if err != nil {
 		return keys, err
 	}
@@ -168,7 +169,7 @@ func (a Agent) id() string {
 	return AgentID(a.Key.Public().(ed25519.PublicKey))
 }
 
-func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body any) ([]byte, error) {
+func (m *MessageKeys) seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body any) ([]byte, error) {
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
@@ -179,7 +180,7 @@ func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body 
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
 
-	encrypted, err := encrypt(receiver, at.info(), append(append(header, '\n'), raw...))
+	encrypted, err := m.encrypt(receiver, at.info(), append(append(header, '\n'), raw...))
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
@@ -187,11 +188,13 @@ func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body 
 	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
 }
 
-// decrypt decrypts a message between an agent and the cluster, and returns its signature header and its body. addr
+// unseal decrypts a message between an agent and the cluster, and returns its signature header and its body. addr
 // holds the expected kind, agent and direction, and decryption fails if the sender used others. It tries each of keys,
 // because several are valid during a key rotation. It refuses unencrypted messages, and the error wraps ErrSealed if no
 // key fits. The caller must verify the signature.
-func decrypt(data []byte, addr address, keys []*ecdh.PrivateKey) (header sealedHeader, body []byte, err error) {
+func (m *MessageKeys) unseal(
+	data []byte, addr address, keys []*ecdh.PrivateKey,
+) (header sealedHeader, body []byte, err error) {
 	env, err := parse(data)
 	switch {
 	case err != nil:
@@ -202,22 +205,18 @@ func decrypt(data []byte, addr address, keys []*ecdh.PrivateKey) (header sealedH
 		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", addr.kind, ErrSealed)
 	}
 
-	for _, key := range keys {
-		text, err := decryptWith(key, addr.info(), env.Sealed)
-		if err != nil {
-			continue
-		}
-
-		// The plaintext is a line of JSON with the signature, followed by the body.
-		line, body, _ := bytes.Cut(text, []byte("\n"))
-		if err := json.Unmarshal(line, &header); err != nil {
-			return header, nil, fmt.Errorf("open %s: %w: %w", addr.kind, ErrMalformed, err)
-		}
-
-		return header, body, nil
+	text, ok := m.decrypt(keys, addr.info(), env.Sealed)
+	if !ok {
+		return header, nil, fmt.Errorf("open %s: %w", addr.kind, ErrSealed)
 	}
 
-	return header, nil, fmt.Errorf("open %s: %w", addr.kind, ErrSealed)
+	// The plaintext is a line of JSON with the signature, followed by the body.
+	line, body, _ := bytes.Cut(text, []byte("\n"))
+	if err := json.Unmarshal(line, &header); err != nil {
+		return header, nil, fmt.Errorf("open %s: %w: %w", addr.kind, ErrMalformed, err)
+	}
+
+	return header, body, nil
 }
 
 func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any) error {
@@ -232,28 +231,9 @@ func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any)
 	return nil
 }
 
-// encrypt uses HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20-Poly1305.
-func encrypt(receiver, info, text []byte) ([]byte, error) {
-	to, err := hpke.DHKEM(ecdh.X25519()).NewPublicKey(receiver)
-	if err != nil {
-		return nil, err
-	}
-
-	return hpke.Seal(to, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, text)
-}
-
-func decryptWith(key *ecdh.PrivateKey, info, encrypted []byte) ([]byte, error) {
-	k, err := hpke.NewDHKEMPrivateKey(key)
-	if err != nil {
-		return nil, err
-	}
-
-	return hpke.Open(k, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, encrypted)
-}
-
 // CheckSealingKey returns an error that wraps ErrMalformed if nothing can be encrypted for a public key.
 func CheckSealingKey(public []byte) error {
-	if _, err := encrypt(public, nil, nil); err != nil {
+	if _, err := newMessageKey(public); err != nil {
 		return fmt.Errorf("%w: the sealing key is invalid: %w", ErrMalformed, err)
 	}
 

@@ -28,6 +28,7 @@ func testPair(agent, generation byte) (Orchestrator, Agent) {
 	a := Agent{
 		Key:         testKey(agent),
 		SealingKeys: []*ecdh.PrivateKey{testSealingKey(agent)},
+		MessageKeys: &MessageKeys{},
 		Organization: OrganizationKeys{
 			Generation: uint64(generation),
 			Signing:    pubOf(key),
@@ -40,6 +41,7 @@ func testPair(agent, generation byte) (Orchestrator, Agent) {
 		SealingKeys:     []*ecdh.PrivateKey{sealing},
 		AgentKey:        pubOf(a.Key),
 		AgentSealingKey: a.SealingKeys[0].PublicKey().Bytes(),
+		MessageKeys:     &MessageKeys{},
 	}, a
 }
 
@@ -113,12 +115,13 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 	// passOn is what an agent can do with a message of its own: encrypt the signed text again.
 	passOn := func(receiver Agent, data []byte, kind Kind) []byte {
 		env, _ := parse(data)
-		text, err := decryptWith(receiver.SealingKeys[0], address{env.Kind, receiver.id(), toAgent}.info(), env.Sealed)
-		if err != nil {
-			t.Fatal(err)
+		info := address{env.Kind, receiver.id(), toAgent}.info()
+		text, ok := receiver.MessageKeys.decrypt(receiver.SealingKeys, info, env.Sealed)
+		if !ok {
+			t.Fatal("the receiver cannot decrypt its message")
 		}
 
-		env.Sealed, _ = encrypt(o.AgentSealingKey, address{kind, a.id(), toAgent}.info(), text)
+		env.Sealed, _ = receiver.MessageKeys.encrypt(o.AgentSealingKey, address{kind, a.id(), toAgent}.info(), text)
 		env.Kind = kind
 		data, _ = env.encode()
 		return data
@@ -189,7 +192,7 @@ func FuzzOpenSealed(f *testing.F) {
 	f.Add(append(header, "\n{}"...))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = a.Open(data, KindOrder, &Order{})
-		sealed, _ := encrypt(o.AgentSealingKey, address{KindOrder, a.id(), toAgent}.info(), data)
+		sealed, _ := o.MessageKeys.encrypt(o.AgentSealingKey, address{KindOrder, a.id(), toAgent}.info(), data)
 		data, _ = envelope{Version: Version, Kind: KindOrder, Sealed: sealed}.encode()
 		if keys, err := a.Open(data, KindOrder, &Order{}); err == nil || !keys.Equal(a.Organization) {
 			t.Errorf("an unsigned message was opened, or changed the keys: %v", err)
