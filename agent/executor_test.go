@@ -209,7 +209,7 @@ func TestInvalidMessagesAreDropped(t *testing.T) {
 	empty.Catalogs = nil
 	strange.Catalogs = []wire.Catalog{{Digest: "../journal", Steps: 1}}
 	altered := s.sign(wire.KindOrder, s.org, good(8))
-	altered = []byte(strings.Replace(string(altered), `"sealed":"`, `"sealed":"AAAA`, 1))
+	altered[len(altered)-1] ^= 1
 	for name, data := range map[string][]byte{
 		"nonsense":          []byte("hello"),
 		"empty":             nil,

@@ -274,7 +274,7 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 	// The id matches a returned message with this call.
 	id := strconv.FormatUint(p.nextID.Add(1), 36)
 	confirm, err := p.ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, mandatory, false, amqp.Publishing{
-		ContentType: "application/json",
+		ContentType: "application/octet-stream",
 		MessageId:   id,
 		UserId:      s.user,
 		Body:        body,

@@ -1,12 +1,14 @@
 package wire
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // MaxSize is the largest envelope, in bytes, that Sign writes and Open reads.
@@ -36,13 +38,16 @@ var (
 // envelope is the outer form of every message. Body contains the exact bytes that were signed: JSON has no
 // canonical form, so they must not be encoded again on the way. An encrypted message has Sealed in place of Body
 // and Sig, and Key is the id of its agent.
+//
+// An envelope is one line of JSON. Sealed follows that line as raw bytes, so that a receiver can look up the kind and
+// the agent without scanning and decoding the whole message.
 type envelope struct {
 	Version int      `json:"v"`
 	Kind    Kind     `json:"kind"`
 	Key     string   `json:"key"`
 	Body    []byte   `json:"body,omitempty"`
 	Sig     []byte   `json:"sig,omitempty"`
-	Sealed  []byte   `json:"sealed,omitempty"`
+	Sealed  []byte   `json:"-"`
 	Chain   KeyChain `json:"chain,omitempty"` // of an agent that has replaced its key; Key is then still its id
 }
 
@@ -50,6 +55,10 @@ func (e envelope) encode() ([]byte, error) {
 	data, err := json.Marshal(e)
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", e.Kind, err)
+	}
+
+	if e.Sealed != nil {
+		data = slices.Concat(data, []byte("\n"), e.Sealed)
 	}
 
 	if len(data) > MaxSize {
@@ -154,14 +163,16 @@ func verify(data []byte, kind Kind, pub ed25519.PublicKey) ([]byte, error) {
 	return env.Body, nil
 }
 
-// parse decodes an envelope and checks its version, but not its signature.
+// parse decodes an envelope and checks its version, but not its signature. Sealed shares its memory with data.
 func parse(data []byte) (envelope, error) {
 	var env envelope
 	if len(data) > MaxSize {
 		return env, fmt.Errorf("%w: %d bytes, the limit is %d", ErrMalformed, len(data), MaxSize)
 	}
 
-	if err := json.Unmarshal(data, &env); err != nil {
+	var line []byte
+	line, env.Sealed, _ = bytes.Cut(data, []byte("\n"))
+	if err := json.Unmarshal(line, &env); err != nil {
 		return env, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 

@@ -31,13 +31,13 @@ func mustSign(t testing.TB, kind Kind, key ed25519.PrivateKey, body any) []byte 
 // altered changes an envelope after it was signed.
 func altered(t *testing.T, data []byte, change func(*envelope)) []byte {
 	t.Helper()
-	var env envelope
-	if err := json.Unmarshal(data, &env); err != nil {
+	env, err := parse(bytes.Clone(data))
+	if err != nil {
 		t.Fatal(err)
 	}
 
 	change(&env)
-	out, err := json.Marshal(env)
+	out, err := env.encode()
 	if err != nil {
 		t.Fatal(err)
 	}
