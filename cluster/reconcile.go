@@ -233,8 +233,10 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 			n.announceAddress(ctx) // the response may be that this node was removed
 			pause = min(pause, n.cfg.Timing.Attempt)
 		case ok:
-			if wanted := n.info().member(stored.Joined); *wanted != *stored {
-				err := n.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, wanted) })
+			wanted := n.ownMember()
+			wanted.Joined = stored.Joined
+			if wanted != *stored {
+				err := n.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, &wanted) })
 				if err != nil && ctx.Err() == nil {
 					n.log.Info("this node's row could not be updated yet", "error", err)
 				}

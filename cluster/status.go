@@ -59,21 +59,26 @@ type heldKeys struct {
 	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
 
+// ownMember returns what this node's member row should contain, except for the time when it joined.
+func (n *Node) ownMember() Member {
+	return Member{
+		Name:        n.cfg.Name,
+		Instance:    n.instance,
+		ClusterAddr: n.self.Cluster,
+		APIAddr:     n.cfg.APIAddr,
+		GossipAddr:  n.self.Gossip,
+		Version:     n.cfg.Version,
+		Schema:      n.cfg.Schema,
+		LowOnDisk:   n.disk.Disk.Low(),
+		NoReserve:   n.disk.Disk.NoReserve(),
+	}
+}
+
 // info returns this node's report about its log, keys, disk and clock. Other nodes fetch it for the cluster's status,
 // for elections and for key rotations. It uses only local information, so it works without a leader.
 func (n *Node) info() info {
 	report := info{
-		Member: Member{
-			Name:        n.cfg.Name,
-			Instance:    n.instance,
-			ClusterAddr: n.self.Cluster,
-			APIAddr:     n.cfg.APIAddr,
-			GossipAddr:  n.self.Gossip,
-			Version:     n.cfg.Version,
-			Schema:      n.cfg.Schema,
-			LowOnDisk:   n.disk.Disk.Low(),
-			NoReserve:   n.disk.Disk.NoReserve(),
-		},
+		Member:      n.ownMember(),
 		Applied:     n.store.AppliedIndex(),
 		Term:        n.raft.CurrentTerm(),
 		Leader:      n.leaderName(),
