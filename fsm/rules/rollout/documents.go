@@ -69,6 +69,11 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 	}
 
 	if ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, id)); ok {
+		// A caller who may see all hosts sees every rollout, so don't read the hosts just to find that out.
+		if v.Grants.IsUniform() && v.mayRead("", "") {
+			return ro, nil
+		}
+
 		if _, visible := v.visible(v.load(ro)); visible {
 			return ro, nil
 		}
