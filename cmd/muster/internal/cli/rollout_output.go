@@ -213,8 +213,7 @@ func (f *outputFollower) follow(ctx context.Context) error {
 	var batch resultBatch
 	lastResponse := time.Now()
 
-	// Poll quickly at first, so that short commands return promptly.
-	for pause := firstOutputPoll; ; pause = min(pause*3/2, lastOutputPoll) {
+	for {
 		out, err := f.fetch(ctx, index)
 		switch {
 		case ctx.Err() != nil:
@@ -229,7 +228,8 @@ func (f *outputFollower) follow(ctx context.Context) error {
 			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
 		}
 
-		sleep(ctx, pause)
+		// Poll quickly at first, so that waiting for the next poll adds at most a tenth to the time of a short command.
+		sleep(ctx, min(max(time.Since(f.start)/10, firstOutputPoll), lastOutputPoll))
 	}
 }
 
