@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"maps"
@@ -18,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// counts has the number of messages of each kind, and the number of "commits".
+// counts has the number of messages of each kind, and the numbers of "commits" and "key exchanges".
 type counts map[string]int
 
 // meter counts the messages that the leader and the agents of a rig receive, and the rig's commits.
@@ -31,7 +32,15 @@ type meter struct {
 func attachMeter(r *rig) *meter {
 	m := &meter{counts: counts{}}
 	kind := regexp.MustCompile(`"kind":"([\w-]+)"`)
+	var messageKeys sync.Map
 	onRead := func(data []byte) {
+		// The encapsulated key of an encrypted message follows the line of JSON.
+		for _, sealed := range bytes.Split(data, []byte("\"}\n"))[1:] {
+			if _, isKnown := messageKeys.LoadOrStore(string(sealed[:min(len(sealed), 32)]), true); !isKnown {
+				m.add("key exchanges")
+			}
+		}
+
 		for _, match := range kind.FindAllSubmatch(data, -1) {
 			m.add(string(match[1]))
 		}
@@ -131,9 +140,10 @@ func TestOperationsKeepTheirMessages(t *testing.T) {
 
 		expect("an idle agent", func() {}, counts{})
 
-		// The next heartbeat names the new order, so the hub passes it on.
+		// The next heartbeat names the new order, so the hub passes it on. Only the first message in each direction
+		// needs a key exchange.
 		expect("a change", func() { m.waitDone(m.queue("deploy")) },
-			counts{"order": 1, "result": 1, "receipt": 1, "presence": 1, "commits": 3})
+			counts{"order": 1, "result": 1, "receipt": 1, "presence": 1, "commits": 3, "key exchanges": 2})
 
 		var key string
 		expect("a command", func() { key = m.startCommand() },
