@@ -127,10 +127,14 @@ func (s *Scope) hostsBelow(o model.Owner) (hosts []string, bounded bool) {
 	for _, r := range s.states {
 		var below []string
 		below, bounded = hostsBelow(r, o)
-		hosts = append(hosts, below...)
+
+		// The versions rarely differ, and sorting two copies of a large environment would dominate a request.
+		if !slices.Equal(below, hosts) {
+			hosts = model.Union(hosts, below)
+		}
 	}
 
-	return model.Union(hosts), bounded
+	return hosts, bounded
 }
 
 // hostsBelow returns the IDs of the hosts that an owner's settings may affect. It returns false for an organization,
