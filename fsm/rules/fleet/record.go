@@ -192,7 +192,13 @@ func (rec *record) readLastChange(r state.Reader) {
 	}
 
 	rec.planned = counter.Planned
-	var c *model.Change
+
+	// Open changes are in memory, whereas a lookup by number always searches the disk.
+	c := agents.FirstOpen(r, rec.Row.ID)
+	if c != nil && c.OrderNum != counter.Next-1 {
+		c = nil
+	}
+
 	for num := counter.Next - 1; c == nil && num >= max(0, counter.Next-deletedChanges); num-- {
 		c, _ = state.Find[model.Change](r, model.ChangeNumbered(rec.Row.ID, num))
 	}

@@ -59,8 +59,12 @@ func (p *planner) conflicts() []string {
 
 	var found conflictList
 	for _, installed := range ContextsByPosition(r, p.host.ID) {
+		if installed.ID == p.ctx.ID {
+			continue
+		}
+
 		other := newPlanner(r, installed)
-		if installed.ID == p.ctx.ID || other == nil {
+		if other == nil {
 			continue
 		}
 
