@@ -418,9 +418,12 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	}
 
 	t := new(T)
-	if binary, ok := any(t).(encoding.BinaryUnmarshaler); ok {
-		err = binary.UnmarshalBinary(content)
-	} else {
+	switch target := any(t).(type) {
+	case encoding.BinaryUnmarshaler:
+		err = target.UnmarshalBinary(content)
+	case jsonv2.Unmarshaler: // Unmarshal would scan the whole content before it calls this method
+		err = target.UnmarshalJSON(content)
+	default:
 		err = jsonv2.Unmarshal(content, t, asWritten())
 	}
 

@@ -88,12 +88,6 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 	var events state.EventCursor
 	large := map[string]bool{}
 	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(warmInterval):
-		}
-
 		// Reading panics while this node lacks an encryption key, and Try turns that into an error. Requests report the
 		// error, so it is enough here to start over in the next round.
 		view := local()
@@ -107,25 +101,33 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 		for orgID := range large {
 			// Get refreshes the cache as a side effect. The dry run only provides Try, and errors are ignored as above.
 			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
+				decodePackages(ctx, view, orgID)
 				if ctx.Err() == nil {
-					x.Get(tx, orgID).decodePackages(ctx)
+					x.Get(tx, orgID)
 				}
 
 				return nil
 			})
 		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(warmInterval):
+		}
 	}
 }
 
-// decodePackages makes sure that the package lists of all hosts are decoded, which takes seconds after a start.
-func (f *Fleet) decodePackages(ctx context.Context) {
-	for _, h := range f.hosts {
+// decodePackages makes sure that the package lists of an organization's hosts are decoded, which takes seconds after a
+// start. A request that arrives meanwhile first summarizes the hosts, and then decodes their lists in ascending order.
+// Starting with the lists, and with the last host, shares that work instead of repeating it.
+func decodePackages(ctx context.Context, view *state.View, orgID string) {
+	for _, id := range slices.Backward(state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID))) {
 		if ctx.Err() != nil {
 			return
 		}
 
-		inventory.PackagesIn(f.view, h.packages)
-		inventory.DecodeSources(f.view, h.documents)
+		inventory.DecodePackages(view, id)
 	}
 }
 

@@ -57,8 +57,11 @@ func sourcesAmong(r state.Reader, documents []*model.DocumentRow) *sources {
 	return nil
 }
 
-// DecodeSources decodes the document "sources" among a host's documents, so that later readers find it cached.
-func DecodeSources(r state.Reader, documents []*model.DocumentRow) { sourcesAmong(r, documents) }
+// DecodePackages decodes a host's documents "packages" and "sources", so that later readers find them cached.
+func DecodePackages(r state.Reader, hostID string) {
+	decoded[Packages](r, hostID, model.DocumentPackages)
+	decoded[sources](r, hostID, model.DocumentSources)
+}
 
 // SourceVersions returns the versions in which a host has a source package, if its binary packages have other names.
 // documents are the host's documents. scanned is the number of packages that it has looked at.
