@@ -103,7 +103,7 @@ bench-fleet: build ## measure listing 10,000 hosts and running a command on 1,00
 SCALE := files,organizations,history,large,agents
 bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY=SECTION runs one section, KEEP=1 keeps the data
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep)
+	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))
 
 bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 8 minutes on an idle machine)
 	@scripts/setup-bench-agent

@@ -81,6 +81,19 @@ func largeSection() section {
 	return s
 }
 
+// restartSection repeats the first minute of a large node, on the data that the section large has kept.
+func restartSection() section {
+	return section{
+		name:      "restart",
+		onRequest: true,
+		run:       runRestart,
+		rows: []expectedRow{
+			{rowLargeRestart, report.AtMost(10)},
+			{rowLargePackages, report.AtMost(2)},
+		},
+	}
+}
+
 // lone is a single-node cluster whose heap profile can be read.
 type lone struct {
 	*site.Site
@@ -389,17 +402,19 @@ func (r *run) addPeak(row string, l lone) error {
 // collection runs, waits for that to finish, and then times each list. It also reports disk use and peak memory. logged
 // is the size of the node's log after the restart, so that an earlier collection is ignored.
 func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
-	if err := r.measureFirstPackageQuery(ctx, l); err != nil {
+	elapsed, err := l.queryPackage(ctx)
+	if err != nil {
 		return err
 	}
 
+	r.add(report.Against(rowLargePackages, elapsed.Seconds(), report.AtMost(2)))
 	r.log("saving a backup")
 	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
 		return fmt.Errorf("save a backup: %w", err)
 	}
 
 	r.log("waiting for the sweep of contents")
-	err := poll.Wait(ctx, "the sweep of contents", time.Hour, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(ctx, "the sweep of contents", time.Hour, func(ctx context.Context) (bool, error) {
 		pause(ctx, time.Second)
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
 		return strings.Contains(string(log[min(logged, len(log)):]), "swept contents"), err
@@ -426,16 +441,48 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 	return errors.Join(err, r.addPeak(rowLargeMemory, l))
 }
 
-// measureFirstPackageQuery reports how long a node that has just started takes to select hosts by a package. That
-// includes summarizing all hosts, which any other list would have to do too.
-func (r *run) measureFirstPackageQuery(ctx context.Context, l lone) error {
+// queryPackage returns how long the node takes to select hosts by a package. After a start, that includes summarizing
+// all hosts, which any other list would have to do too.
+func (l lone) queryPackage(ctx context.Context) (time.Duration, error) {
 	start := time.Now()
 	query := client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"package.openssl<3.0.10"}}}
 	if err := l.admin.Call(ctx, query, nil); err != nil {
-		return fmt.Errorf("select hosts by a package: %w", err)
+		return 0, fmt.Errorf("select hosts by a package: %w", err)
 	}
 
-	r.add(report.Against(rowLargePackages, time.Since(start).Seconds(), report.AtMost(2)))
+	return time.Since(start), nil
+}
+
+// runRestart starts a node on the data in r.aged three times, and reports the medians of its processor time until it is
+// ready and of the time of its first package query.
+func runRestart(ctx context.Context, r *run) error {
+	if _, err := os.Stat(filepath.Join(r.aged, "n1", "data")); err != nil {
+		return fmt.Errorf("run make bench-scale ONLY=large KEEP=1, and set AGED to the directory that it keeps: %w", err)
+	}
+
+	// The caller deletes r.dir, so that must not become the directory with the data.
+	kept := &run{options: r.options, dir: r.aged}
+	var starts, queries []float64
+	for round := range pick(r, 3, 1) {
+		err := kept.withLone(ctx, func(l lone) error {
+			start, err := processorTime(l.node.Pid())
+			if err != nil {
+				return err
+			}
+
+			query, err := l.queryPackage(ctx)
+			r.log("round %d: %.1f s processor time until ready, first query %.1f s", round, start.Seconds(), query.Seconds())
+			starts = append(starts, start.Seconds())
+			queries = append(queries, query.Seconds())
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	r.add(report.Against(rowLargeRestart, report.Median(starts), report.AtMost(10)))
+	r.add(report.Against(rowLargePackages, report.Median(queries), report.AtMost(2)))
 	return nil
 }
 

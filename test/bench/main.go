@@ -35,11 +35,20 @@ func main() {
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
 	flag.BoolVar(&o.keep, "keep", false, "keep the directories of the nodes, to examine them or to start them again")
+	flag.StringVar(&o.aged, "aged", "", "for the section restart: the directory that the section large has kept")
 	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
 	if err := o.choose(*only); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(2)
+	}
+
+	// The programs that a section starts inherit the environment, and these variables turn off their own tuning.
+	for _, name := range []string{"GOGC", "GOMEMLIMIT"} {
+		if os.Getenv(name) != "" {
+			fmt.Fprintf(os.Stderr, "bench: %s would distort the results: unset it\n", name)
+			os.Exit(2)
+		}
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -59,6 +68,7 @@ type options struct {
 	store, out, bin string
 	quick           bool
 	keep            bool
+	aged            string
 	agents          int
 }
 
@@ -106,7 +116,7 @@ func sections() []section {
 	return []section{
 		commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(),
 		convergeSection(), listsSection(), metricsSection(),
-		historySection(), filesSection(), organizationsSection(), largeSection(), agentsSection(),
+		historySection(), filesSection(), organizationsSection(), largeSection(), restartSection(), agentsSection(),
 	}
 }
 
