@@ -353,8 +353,8 @@ func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)
 	next := b.next
-	next.rows = b.trees.rows.Commit()
-	next.members = b.trees.members.Commit()
+	next.rows = b.trees.rows.CommitOnly()
+	next.members = b.trees.members.CommitOnly()
 	b.st.publish(&next)
 	wait := b.st.startFlush()
 	b.st.historyMu.Unlock()

@@ -235,7 +235,7 @@ func (s *Store) load(dir string) error {
 			flushes = d.uvarint()
 		// These two are tombstones, which hide a row or a range entry that is still on disk.
 		case tagDeletedRow:
-			b.rows.Insert(payload, nil)
+			b.rows.Insert(bytes.Clone(payload), nil)
 		case tagLeftRange:
 			b.left = append(b.left, bytes.Clone(payload))
 		default:

@@ -102,8 +102,8 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		return nil, err
 	}
 
-	next.rows = t.rows.Commit()
-	next.members = t.members.Commit()
+	next.rows = t.rows.CommitOnly()
+	next.members = t.members.CommitOnly()
 	return &Snapshot{st: s, pub: &next, history: newHistory(window, next.index)}, nil
 }
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-hq/muster/fsm/state/radix"
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // Restore replaces the whole state with a snapshot and wakes all watchers. Only the goroutine that applies the log may
@@ -68,7 +68,7 @@ func (s *Store) Restore(r io.Reader) error {
 type builder struct {
 	st      *Store
 	next    published
-	rows    *radix.Txn[*record]
+	rows    *iradix.Txn[*record]
 	members *memberLoader
 	left    [][]byte // keys of the tombstones in the tree of members
 	stored  map[string]int64
@@ -78,7 +78,7 @@ func (s *Store) newBuilder() *builder {
 	return &builder{
 		st:      s,
 		next:    published{layout: s.layout},
-		rows:    radix.Tree[*record]{}.Txn(),
+		rows:    iradix.New[*record]().Txn(),
 		members: newMemberLoader(),
 		stored:  map[string]int64{},
 	}
@@ -86,8 +86,7 @@ func (s *Store) newBuilder() *builder {
 
 // insert adds a row to the trees.
 func (b *builder) insert(rec *record) {
-	var buf [128]byte
-	b.rows.Insert(treeKey(buf[:0], rec.table, rec.key), rec)
+	b.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
 	b.members.add(rec)
 }
 
@@ -118,8 +117,8 @@ func (b *builder) end(l *loader, err error) error {
 	next.schema = l.info.Schema
 	next.ring = l.ring
 	next.restores = s.pub.Load().restores + 1
-	next.rows = b.rows.Commit()
-	next.members = members.Commit()
+	next.rows = b.rows.CommitOnly()
+	next.members = members.CommitOnly()
 
 	// A running flush would attach the old database to the new state.
 	s.waitForFlush()
@@ -138,13 +137,13 @@ func (b *builder) end(l *loader, err error) error {
 type memberLoader struct {
 	batch   []*record
 	batches chan []*record
-	done    chan *radix.Txn[string]
+	done    chan *iradix.Txn[string]
 }
 
 func newMemberLoader() *memberLoader {
-	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *radix.Txn[string], 1)}
+	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *iradix.Txn[string], 1)}
 	go func() {
-		txn := radix.Tree[string]{}.Txn()
+		txn := iradix.New[string]().Txn()
 		for batch := range m.batches {
 			members := map[string]string{}
 			for _, rec := range batch {
@@ -172,7 +171,7 @@ func (m *memberLoader) add(rec *record) {
 	}
 }
 
-func (m *memberLoader) end() *radix.Txn[string] {
+func (m *memberLoader) end() *iradix.Txn[string] {
 	m.batches <- m.batch
 	close(m.batches)
 	return <-m.done

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/fsm/seal"
@@ -129,10 +130,12 @@ func NewStore(o Options) (*Store, error) {
 	}
 
 	s.pub.Store(&published{
-		layout: s.layout,
-		schema: firstSchema,
-		ring:   ring{limit: o.EventBytes},
-		next:   make(chan struct{}),
+		layout:  s.layout,
+		schema:  firstSchema,
+		ring:    ring{limit: o.EventBytes},
+		rows:    iradix.New[*record](),
+		members: iradix.New[string](),
+		next:    make(chan struct{}),
 	})
 
 	return s, nil

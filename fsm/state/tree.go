@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/fsm/state/radix"
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // published is the state that readers see. It never changes: the goroutine that applies the log replaces it as a whole.
@@ -21,9 +21,9 @@ type published struct {
 	// schema is the cluster's schema, ring holds the latest events.
 	schema  uint32
 	ring    ring
-	rows    radix.Tree[*record] // by table and key; nil is a tombstone
-	members radix.Tree[string]  // keys of rows, by table, range and key; "" is a tombstone
-	next    chan struct{}       // closed when a newer state is published
+	rows    *iradix.Tree[*record] // by table and key; nil is a tombstone
+	members *iradix.Tree[string]  // keys of rows, by table, range and key; "" is a tombstone
+	next    chan struct{}         // closed when a newer state is published
 	// Entries that are not in the trees are read from disk if the layout puts them there.
 	layout   layout
 	disk     *diskView
@@ -67,14 +67,12 @@ func (p *published) keys(table, rng string, max int) []string {
 	}
 
 	var buf [128]byte
+	it := p.members.Root().Iterator()
+	it.SeekPrefix(treeKey(buf[:0], table, rng, ""))
 	var out []string
-	p.members.Walk(treeKey(buf[:0], table, rng, ""), func(_ []byte, key string) bool {
-		if len(out) < max {
-			out = append(out, key)
-		}
-
-		return len(out) < max
-	})
+	for _, key, ok := it.Next(); ok && len(out) < max; _, key, ok = it.Next() {
+		out = append(out, key)
+	}
 
 	return out
 }
@@ -128,9 +126,15 @@ func (p *published) each(prefix string, f func(*record) error) (err error) {
 }
 
 // entries yields the entries of a tree whose keys begin with prefix, including tombstones.
-func entries[T comparable](tree radix.Tree[T], prefix []byte) iter.Seq[entry[T]] {
+func entries[T comparable](tree *iradix.Tree[T], prefix []byte) iter.Seq[entry[T]] {
 	return func(yield func(entry[T]) bool) {
-		tree.Walk(prefix, func(key []byte, value T) bool { return yield(entry[T]{key, value}) })
+		it := tree.Root().Iterator()
+		it.SeekPrefix(prefix)
+		for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+			if !yield(entry[T]{key, value}) {
+				return
+			}
+		}
 	}
 }
 
@@ -147,7 +151,7 @@ func merged[T comparable](memory iter.Seq[entry[T]], disk *cursor[T], f func(T) 
 }
 
 // without returns a copy of tree without the given entries. It keeps an entry whose value has changed.
-func without[T comparable](tree radix.Tree[T], some []entry[T]) radix.Tree[T] {
+func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T] {
 	txn := tree.Txn()
 	for _, e := range some {
 		if value, ok := txn.Get(e.key); ok && value == e.value {
@@ -155,13 +159,13 @@ func without[T comparable](tree radix.Tree[T], some []entry[T]) radix.Tree[T] {
 		}
 	}
 
-	return txn.Commit()
+	return txn.CommitOnly()
 }
 
 // trees is a mutable copy of a published state's two trees, which hold the rows and the members of each range.
 type trees struct {
-	rows    *radix.Txn[*record]
-	members *radix.Txn[string]
+	rows    *iradix.Txn[*record]
+	members *iradix.Txn[string]
 	layout  layout
 }
 
@@ -175,38 +179,37 @@ func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(),
 // replace returns the number of bytes by which the write buffer (what is waiting to be flushed to disk) grows. A
 // deletion counts as much as the deleted row, so that deleting large rows soon triggers a flush that frees the disk.
 func (t trees) replace(old, rec *record) (buffered int64) {
-	var buf [192]byte
 	if old != nil {
 		for _, rng := range old.ranges {
 			switch {
 			case rec.in(rng):
 			// The range is kept on disk, so leave a tombstone, which is the empty string.
 			case t.layout.hasRange(old.table, rng):
-				t.members.Insert(treeKey(buf[:0], old.table, rng, old.key), "")
+				t.members.Insert(treeKey(nil, old.table, rng, old.key), "")
 				buffered += entryCost
 			default:
-				t.members.Delete(treeKey(buf[:0], old.table, rng, old.key))
+				t.members.Delete(treeKey(nil, old.table, rng, old.key))
 			}
 		}
 	}
 
 	if rec == nil {
 		if t.layout.hasTable(old.table) {
-			t.rows.Insert(treeKey(buf[:0], old.table, old.key), nil)
+			t.rows.Insert(treeKey(nil, old.table, old.key), nil)
 			return buffered + entryCost + old.size()
 		}
 
-		t.rows.Delete(treeKey(buf[:0], old.table, old.key))
+		t.rows.Delete(treeKey(nil, old.table, old.key))
 		return 0
 	}
 
 	for _, rng := range rec.ranges {
 		if !old.in(rng) {
-			t.members.Insert(treeKey(buf[:0], rec.table, rng, rec.key), rec.key)
+			t.members.Insert(treeKey(nil, rec.table, rng, rec.key), rec.key)
 		}
 	}
 
-	t.rows.Insert(treeKey(buf[:0], rec.table, rec.key), rec)
+	t.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
 	if t.layout.hasRow(rec) {
 		buffered += rec.cost()
 	}
