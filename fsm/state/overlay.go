@@ -315,6 +315,16 @@ func (o *overlay) members(table, rng string) []*record {
 // WrittenSince returns the sorted names of the rows in the given tables that the transaction has put or deleted after
 // earlier was taken. earlier is a result of tx.Snapshot, or tx.Before.
 func WrittenSince(tx *Tx, earlier Reader, isWanted func(table string) bool) []RowName {
+	// A batch of hosts asks once for each host, and usually has hundreds of writes in other tables.
+	hasWanted := false
+	for table := range tx.tables {
+		hasWanted = hasWanted || isWanted(table)
+	}
+
+	if !hasWanted {
+		return nil
+	}
+
 	var names []RowName
 	for _, p := range tx.writes {
 		if isWanted(p.table) && p.rec != earlier.peek(p.table, p.key) {
