@@ -288,7 +288,8 @@ func TestContentThatWasCreatedConcurrentlyIsStoredOnce(t *testing.T) {
 
 	view := db.Local()
 	wantContent(t, view, "a", digest, "same")
-	if got, want := state.StoredBytes(view, "a"), state.CountStoredBytes(view)["a"]; got != want {
+	want := state.CountStoredBytes(view)["a"]
+	if got := state.StoredBytes(view, "a"); got != want {
 		t.Errorf("%d bytes are counted, but %d are stored", got, want)
 	}
 }
