@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/internal/osrelease"
 )
 
@@ -49,19 +50,15 @@ func addresses(interfaces func() ([]net.Interface, error)) map[string]string {
 		return out // optional
 	}
 
+	byIndex, _ := inventory.InterfaceAddresses() // optional
 	for _, i := range list {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 {
 			continue
 		}
 
-		addrs, err := i.Addrs()
-		if err != nil {
-			continue
-		}
-
-		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil {
-				out[i.Name] = n.IP.String()
+		for _, ip := range byIndex[i.Index] {
+			if ip.To4() != nil {
+				out[i.Name] = ip.String()
 				break
 			}
 		}

@@ -171,7 +171,8 @@ func hypervisor(hardware, cpuFlags string) string {
 // addresses, such as the host's ends of container and guest links. The facts "address" and "mac" describe the interface
 // with the default route, or else the first one.
 func addNetworkFacts(facts map[string]any) {
-	interfaces, _ := net.Interfaces() // optional
+	interfaces, _ := net.Interfaces()    // optional
+	addresses, _ := InterfaceAddresses() // optional
 	primary := defaultInterface()
 	added := 0
 	for _, iface := range interfaces {
@@ -180,7 +181,7 @@ func addNetworkFacts(facts map[string]any) {
 			continue
 		}
 
-		v4, v6 := globalAddresses(iface)
+		v4, v6 := globalAddresses(addresses[iface.Index])
 		if v4 == "" && v6 == "" {
 			continue
 		}
@@ -197,18 +198,16 @@ func addNetworkFacts(facts map[string]any) {
 }
 
 // globalAddresses returns the first global unicast IPv4 and IPv6 address of an interface. Either may be "".
-func globalAddresses(iface net.Interface) (v4, v6 string) {
-	addresses, _ := iface.Addrs() // the interface may be gone
-	for _, address := range addresses {
-		network, ok := address.(*net.IPNet)
-		if !ok || !network.IP.IsGlobalUnicast() {
+func globalAddresses(addresses []net.IP) (v4, v6 string) {
+	for _, ip := range addresses {
+		if !ip.IsGlobalUnicast() {
 			continue
 		}
 
-		if network.IP.To4() != nil {
-			v4 = cmp.Or(v4, network.IP.String())
+		if ip.To4() != nil {
+			v4 = cmp.Or(v4, ip.String())
 		} else {
-			v6 = cmp.Or(v6, network.IP.String())
+			v6 = cmp.Or(v6, ip.String())
 		}
 	}
 
