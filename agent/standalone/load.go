@@ -55,7 +55,10 @@ func load(path string, stdin io.Reader) (*description, error) {
 		return nil, err
 	}
 
-	if !input.IsJSON() {
+	// Values keep their JSON text, which is searched and hashed. Optional escapes must not survive, or reformatting a
+	// document would run its handlers.
+	hasOptionalEscapes := bytes.Contains(text, []byte(`\u`)) || bytes.Contains(text, []byte(`\/`))
+	if !input.IsJSON() || hasOptionalEscapes {
 		text = model.ToJSON(input.Document)
 	}
 
