@@ -291,8 +291,14 @@ func machineDraft(prev, cur *planner, what string, changed, keys []string) (d Dr
 // firstDropped names a resource that an application no longer declares, or returns "". Unlike FirstRelease, it also
 // finds a resource that another application shares, which is not released now but would be along with that application.
 func firstDropped(prev, cur *planner) string {
+	// An application that could not be expanded declares nothing, but the machine still has its resources.
+	old := prev.app
+	if prev.failed != nil {
+		old = lastExpansion(prev.r, prev.ctx, old)
+	}
+
 	declared := declaredKeys(&cur.app.Document)
-	for _, res := range prev.app.Document.Resources() {
+	for _, res := range old.Document.Resources() {
 		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
 			return ref.Label()
 		}

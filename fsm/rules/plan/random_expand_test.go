@@ -27,15 +27,21 @@ type expanding struct {
 	ids      map[string]string          // of the applications, by name
 	machine  map[string]bool            // the resources that it has
 	declared map[string]map[string]bool // by installed application: the resources of its last expansion that succeeded
+	sent     map[string]map[string]bool // declared, as of the last time that the machine carried out its changes
 	seen     map[string]bool            // ids of the changes that were checked
 	log      []string
 }
 
-// TestRandomMistakesAndReportsReleaseNothing runs six sequences, and more until MUSTER_LONG has passed.
+// TestRandomMistakesAndReportsReleaseNothing runs some fixed sequences, and more until MUSTER_LONG has passed.
 func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 	t.Parallel()
 	end := time.Now().Add(testenv.Long(t))
-	for seed := 0; seed < 6 || time.Now().Before(end); seed++ {
+	foundFaults := []int{64, 73, 106, 159}
+	for seed := 0; seed <= slices.Max(foundFaults) || time.Now().Before(end); seed++ {
+		if seed >= 6 && !slices.Contains(foundFaults, seed) && !time.Now().Before(end) {
+			continue
+		}
+
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := &expanding{
 				adapting: newAdapting(t),
@@ -191,9 +197,11 @@ func (x *expanding) check(byMachine bool) {
 	for _, ctx := range plan.ContextsByPosition(view, x.HostID) {
 		name := lookup.ApplicationName(view, ctx.AppID)
 		app, err := plan.Expansion(view, ctx)
-		declared[name] = x.declared[name]
 		failed[name] = err != nil
 		if err != nil {
+			// The failure has replaced any unsent change, so the machine never gets what only that one declared.
+			declared[name] = maps.Clone(x.declared[name])
+			maps.DeleteFunc(declared[name], func(resource string, _ bool) bool { return !x.sent[name][resource] })
 			continue
 		}
 
@@ -227,6 +235,7 @@ func (x *expanding) check(byMachine bool) {
 
 // carryOut ends the open changes. With faults, some fail at a task and skip the rest.
 func (x *expanding) carryOut(faults bool) {
+	x.sent = x.declared
 	for len(x.Open(x.HostID)) > 0 {
 		if o := x.Order(x.HostID, model.NewID()); o != nil {
 			c := x.Row(&model.Change{ID: o.ChangeID})
