@@ -87,7 +87,8 @@ func (p *Places) Take(hostID string, anyTime bool) string {
 	return why
 }
 
-// count finds the hosts in progress: those whose turn is running, and those on whose machine a driver works.
+// count finds the hosts in progress: those whose turn is running, those on whose machine a driver works, and those
+// that are still running an order from before a restore, whose turn the snapshot may lack.
 func (p *Places) count() {
 	var ids []string
 	for _, row := range state.List[model.RolloutHostRow](p.r, model.RunningIn(p.envID)) {
@@ -96,6 +97,17 @@ func (p *Places) count() {
 
 	for _, w := range state.List[model.MachineWork](p.r, model.MachineWorkOf(p.orgID)) {
 		if h, ok := state.Get[model.HostRow](p.r, w.HostID); ok && h.EnvID() == p.envID && w.Blocks() {
+			ids = append(ids, h.ID)
+		}
+	}
+
+	// The range has the orders of all organizations, so a transaction must not conflict with it.
+	for _, order := range state.List[model.Order](state.Committed(p.r), model.OpenOrders) {
+		if order.OrgID != p.orgID || order.Epoch == p.r.Epoch() {
+			continue
+		}
+
+		if h, ok := state.Get[model.HostRow](p.r, order.HostID); ok && h.EnvID() == p.envID {
 			ids = append(ids, h.ID)
 		}
 	}

@@ -44,6 +44,8 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
+	trySeed(t, 4016155744) // this one needs gates
+
 	if length := testenv.Long(t); length > 0 {
 		n := 0
 		for end := time.Now().Add(length); time.Now().Before(end); n++ {
