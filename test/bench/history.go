@@ -81,16 +81,13 @@ func largeSection() section {
 	return s
 }
 
-// restartSection repeats the first minute of a large node, on the data that the section large has kept.
+// restartSection repeats the first package query of a large node, on the data that the section large has kept.
 func restartSection() section {
 	return section{
 		name:      "restart",
 		onRequest: true,
 		run:       runRestart,
-		rows: []expectedRow{
-			{rowLargeRestart, report.AtMost(10)},
-			{rowLargePackages, report.AtMost(2)},
-		},
+		rows:      []expectedRow{{rowLargePackages, report.AtMost(2)}},
 	}
 }
 
@@ -453,8 +450,8 @@ func (l lone) queryPackage(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), nil
 }
 
-// runRestart starts a node on the data in r.aged three times, and reports the medians of its processor time until it is
-// ready and of the time of its first package query.
+// runRestart starts a node on the data in r.aged three times, and reports the median time of its first package query.
+// It doesn't measure the start itself, because each round leaves a longer log to replay.
 func runRestart(ctx context.Context, r *run) error {
 	if _, err := os.Stat(filepath.Join(r.aged, "n1", "data")); err != nil {
 		return fmt.Errorf("run make bench-scale ONLY=large KEEP=1, and set AGED to the directory that it keeps: %w", err)
@@ -462,18 +459,12 @@ func runRestart(ctx context.Context, r *run) error {
 
 	// The caller deletes r.dir, so that must not become the directory with the data.
 	kept := &run{options: r.options, dir: r.aged}
-	var starts, queries []float64
+	var queries []float64
 	for round := range pick(r, 3, 1) {
 		err := kept.withLone(ctx, func(l lone) error {
-			start, err := processorTime(l.node.Pid())
-			if err != nil {
-				return err
-			}
-
-			query, err := l.queryPackage(ctx)
-			r.log("round %d: %.1f s processor time until ready, first query %.1f s", round, start.Seconds(), query.Seconds())
-			starts = append(starts, start.Seconds())
-			queries = append(queries, query.Seconds())
+			elapsed, err := l.queryPackage(ctx)
+			r.log("round %d: %.1f s", round, elapsed.Seconds())
+			queries = append(queries, elapsed.Seconds())
 			return err
 		})
 		if err != nil {
@@ -481,7 +472,6 @@ func runRestart(ctx context.Context, r *run) error {
 		}
 	}
 
-	r.add(report.Against(rowLargeRestart, report.Median(starts), report.AtMost(10)))
 	r.add(report.Against(rowLargePackages, report.Median(queries), report.AtMost(2)))
 	return nil
 }
