@@ -44,14 +44,16 @@ type Runner struct {
 	World World
 	Log   *slog.Logger
 
-	// Both are nil outside of Run.
-	slow     *limits.Background
-	searches *searchSchedule
+	// These are nil outside of Run.
+	slow      *limits.Background
+	slowWaits *slowWaits
+	searches  *searchSchedule
 }
 
 // Run works until ctx ends. A step with slow templates delays only its own organization.
 func (u Runner) Run(ctx context.Context) error {
 	u.slow = &limits.Background{}
+	u.slowWaits = &slowWaits{waits: map[string]slowWait{}}
 	u.searches = &searchSchedule{next: map[string]time.Time{}}
 	defer u.slow.Wait()
 	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) })
@@ -129,7 +131,10 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 
 		var wait time.Duration
 		advanceErr := u.slow.Do(ro.OrgID, func() (err error) {
-			wait, err = u.advance(ctx, view, ro)
+			wait, err = u.slowWaits.step(view, ro.Key(), func(view *state.View) (time.Duration, error) {
+				return u.advance(ctx, view, ro)
+			})
+
 			return err
 		})
 
