@@ -442,15 +442,16 @@ func (d *Dispatcher) encodeOrder(r state.Reader, order *model.Order) ([]byte, er
 		ID:    order.ID,
 		Agent: order.AgentID,
 		// The agent drops an order whose epoch, term and sequence are older than the highest that it has seen.
-		Epoch:     order.Epoch,
-		Term:      order.Term,
-		Sequence:  order.Sequence,
-		Issued:    order.Issued,
-		Expires:   agents.OrderExpiry(r, order),
-		ChangeNum: change.OrderNum,
-		ChangeID:  change.ID,
-		Cancel:    order.Cancel,
-		Mode:      wire.Mode(change.Mode()),
+		Epoch:        order.Epoch,
+		Term:         order.Term,
+		Sequence:     order.Sequence,
+		Issued:       order.Issued,
+		Expires:      agents.OrderExpiry(r, order),
+		ChangeNum:    change.OrderNum,
+		ChangeID:     change.ID,
+		ChangeDigest: change.Digest(),
+		Cancel:       order.Cancel,
+		Mode:         wire.Mode(change.Mode()),
 	}
 
 	for _, catalog := range change.Catalogs {

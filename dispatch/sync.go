@@ -156,16 +156,17 @@ func syncState(s wire.SyncState) agents.SyncState {
 
 	for _, held := range s.Orders {
 		order := agents.HeldOrder{
-			ID:        held.ID,
-			ChangeID:  held.ChangeID,
-			ChangeNum: held.ChangeNum,
-			Epoch:     held.Epoch,
-			Term:      held.Term,
-			Sequence:  held.Sequence,
-			Issued:    held.Issued,
-			Expires:   held.Expires,
-			Done:      held.Done,
-			Total:     len(held.Steps),
+			ID:           held.ID,
+			ChangeID:     held.ChangeID,
+			ChangeNum:    held.ChangeNum,
+			ChangeDigest: held.ChangeDigest,
+			Epoch:        held.Epoch,
+			Term:         held.Term,
+			Sequence:     held.Sequence,
+			Issued:       held.Issued,
+			Expires:      held.Expires,
+			Done:         held.Done,
+			Total:        len(held.Steps),
 		}
 
 		errorText := held.Error

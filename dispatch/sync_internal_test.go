@@ -23,15 +23,16 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 		Digest:      "d",
 		AlertsReset: 5,
 		Orders: []wire.HeldOrder{{
-			ID:        "o",
-			ChangeID:  "c",
-			ChangeNum: 6,
-			Epoch:     7,
-			Term:      8,
-			Sequence:  9,
-			Done:      true,
-			Steps:     "ce",
-			Error:     "why",
+			ID:           "o",
+			ChangeID:     "c",
+			ChangeNum:    6,
+			ChangeDigest: "v",
+			Epoch:        7,
+			Term:         8,
+			Sequence:     9,
+			Done:         true,
+			Steps:        "ce",
+			Error:        "why",
 		}},
 	})
 
@@ -41,7 +42,7 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 	}
 
 	if h := got.Orders[0]; h.ID != "o" || h.ChangeID != "c" || h.ChangeNum != 6 || h.Epoch != 7 ||
-		h.Term != 8 || h.Sequence != 9 || !h.Done ||
+		h.Term != 8 || h.Sequence != 9 || !h.Done || h.ChangeDigest != "v" ||
 		len(h.Steps) != 2 || !h.Steps[0].OK || h.Steps[1].OK || h.Steps[1].Error != "why" {
 		t.Errorf("%+v", got.Orders)
 	}

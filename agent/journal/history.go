@@ -31,14 +31,15 @@ type history struct {
 // historyEntry returns the entry of an order without outcomes.
 func historyEntry(o *wire.Order) wire.HeldOrder {
 	return wire.HeldOrder{
-		ID:        o.ID,
-		ChangeID:  o.ChangeID,
-		ChangeNum: o.ChangeNum,
-		Epoch:     o.Epoch,
-		Term:      o.Term,
-		Sequence:  o.Sequence,
-		Issued:    o.Issued,
-		Expires:   o.Expires,
+		ID:           o.ID,
+		ChangeID:     o.ChangeID,
+		ChangeNum:    o.ChangeNum,
+		ChangeDigest: o.ChangeDigest,
+		Epoch:        o.Epoch,
+		Term:         o.Term,
+		Sequence:     o.Sequence,
+		Issued:       o.Issued,
+		Expires:      o.Expires,
 	}
 }
 

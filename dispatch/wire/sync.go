@@ -49,6 +49,8 @@ type HeldOrder struct {
 	Done      bool      `json:"done,omitempty"`
 	Steps     string    `json:"steps"`           // one Outcome for each step
 	Error     string    `json:"error,omitempty"` // of the first step that failed, truncated
+
+	ChangeDigest string `json:"changeDigest,omitempty"` // see Order
 }
 
 // Outcome is the outcome of a step as one letter, as in HeldOrder.Steps.
@@ -190,15 +192,14 @@ func (h HeldOrder) validate(highest uint64) error {
 			ErrMalformed, h.ID, len(h.Steps), h.Sequence)
 	}
 
-	for _, o := range []byte(h.Steps) {
-		switch Outcome(o) {
-		case OutcomeOK, OutcomeChanged, OutcomeError, OutcomeInterrupted, OutcomeSkipped:
-		case OutcomePending:
-			if h.Done {
-				return fmt.Errorf("sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
-			}
-		default:
-			return fmt.Errorf("sync state: %w: unknown outcome %q", ErrMalformed, o)
+	for i, letter := range []byte(h.Steps) {
+		_, hasEnded := Outcome(letter).Result(i)
+		switch {
+		case hasEnded:
+		case Outcome(letter) != OutcomePending:
+			return fmt.Errorf("sync state: %w: unknown outcome %q", ErrMalformed, letter)
+		case h.Done:
+			return fmt.Errorf("sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
 		}
 	}
 

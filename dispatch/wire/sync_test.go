@@ -39,7 +39,7 @@ func testSyncState() SyncState {
 				Sequence:  5,
 				Issued:    time.Unix(5, 0).UTC(),
 				Done:      true,
-				Steps:     "ceis",
+				Steps:     "ceisu",
 				Error:     "no",
 			},
 			{
@@ -72,7 +72,7 @@ func TestSyncStateRoundTrip(t *testing.T) {
 	for name, change := range map[string]func(*SyncState){
 		"missing order":  func(s *SyncState) { s.Orders = s.Orders[1:] },
 		"other change":   func(s *SyncState) { s.Orders[0].ChangeID = "c9" },
-		"other outcome":  func(s *SyncState) { s.Orders[1].Steps = "cois" },
+		"other outcome":  func(s *SyncState) { s.Orders[1].Steps = "coisu" },
 		"swapped orders": func(s *SyncState) { s.Orders[0], s.Orders[1] = s.Orders[1], s.Orders[0] },
 		"other start":    func(s *SyncState) { s.Before = "" },
 	} {

@@ -1,6 +1,8 @@
 package model
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"time"
 )
@@ -189,6 +191,13 @@ func (c *Change) Mode() HostMode {
 	}
 
 	return c.Switch
+}
+
+// Digest identifies what the change's order tells the agent to do: its tasks and its mode. Unlike the ID, it changes
+// when an unsent change is planned again.
+func (c *Change) Digest() string {
+	sum := sha256.Sum256(append(ToJSON(c.Catalogs), c.Mode()...))
+	return hex.EncodeToString(sum[:16])
 }
 
 // Cause identifies the request that caused a change, with the values from its audit record. It is empty for changes

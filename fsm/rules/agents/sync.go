@@ -28,17 +28,18 @@ type SyncState struct {
 
 // HeldOrder is an order that an agent has accepted.
 type HeldOrder struct {
-	ID        string
-	ChangeID  string // "": not reported
-	ChangeNum int    // orderNum of the change
-	Epoch     uint64
-	Term      uint64
-	Sequence  uint64
-	Issued    time.Time
-	Expires   time.Time
-	Done      bool
-	Total     int           // number of its steps
-	Steps     []StepOutcome // those that have ended
+	ID           string
+	ChangeID     string // "": not reported
+	ChangeNum    int    // orderNum of the change
+	ChangeDigest string // Change.Digest when the order was created
+	Epoch        uint64
+	Term         uint64
+	Sequence     uint64
+	Issued       time.Time
+	Expires      time.Time
+	Done         bool
+	Total        int           // number of its steps
+	Steps        []StepOutcome // those that have ended
 }
 
 // InSync reports whether an agent may receive orders, which is the case if it enrolled in this epoch or has reported
@@ -108,7 +109,7 @@ func BlockedReason(r state.Reader, hostID string) string {
 }
 
 // RecordSyncState reconciles a cluster that was restored from a snapshot with an agent's report of what it did after
-// the snapshot. Each call updates at most one change, to keep commits small, so call it again in a new transaction
+// the snapshot. Each call handles at most one order, to keep commits small, so call it again in a new transaction
 // while more is true.
 //
 // Results of orders (the messages that tell an agent to run a change) are recorded, and orders in progress are
@@ -249,18 +250,9 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held He
 		return false, nil
 	}
 
-	c, known := EditChange(tx, held.ChangeID)
-	switch {
-	// The change belongs to another host, has already ended, or was sent with a different order.
-	case known && (c.HostID != agent.HostID || c.Done || c.Order != ""):
-		return false, nil
-		// The snapshot had the result for this sequence number, so the change was not lost. It was finished and deleted.
-	case !known && held.Sequence <= knownUpTo:
-		return false, nil
-	case !known:
-		if c, err = restoredChange(tx, agent, held); err != nil {
-			return false, err
-		}
+	c, err := changeOfLostOrder(tx, agent, knownUpTo, held)
+	if c == nil || err != nil {
+		return false, err
 	}
 
 	// The agent has this change, so it must not be planned again.
@@ -279,6 +271,42 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held He
 		Expires:  held.Expires,
 		Answered: true,
 	}, c, held, true)
+}
+
+// replannedOutcome is the error of a task whose change was sent with other tasks than the restored backup has.
+const replannedOutcome = "interrupted: the cluster was restored, and the machine has run a later version of this " +
+	"change; check the machine, then retry"
+
+// changeOfLostOrder returns the change that takes the results of an order which the restored snapshot lacks, or nil if
+// the order is to be ignored.
+func changeOfLostOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held HeldOrder) (*model.Change, error) {
+	c, known := EditChange(tx, held.ChangeID)
+	switch {
+	// The snapshot had the result for this sequence number, so the change was not lost. It was finished and deleted.
+	case !known && held.Sequence <= knownUpTo:
+		return nil, nil
+	case !known:
+		return restoredChange(tx, agent, held)
+	// The change belongs to another host, has already ended, or was sent with a different order.
+	case c.HostID != agent.HostID || c.Done || c.Order != "":
+		return nil, nil
+	}
+
+	sent := *c
+	sent.Observed = isForObservedHost(tx, c)
+	if sent.Digest() == held.ChangeDigest {
+		return &sent, nil
+	}
+
+	// The change was planned again between the snapshot and its order, so the results belong to tasks that are lost.
+	// It isn't sent again either, because the machine may have run any of its commands.
+	EndPending(c, replannedOutcome, true)
+	if err := PutChange(tx, c); err != nil {
+		return nil, err
+	}
+
+	held.ChangeID = model.NewID()
+	return restoredChange(tx, agent, held)
 }
 
 // changeIDs matches valid ids of changes from agents.

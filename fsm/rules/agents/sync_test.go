@@ -83,6 +83,13 @@ func held(id, change string, seq uint64, over bool, ok bool) agents.HeldOrder {
 	return h
 }
 
+// heldFor is like held, for a change that was sent as the snapshot has it.
+func heldFor(id string, c *model.Change, seq uint64, over bool, ok bool) agents.HeldOrder {
+	h := held(id, c.ID, seq, over, ok)
+	h.ChangeDigest = c.Digest()
+	return h
+}
+
 func (r *restoredWorld) change(id string) *model.Change {
 	c, ok := state.Get[model.Change](r.DB.Local(), id)
 	if !ok {
@@ -219,9 +226,9 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 	})
 
 	bad := held("o6", "../x", 6, true, true)
-	r.reportSync(7, held("o1", gone.ID, 1, true, true), held("o2", open.ID, 2, true, false),
+	r.reportSync(7, held("o1", gone.ID, 1, true, true), heldFor("o2", open, 2, true, false),
 		held("o3", foreign.ID, 3, true, true),
-		held("o4", "LATER", 4, true, true), held("o5", slow.ID, 5, false, false), bad, held("o7", "LATEST", 7, false, false))
+		held("o4", "LATER", 4, true, true), heldFor("o5", slow, 5, false, false), bad, held("o7", "LATEST", 7, false, false))
 	if r.change(gone.ID) != nil || r.change("../x") != nil || r.change("FOREIGN").Done {
 		t.Error("what was deleted, is not to be, or is another's was recorded")
 	}
@@ -248,6 +255,35 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 		document.HostState(r.DB.Local(), r.hostID) != model.HostReady {
 		t.Errorf("at the end: %+v, %+v, %s",
 			r.change(slow.ID), r.change("LATEST"), document.HostState(r.DB.Local(), r.hostID))
+	}
+}
+
+func TestResultOfALaterVersionOfAChangeIsNotItsResult(t *testing.T) {
+	t.Parallel()
+	for name, isDone := range map[string]bool{"finished": true, "running": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var unsent *model.Change
+			r := newRestored(t, func(r *restoredWorld) { unsent = r.queue() })
+			order := held("o1", unsent.ID, 1, isDone, true)
+			order.ChangeDigest = "of other tasks"
+			r.reportSync(1, order)
+
+			if c := r.change(unsent.ID); !c.Done || !c.Tasks[0].Interrupted {
+				t.Errorf("the change of the snapshot is %+v, want it interrupted", c)
+			}
+
+			row, _ := state.Get[model.Order](r.DB.Local(), "o1")
+			recorded := r.change(row.ChangeID)
+			if recorded.ID == unsent.ID || recorded.Done != isDone || recorded.Failed() {
+				t.Errorf("the order is recorded in %+v", recorded)
+			}
+
+			r.queue()
+			if isSent := r.next("o2"); isSent != isDone {
+				t.Errorf("the next change is sent: %t, want %t", isSent, isDone)
+			}
+		})
 	}
 }
 

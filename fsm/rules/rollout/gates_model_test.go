@@ -29,6 +29,7 @@ type gating struct {
 	approved bool   // the current move
 	counted  map[string]bool
 	busy     map[string]bool // hosts with a change that is not held
+	placed   map[string]bool // hosts that have been at work, and whose turn has not ended since
 	epoch    uint64          // of busy and counted
 }
 
@@ -183,6 +184,13 @@ func (f *fleet) checkBeginnings() error {
 		}
 	}
 
+	// A change that moves to another rollout is held again, but its host keeps its place.
+	placed := f.gating.placed
+	f.gating.placed = maps.Clone(f.gating.busy)
+	for _, row := range state.List[model.RolloutHostRow](view, model.RunningIn(f.Env)) {
+		f.gating.placed[row.Name] = f.gating.placed[row.Name] || placed[row.Name]
+	}
+
 	if f.gating.epoch != view.Epoch() {
 		f.gating.epoch = view.Epoch()
 		f.gating.counted = nil
@@ -194,7 +202,7 @@ func (f *fleet) checkBeginnings() error {
 		case old[host]:
 		case g.Windows != nil && view.Now().UTC().Hour() >= 12:
 			return fmt.Errorf("%s begins outside the window", host)
-		case most > 0 && len(f.gating.busy) > most:
+		case most > 0 && !placed[host] && len(f.gating.busy) > most:
 			return fmt.Errorf("%v are at work, but the cap is %d", slices.Sorted(maps.Keys(f.gating.busy)), most)
 		}
 	}

@@ -324,14 +324,15 @@ func (f *fleet) receive(host string, o *model.Order) error {
 	view := f.DB.Local()
 	m.order = f.Row(&model.Change{ID: o.ChangeID})
 	m.journal = append(m.journal, agents.HeldOrder{
-		ID:        o.ID,
-		ChangeID:  o.ChangeID,
-		ChangeNum: m.order.OrderNum,
-		Epoch:     o.Epoch,
-		Sequence:  o.Sequence,
-		Issued:    o.Issued,
-		Expires:   o.Expires,
-		Total:     len(m.order.Tasks),
+		ID:           o.ID,
+		ChangeID:     o.ChangeID,
+		ChangeNum:    m.order.OrderNum,
+		ChangeDigest: m.order.Digest(),
+		Epoch:        o.Epoch,
+		Sequence:     o.Sequence,
+		Issued:       o.Issued,
+		Expires:      o.Expires,
+		Total:        len(m.order.Tasks),
 	})
 
 	files := map[string]string{}

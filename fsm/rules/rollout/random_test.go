@@ -40,11 +40,13 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		trySeed(t, seed)
 	}
 
-	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453} { // these have found faults
+	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318} { // these have found faults
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
-	trySeed(t, 4016155744) // this one needs gates
+	for _, seed := range []uint64{4016155744, 4092640918} { // these need gates
+		trySeed(t, seed)
+	}
 
 	if length := testenv.Long(t); length > 0 {
 		n := 0
