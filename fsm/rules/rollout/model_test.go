@@ -86,6 +86,9 @@ type fleet struct {
 	saved     promises
 	gating    gating
 	log       []string
+
+	rendered   map[string]map[string]string // descriptions, by host
+	renderedAt state.Position
 }
 
 func newFleet(t *testing.T) *fleet {
@@ -144,12 +147,20 @@ func (f *fleet) nameOf(id string) string { return fmt.Sprint("R", slices.Index(f
 
 // description returns the files that a host should have, by path.
 func (f *fleet) description(host string) map[string]string {
-	files := map[string]string{}
-	for file := range templates() {
-		files["/"+file] = f.Rendered(f.IDs[host], "web", file)
+	// Rendering would otherwise take almost half of the test's time.
+	if at := f.DB.Local().Position(); f.rendered == nil || f.renderedAt != at {
+		f.rendered = map[string]map[string]string{}
+		f.renderedAt = at
 	}
 
-	return files
+	if f.rendered[host] == nil {
+		f.rendered[host] = map[string]string{}
+		for file := range templates() {
+			f.rendered[host]["/"+file] = f.Rendered(f.IDs[host], "web", file)
+		}
+	}
+
+	return maps.Clone(f.rendered[host])
 }
 
 func valuesOf(files map[string]string) []string {
@@ -295,8 +306,12 @@ func (f *fleet) send(host string) error {
 	}
 
 	o := f.Order(a.HostID, model.NewID())
-	if o == nil {
+	if o == nil && agents.MaySend(f.DB.Local(), a) {
 		return fmt.Errorf("%s gets no order, although it has none", host)
+	}
+
+	if o == nil { // a deferred plan has withdrawn or held the change
+		return nil
 	}
 
 	return f.receive(host, o)

@@ -94,7 +94,7 @@ func (w *World) Order(hostID, id string) *model.Order {
 	var o *model.Order
 	w.Do(func(tx *state.Tx) error {
 		var err error
-		o, _, err = agents.NextOrder(tx, hostID, id, 3, time.Hour)
+		o, _, err = orchestrate.NextOrder(tx, hostID, id, 3, time.Hour)
 		return err
 	})
 

@@ -131,7 +131,7 @@ func (s *Site) Work() bool {
 // The last task fails if the host is in s.Failing or a file contains "broken".
 func (s *Site) carryOut(tx *state.Tx, name string) error {
 	// A turn in a rollout has already created the order.
-	if _, _, err := agents.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour); err != nil {
+	if _, _, err := orchestrate.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour); err != nil {
 		return err
 	}
 
