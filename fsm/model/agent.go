@@ -255,14 +255,14 @@ func (*Order) Table() string { return "order" }
 // Key returns the order's id.
 func (o *Order) Key() string { return o.ID }
 
-// Ranges lists the order under its host. Until it is done, it is also listed among the open orders of the cluster and
-// of the host.
+// Ranges lists the order under its host. Until it is done, it is also listed among the open orders of the cluster, of
+// the organization and of the host.
 func (o *Order) Ranges() []string {
 	if o.Done {
 		return []string{OrdersOf(o.HostID)}
 	}
 
-	return []string{OrdersOf(o.HostID), OpenOrders, OpenOrderOf(o.HostID)}
+	return []string{OrdersOf(o.HostID), OpenOrders, OpenOrdersIn(o.OrgID), OpenOrderOf(o.HostID)}
 }
 
 // Parent returns the host.
@@ -270,6 +270,9 @@ func (o *Order) Parent() (table, key string) { return "host", o.HostID }
 
 // OpenOrders is the range of all open orders.
 const OpenOrders = "open"
+
+// OpenOrdersIn returns the range of an organization's open orders.
+func OpenOrdersIn(orgID string) string { return "openorg/" + orgID }
 
 // OrdersOf returns the range of a host's orders.
 func OrdersOf(hostID string) string { return "host/" + hostID }

@@ -101,9 +101,9 @@ func (p *Places) count() {
 		}
 	}
 
-	// The range has the orders of all organizations, so a transaction must not conflict with it.
-	for _, order := range state.List[model.Order](state.Committed(p.r), model.OpenOrders) {
-		if order.OrgID != p.orgID || order.Epoch == p.r.Epoch() {
+	// A transaction must not conflict with this range, which changes with every order in the organization.
+	for _, order := range state.List[model.Order](state.Committed(p.r), model.OpenOrdersIn(p.orgID)) {
+		if order.Epoch == p.r.Epoch() {
 			continue
 		}
 

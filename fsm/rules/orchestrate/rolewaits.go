@@ -166,17 +166,18 @@ func (o *Roster) rolesAwaitedOn(host *model.HostRow) (ids []string) {
 	return ids
 }
 
-// EndWaits lets changes go that no longer wait for a role, and updates the reasons of the others. It commits at most
-// once, and reports whether it did. Pass a watched view to learn when to call it again.
-func EndWaits(ctx context.Context, store Store, view *state.View) (bool, error) {
-	rosters := map[string]*Roster{}
-	reasons := map[string]string{} // by change ID
-	for _, change := range state.List[model.Change](view, model.WaitingChanges) {
-		if rosters[change.OrgID] == nil {
-			rosters[change.OrgID] = NewRoster(view, change.OrgID)
-		}
+// EndWaits lets an organization's changes go that no longer wait for a role, and updates the reasons of the others. It
+// commits at most once, and reports whether it did. Pass a watched view to learn when to call it again.
+func EndWaits(ctx context.Context, store Store, view *state.View, orgID string) (bool, error) {
+	waiting := state.List[model.Change](view, model.WaitingChangesOf(orgID))
+	if len(waiting) == 0 {
+		return false, nil
+	}
 
-		if reason := rosters[change.OrgID].waitReason(change); reason != change.Waits && len(reasons) < maxEndedWaits {
+	roster := NewRoster(view, orgID)
+	reasons := map[string]string{} // by change ID
+	for _, change := range waiting {
+		if reason := roster.waitReason(change); reason != change.Waits && len(reasons) < maxEndedWaits {
 			reasons[change.ID] = reason
 		}
 	}

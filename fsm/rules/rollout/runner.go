@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,7 +17,6 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/limits"
 )
 
 // Limits of one commit.
@@ -24,7 +24,7 @@ const (
 	commitHosts = 32
 	commitRows  = 200 // rows that are only created or deleted
 	commitBytes = 96 << 10
-	commitTime  = time.Second // after this it takes no more hosts, because other organizations wait
+	commitTime  = time.Second // after this it takes no more hosts, because other rollouts wait
 )
 
 // Times between two steps.
@@ -37,6 +37,10 @@ const (
 	maxIdle         = time.Hour
 )
 
+// maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
+// takes memory.
+const maxConcurrentSteps = 8
+
 // Runner is the leader's background task that advances rollouts and ends expired pauses of hosts. All its progress is
 // stored in rows, so the next leader continues where it stopped.
 type Runner struct {
@@ -44,21 +48,66 @@ type Runner struct {
 	World World
 	Log   *slog.Logger
 
-	// These are nil outside of Run.
-	slow      *limits.Background
-	slowWaits *slowWaits
-	searches  *searchSchedule
+	searches *searchSchedule // nil outside of Run
 }
 
-// Run works until ctx ends. A step with slow templates delays only its own organization.
+// Run works until ctx ends. Each organization has its own loop, so that its slow steps don't delay other organizations,
+// and its changes don't make their rollouts decide again.
 func (u Runner) Run(ctx context.Context) error {
-	u.slow = &limits.Background{}
-	u.slowWaits = &slowWaits{waits: map[string]slowWait{}}
 	u.searches = &searchSchedule{next: map[string]time.Time{}}
-	defer u.slow.Wait()
-	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) })
+	slots := make(chan struct{}, maxConcurrentSteps)
+	stops := map[string]context.CancelFunc{} // by organization ID
+	var loops sync.WaitGroup
+	defer loops.Wait()
+
+	supervise := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
+		view, err := u.Store.View(ctx)
+		if err != nil {
+			return errorDelay, err
+		}
+
+		view = view.Watched(ws)
+		ended := stops
+		stops = map[string]context.CancelFunc{}
+		for _, id := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+			if stops[id] = ended[id]; stops[id] == nil {
+				loopCtx, stop := context.WithCancel(ctx)
+				stops[id] = stop
+				loops.Go(func() { u.runOrganization(loopCtx, id, slots) })
+			}
+
+			delete(ended, id)
+		}
+
+		for _, stop := range ended {
+			stop()
+		}
+
+		return u.endPauses(ctx, view)
+	}
+
+	repeatSteps(ctx, supervise, u.report)
 	return nil
 }
+
+// runOrganization advances the rollouts of one organization until ctx ends. It holds one of the slots during each step.
+func (u Runner) runOrganization(ctx context.Context, orgID string, slots chan struct{}) {
+	step := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
+		slots <- struct{}{}
+		defer func() { <-slots }()
+
+		view, err := u.Store.View(ctx)
+		if err != nil {
+			return errorDelay, err
+		}
+
+		return u.stepOrganization(ctx, view.Watched(ws), orgID)
+	}
+
+	repeatSteps(ctx, step, u.report)
+}
+
+func (u Runner) report(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) }
 
 // repeatSteps calls step whenever it may have work, until ctx ends.
 func repeatSteps(
@@ -91,12 +140,9 @@ func repeatSteps(
 	}
 }
 
-// Step ends the expired pauses of hosts and the waits for roles, and then advances the oldest rollout that can continue
-// in each organization by one step. It returns how long to wait before the next call unless something in ws changes
-// first.
-//
-// The errors of all rollouts are joined. An error delays only the rollout itself and the rollouts that take turns with
-// it because they run the same orchestration.
+// Step does one round of Run's work in the calling goroutine: it ends the expired pauses of hosts, and takes one step
+// in each organization. It returns how long to wait before the next call unless something in ws changes first. The
+// errors of all rollouts are joined.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -105,55 +151,59 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
-	ended, waitErr := orchestrate.EndWaits(ctx, u.Store, view)
-	if ended && waitErr == nil {
-		// The hosts still look as if they were waiting in this view, and a rollout could be released without them.
-		return 0, err
+	for _, id := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+		wait, stepErr := u.stepOrganization(ctx, view, id)
+		idle = min(idle, wait)
+		err = errors.Join(err, stepErr)
 	}
 
-	err = errors.Join(err, waitErr)
-	orgDone := map[string]bool{}
-	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
-	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
+	return idle, err
+}
+
+// stepOrganization ends an organization's waits for roles, or else advances its oldest rollout that can continue by one
+// step. It returns how long to wait, like advance.
+//
+// An error delays only the rollout itself and the rollouts that take turns with it because they run the same
+// orchestration.
+func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID string) (idle time.Duration, err error) {
+	ended, err := orchestrate.EndWaits(ctx, u.Store, view, orgID)
+	if ended && err == nil {
+		// The hosts still look as if they were waiting in this view, and a rollout could be released without them.
+		return 0, nil
+	}
+
+	idle = maxIdle
+	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRolloutsOf(orgID)))
+	if len(active) == 0 || !lookup.IsOrganizationReady(view, orgID) || lookup.Suspended(view, orgID) {
+		return idle, err
+	}
 
 	// Unlisted counts the selected hosts that a new rollout has yet to create rows for. Such rollouts go first, because
 	// creating a row also makes earlier actions that write the same thing skip that host. The loop runs backward, so they
 	// are sorted last.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
+	var uncertain []*model.RolloutRow // their commits returned an error, but may still have started a wave
 	for _, ro := range slices.Backward(active) {
 		mustWaitFor := func(other *model.RolloutRow) bool {
 			return ro.Halt == "" && ro.Unlisted == 0 && sameOrchestration(ro, other)
 		}
-		if orgDone[ro.OrgID] || !lookup.IsOrganizationReady(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
-			slices.ContainsFunc(uncertain, mustWaitFor) {
+		if slices.ContainsFunc(uncertain, mustWaitFor) {
 			continue
 		}
 
-		var wait time.Duration
-		advanceErr := u.slow.Do(ro.OrgID, func() (err error) {
-			wait, err = u.slowWaits.step(view, ro.Key(), func(view *state.View) (time.Duration, error) {
-				return u.advance(ctx, view, ro)
-			})
-
-			return err
-		})
-
-		if errors.Is(advanceErr, limits.ErrPending) { // the step is slow, and continues in the background
-			idle = 0
-			orgDone[ro.OrgID] = true
-			continue
-		}
-
+		wait, advanceErr := u.advance(ctx, view, ro)
 		if advanceErr != nil {
 			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), advanceErr))
 			uncertain = append(uncertain, ro)
 			continue
 		}
 
-		idle = min(idle, wait)
+		// The rollout has committed, so the view is out of date for the others.
+		if wait == 0 {
+			return 0, err
+		}
 
-		// A wait of 0 means that the rollout has committed, which uses up its organization's share of this step.
-		orgDone[ro.OrgID] = wait == 0
+		idle = min(idle, wait)
 	}
 
 	return idle, err

@@ -2,8 +2,13 @@ package rollout_test
 
 import (
 	"context"
+	"log/slog"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -59,4 +64,67 @@ func TestLargeWaveStopsStartingHostsWhenItIsInterrupted(t *testing.T) {
 			}
 		})
 	}
+}
+
+// slowStore counts its views, each of which takes a second.
+type slowStore struct {
+	orchestrate.Store
+	views atomic.Int32
+}
+
+func (s *slowStore) View(ctx context.Context) (*state.View, error) {
+	s.views.Add(1)
+	time.Sleep(time.Second) // on the clock of synctest
+	return s.Store.View(ctx)
+}
+
+func TestWaitingRolloutDecidesAgainOnlyAfterAChangeThatConcernsIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := rulestest.NewSite(t, 2)
+		s.SetOnline("h00", false)
+		s.SetOnline("h01", false)
+		id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
+
+		store := &slowStore{Store: s.DB}
+		runner := s.Runner()
+		runner.Store = store
+		runner.Log = slog.New(slog.DiscardHandler)
+		go func() { _ = runner.Run(t.Context()) }()
+
+		stepsAfter := func(change func()) int32 {
+			store.views.Store(0)
+			change()
+			time.Sleep(10 * time.Minute)
+			return store.views.Load()
+		}
+
+		otherID := ""
+		stepsAfter(func() {
+			s.Do(func(tx *state.Tx) error {
+				org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "other"}, "", false)
+				otherID = org.ID
+				return err
+			})
+		})
+
+		if steps := stepsAfter(func() {}); steps != 0 {
+			t.Errorf("%d steps without a change", steps)
+		}
+
+		// One step ends the rollout, which has no hosts, and one finds that nothing is left.
+		steps := stepsAfter(func() {
+			s.Do(func(tx *state.Tx) error {
+				return state.Put(tx, &model.RolloutRow{OrgID: otherID, ID: "r", Active: true})
+			})
+		})
+		if steps != 2 {
+			t.Errorf("%d steps for a rollout in another organization, want 2", steps)
+		}
+
+		stepsAfter(func() { s.SetOnline("h00", true) })
+		if running := s.Viewer().Progress(s.Rollout(id)).Counts.Running; running != 1 {
+			t.Errorf("%d hosts are running after one has returned", running)
+		}
+	})
 }
