@@ -39,14 +39,20 @@ func templates() map[string]string { return map[string]string{"one": "${a} ${b} 
 // slot is a setting of a host.
 type slot struct{ host, key string }
 
+// limit says how many hosts may get a value at once.
+type limit struct {
+	hosts   int
+	rollout string // id of the rollout that delivers the value
+}
+
 // promises is the part of the model that a restore takes back.
 type promises struct {
-	rollouts []string        // ids, the oldest first
-	paused   map[string]bool // by id
-	limits   map[string]int  // how many hosts may get a value at once
-	waiting  map[slot]string // the last value that a request has written, until it is in the desired state
-	replaced map[slot]bool   // hosts and the values that must never enter their description
-	ran      map[slot]string // by host and id of a run: the last command that has succeeded
+	rollouts []string         // ids, the oldest first
+	paused   map[string]bool  // by id
+	limits   map[string]limit // by value
+	waiting  map[slot]string  // the last value that a request has written, until it is in the desired state
+	replaced map[slot]bool    // hosts and the values that must never enter their description
+	ran      map[slot]string  // by host and id of a run: the last command that has succeeded
 }
 
 func (p promises) clone() promises {
@@ -109,7 +115,7 @@ func newFleet(t *testing.T) *fleet {
 
 	f.promises = promises{
 		paused:   map[string]bool{},
-		limits:   map[string]int{},
+		limits:   map[string]limit{},
 		waiting:  map[slot]string{},
 		replaced: map[slot]bool{},
 		ran:      map[slot]string{},
@@ -243,7 +249,7 @@ func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id s
 	}
 
 	if value != "" && w.Batch != "" {
-		f.limits[value] = w.Size(machines)
+		f.limits[value] = limit{w.Size(machines), id}
 	}
 
 	for _, s := range f.writes {
@@ -414,12 +420,23 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 			}
 		}
 
-		if limit, limited := f.limits[value]; limited && len(together) > limit {
-			return fmt.Errorf("%v get %s at once, but its waves allow %d", together, value, limit)
+		limit, isLimited := f.limits[value]
+		if isLimited && len(together) > limit.hosts && !f.uncovers(m.order, limit) {
+			return fmt.Errorf("%v get %s at once, but its waves allow %d", together, value, limit.hosts)
 		}
 	}
 
 	return nil
+}
+
+// uncovers reports whether a change reverts an action, and the rollout of a limit has ended. The revert then brings
+// back the value that the action had overridden, in its own waves.
+func (f *fleet) uncovers(c *model.Change, of limit) bool {
+	view := f.DB.Local()
+	return !rollout.StateOf(view, f.Org, of.rollout).Open() && slices.ContainsFunc(c.Rollouts(), func(key string) bool {
+		ro, ok := state.Get[model.RolloutRow](view, key)
+		return ok && ro.Reverts && ro.Action != nil
+	})
 }
 
 // reply ends the order of a host. Its last task fails if the machine has a broken value.

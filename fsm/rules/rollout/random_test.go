@@ -44,7 +44,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
-	for _, seed := range []uint64{4016155744, 4092640918, 4038012449} { // these need gates or runs
+	for _, seed := range []uint64{4016155744, 4092640918, 4038012449, 3646957935} { // these need gates or runs
 		trySeed(t, seed)
 	}
 
