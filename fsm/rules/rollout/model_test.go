@@ -421,7 +421,7 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 		}
 
 		limit, isLimited := f.limits[value]
-		if isLimited && len(together) > limit.hosts && !f.uncovers(m.order, limit) {
+		if isLimited && len(together) > limit.hosts && !f.isLifted(limit, m.order) {
 			return fmt.Errorf("%v get %s at once, but its waves allow %d", together, value, limit.hosts)
 		}
 	}
@@ -429,15 +429,32 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 	return nil
 }
 
-// uncovers reports whether a change reverts an action, and the rollout of a limit has ended. The revert then brings
-// back the value that the action had overridden, in its own waves.
-func (f *fleet) uncovers(c *model.Change, of limit) bool {
+// isLifted reports whether a change brings a released value in the waves of a later rollout. That is allowed if the
+// later one reverts an action that had overridden the value, or edits the value's application again.
+func (f *fleet) isLifted(l limit, c *model.Change) bool {
 	view := f.DB.Local()
-	return !rollout.StateOf(view, f.Org, of.rollout).Open() && slices.ContainsFunc(c.Rollouts(), func(key string) bool {
-		ro, ok := state.Get[model.RolloutRow](view, key)
-		return ok && ro.Reverts && ro.Action != nil
+	own, ok := state.Get[model.RolloutRow](view, model.RolloutKey(f.Org, l.rollout))
+	for ok && own.ReplacedBy != "" {
+		own = f.Rollout(own.ReplacedBy)
+	}
+
+	isOpen := ok && rollout.StateOf(view, f.Org, own.ID).Open()
+	isReleasedEdit := ok && editsApplication(own) && !own.Unreleased
+	return slices.ContainsFunc(c.Rollouts(), func(key string) bool {
+		later, exists := state.Get[model.RolloutRow](view, key)
+		if !exists {
+			return false
+		}
+
+		if later.Reverts && later.Action != nil {
+			return !isOpen
+		}
+
+		return isReleasedEdit && editsApplication(later) && later.Created.After(own.Created)
 	})
 }
+
+func editsApplication(ro *model.RolloutRow) bool { return ro.Edit != nil && ro.Edit.Applications }
 
 // reply ends the order of a host. Its last task fails if the machine has a broken value.
 func (f *fleet) reply(host string) {
@@ -498,6 +515,9 @@ func (f *fleet) checkStatus(host string, described map[string]string) error {
 	return nil
 }
 
+// maxRounds is how long finish waits for the rollouts. Each one may stop, and need several rounds, on every machine.
+const maxRounds = 10 * sequenceLength * machines
+
 // finish brings all hosts back, and resumes the rollouts until all have ended.
 func (f *fleet) finish() error {
 	f.logf("all hosts come back, and all rollouts are resumed")
@@ -512,7 +532,7 @@ func (f *fleet) finish() error {
 	}
 
 	var open []*model.RolloutRow
-	for range sequenceLength * machines {
+	for range maxRounds {
 		index := f.DB.Local().Index()
 		if err := errors.Join(f.runDuties(), f.work(move{})); err != nil {
 			return err

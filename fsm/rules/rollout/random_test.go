@@ -40,7 +40,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		trySeed(t, seed)
 	}
 
-	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318} { // these have found faults
+	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318, 1339792667} { // these have found faults
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
