@@ -254,11 +254,17 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 			current[id] = true
 		}
 
+		// A message that was in flight may have added the keys of a deleted agent again, so look at all of them.
+		for id := range d.messageKeys.Range {
+			if !current[id.(string)] {
+				d.messageKeys.Delete(id)
+			}
+		}
+
 		elapsed := time.Since(start)
 		for id := range previous {
 			if !current[id] {
 				d.presence.forget(id)
-				d.messageKeys.Delete(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
 					return bus.DeleteAgentQueue(ctx, s, id)
 				})

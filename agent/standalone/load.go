@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
-	"syscall"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -170,7 +169,7 @@ func (d *description) loadContents(dir string) error {
 		if inline := doc.Files[i].Content; inline != nil {
 			contents[i] = []byte(*inline)
 		} else {
-			contents[i], errs[i] = readSource(source(i))
+			contents[i], errs[i] = os.ReadFile(source(i))
 		}
 
 		digests[i] = d.rows.AddContent(contents[i])
@@ -207,27 +206,6 @@ func (d *description) loadContents(dir string) error {
 	return nil
 }
 
-// readSource is like os.ReadFile, but takes half as many system calls, because it does not offer the file to the
-// runtime's poller.
-func readSource(name string) ([]byte, error) {
-	fd, err := syscall.Open(name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
-	if err != nil {
-		return os.ReadFile(name) // it retries after a signal, and its error names the file
-	}
-
-	f := os.NewFile(uintptr(fd), name)
-	defer f.Close() //nolint:errcheck // read only
-
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-
-	content := bytes.NewBuffer(make([]byte, 0, info.Size()+bytes.MinRead))
-	_, err = content.ReadFrom(f)
-	return content.Bytes(), err
-}
-
 // setContent sets the content of one of the application's files. The state must have it already.
 func (d *description) setContent(file *model.File, content []byte, digest string) error {
 	// The planner finds the mistakes in templates that are valid UTF-8.
@@ -243,13 +221,15 @@ func (d *description) setContent(file *model.File, content []byte, digest string
 }
 
 // markPlainFiles declares the files without any template syntax as verbatim, so that the planner does not parse, render
-// and hash them only to get the same content.
+// and hash them only to get the same content. It modifies the expanded application, which nothing outside this run
+// shares.
 func (d *description) markPlainFiles() {
 	app := d.expanded()
 	for i := range app.Document.Files {
 		file := &app.Document.Files[i]
 		start, end := file.Marks()
-		if start == "${" && end == "}" && freemarker.IsPlain(d.contents[app.Files[file.Name].Content]) {
+		hasDefaultMarks := start == "${" && end == "}" // IsPlain doesn't look for other delimiters
+		if hasDefaultMarks && freemarker.IsPlain(d.contents[app.Files[file.Name].Content]) {
 			file.Literal = true
 		}
 	}

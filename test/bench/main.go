@@ -38,22 +38,19 @@ func main() {
 	flag.StringVar(&o.aged, "aged", "", "for the section restart: the directory that the section large has kept")
 	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
-	if err := o.choose(*only); err != nil {
+	err := o.choose(*only)
+	if err == nil {
+		err = o.check(os.Getenv)
+	}
+
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(2)
 	}
 
-	// The programs that a section starts inherit the environment, and these variables turn off their own tuning.
-	for _, name := range []string{"GOGC", "GOMEMLIMIT"} {
-		if os.Getenv(name) != "" {
-			fmt.Fprintf(os.Stderr, "bench: %s would distort the results: unset it\n", name)
-			os.Exit(2)
-		}
-	}
-
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("the run took longer than %s", runLimit))
-	err := benchmark(ctx, o)
+	err = benchmark(ctx, o)
 	cancel()
 	stop()
 	if err != nil {
@@ -90,6 +87,23 @@ func (o *options) choose(only string) error {
 		}
 
 		o.sections = append(o.sections, s)
+	}
+
+	return nil
+}
+
+// check returns an error if an option would have no effect, or if the environment would distort the results.
+func (o *options) check(getenv func(name string) string) error {
+	isRestart := func(s section) bool { return s.name == restartSection().name }
+	if o.aged != "" && !slices.ContainsFunc(o.sections, isRestart) {
+		return errors.New("only the section restart uses AGED: add ONLY=restart")
+	}
+
+	// The programs that a section starts inherit the environment, and these variables turn off their own tuning.
+	for _, name := range []string{"GOGC", "GOMEMLIMIT"} {
+		if getenv(name) != "" {
+			return fmt.Errorf("%s would distort the results: unset it", name)
+		}
 	}
 
 	return nil

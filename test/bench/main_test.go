@@ -47,6 +47,26 @@ func TestChooseSections(t *testing.T) {
 	}
 }
 
+func TestOptionsThatWouldMisleadAreRefused(t *testing.T) {
+	for _, test := range []struct{ only, aged, variable, want string }{
+		{only: "restart", aged: "dir"},
+		{only: "large", aged: "dir", want: "ONLY=restart"},
+		{only: "rest", variable: "GOGC", want: "GOGC"},
+		{only: "rest", variable: "GOMEMLIMIT", want: "GOMEMLIMIT"},
+	} {
+		o := options{store: storeWAL, aged: test.aged}
+		if err := o.choose(test.only); err != nil {
+			t.Fatal(err)
+		}
+
+		environment := map[string]string{test.variable: "300"}
+		err := o.check(func(name string) string { return environment[name] })
+		if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
+			t.Errorf("%+v: the error is %v", test, err)
+		}
+	}
+}
+
 func TestMissingRowDoesNotHold(t *testing.T) {
 	broken := errors.New("broken")
 	s := section{
