@@ -79,7 +79,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 
-	if err := startInOtherRollouts(tx, change); err != nil {
+	if err := StartInOtherRollouts(tx, change); err != nil {
 		return nil, false, err
 	}
 

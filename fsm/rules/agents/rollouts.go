@@ -77,10 +77,38 @@ func isHaltedFor(r state.Reader, ro *model.RolloutRow, c *model.Change) bool {
 		return false
 	}
 
-	return !slices.ContainsFunc(c.Rollouts(), func(key string) bool {
+	return !isPassed(r, ro, c)
+}
+
+// isPassed reports whether another rollout of a change may send it although ro is holding it back.
+func isPassed(r state.Reader, ro *model.RolloutRow, c *model.Change) bool {
+	return slices.ContainsFunc(c.Rollouts(), func(key string) bool {
 		other, ok := state.Get[model.RolloutRow](r, key)
 		return ok && other.ID != ro.ID && MayPass(r, other, ro)
 	})
+}
+
+// WavesAwaitedBy returns the rollouts in waves that have yet to start a change which carries their values. Whichever
+// rollout sends the change must keep the batch sizes of all of them. It omits the ones that another rollout of the
+// change may pass.
+func WavesAwaitedBy(r state.Reader, c *model.Change) (rollouts []*model.RolloutRow) {
+	for _, key := range c.Rollouts() {
+		row, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, c.HostID))
+		if !ok || !waitsOnlyFor(r, row, c) {
+			continue
+		}
+
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok && ro.InWaves() && !isPassed(r, ro, c) {
+			rollouts = append(rollouts, ro)
+		}
+	}
+
+	return rollouts
+}
+
+// waitsOnlyFor reports whether a host is pending in a rollout, and sending a change would start its turn there.
+func waitsOnlyFor(r state.Reader, row *model.RolloutHostRow, c *model.Change) bool {
+	return row.State == model.RolloutPending && slices.Contains(row.Changes, c.OrderNum) && !needsTurn(r, row)
 }
 
 // MayPass reports whether ro may send a change that holder is holding back. That is the case if ro is the holder, is
@@ -147,12 +175,12 @@ func editRolloutHost(tx *state.Tx, key string, c *model.Change) (*model.RolloutH
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-// startInOtherRollouts records that a change has been sent, in the rollouts that were still holding it back when
-// another one let it go.
-func startInOtherRollouts(tx *state.Tx, c *model.Change) error {
+// StartInOtherRollouts records that a change is on its way, in the rollouts that were still holding it back when
+// another one let it go. The host then takes a place in their current waves.
+func StartInOtherRollouts(tx *state.Tx, c *model.Change) error {
 	for _, key := range c.OtherRollouts {
 		row, ok := editRolloutHost(tx, key, c)
-		if !ok || row.State != model.RolloutPending || needsTurn(tx, row) {
+		if !ok || !waitsOnlyFor(tx, row, c) {
 			continue
 		}
 

@@ -422,7 +422,23 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 		change.Held = mustWait && !hasTurn
 	}
 
-	change.OtherRollouts = slices.DeleteFunc(rollouts, func(key string) bool { return key == change.Rollout })
+	change.OtherRollouts = without(rollouts, []string{change.Rollout})
+
+	// ro has no turns in which it could keep the batch sizes of the change's other rollouts, so one of them sends it.
+	if !mustWait && !change.Held {
+		if awaited := agents.WavesAwaitedBy(tx, change); len(awaited) > 0 {
+			change.Rollout = awaited[0].Key()
+			change.Held = true
+			change.OtherRollouts = without(rollouts, []string{change.Rollout})
+		}
+	}
+
+	if hasTurn {
+		if err := agents.StartInOtherRollouts(tx, change); err != nil {
+			return err
+		}
+	}
+
 	scheduleHost(row, mustWait, tx.Now())
 	if !slices.Contains(row.Changes, change.OrderNum) {
 		row.Changes = append(row.Changes, change.OrderNum)
@@ -494,7 +510,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 		return err
 	}
 
-	change.OtherRollouts = slices.DeleteFunc(change.Rollouts(), func(key string) bool { return key == ro.Key() })
+	change.OtherRollouts = without(change.Rollouts(), []string{ro.Key()})
 
 	last := lastSuccessor(tx, ro)
 	if last.ID != ro.ID && last.Unreleased {
@@ -506,7 +522,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 		change.Rollout = ""
 	}
 
-	change.OtherRollouts = slices.DeleteFunc(change.OtherRollouts, func(key string) bool { return key == change.Rollout })
+	change.OtherRollouts = without(change.OtherRollouts, []string{change.Rollout})
 	if err := state.Put(tx, &change); err != nil || (change.Rollout != "" && len(unreverted) == 0) {
 		return err
 	}

@@ -169,6 +169,13 @@ func (f *fleet) control(m move, verb string) error {
 		f.paused[ro.ID] = verb == rollout.VerbPause
 	}
 
+	// Resuming gives up on the hosts that were paused in the middle of their turn.
+	for _, host := range f.Names {
+		if accepted && verb == rollout.VerbResume && f.HostRow(f.IDs[host]).Pause != nil {
+			f.machines[host].brings = nil
+		}
+	}
+
 	return err
 }
 

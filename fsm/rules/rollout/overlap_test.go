@@ -193,3 +193,66 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 	s.Expect(control(s, plain, rollout.VerbResume), "succeeded", counts{Succeeded: 1})
 	s.ExpectFiles("h00", "listen 81;")
 }
+
+// releaseWithoutLateHosts releases two settings, each in its waves, while all hosts but h00 are offline. The others
+// then have one change for both.
+func releaseWithoutLateHosts(s *rulestest.Site, port, size waves) {
+	for _, name := range s.Names[1:] {
+		s.SetOnline(name, false)
+	}
+
+	late := counts{Succeeded: 1, Pending: len(s.Names) - 1}
+	s.Expect(s.Begin(port, s.SetPort("81")), "running", late)
+	s.Expect(s.Begin(size, setSize(s, "2")), "running", late)
+	s.TakeWaves()
+}
+
+func TestLateHostsCatchUpInTheSmallestBatchOfTheirRollouts(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		port, size waves
+		correction *waves // of the port
+	}{
+		"the first is smaller":       {port: waves{Batch: "1"}, size: waves{Batch: "3"}},
+		"the second is smaller":      {port: waves{Batch: "3"}, size: waves{Batch: "1"}},
+		"a correction without waves": {port: waves{Batch: "3"}, size: waves{Batch: "1"}, correction: &waves{}},
+		"a correction in waves":      {port: waves{Batch: "3"}, size: waves{Batch: "1"}, correction: &waves{Batch: "3"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSiteWithTwoSettings(t, 4)
+			releaseWithoutLateHosts(s, test.port, test.size)
+			want := "81 2"
+			if test.correction != nil {
+				s.Begin(*test.correction, s.SetPort("82"))
+				s.Settle()
+				s.TakeWaves()
+				want = "82 2"
+			}
+
+			for _, name := range s.Names[1:] {
+				s.SetOnline(name, true)
+			}
+
+			s.Settle()
+			s.ExpectWaves(1, 1, 1)
+			s.ExpectFiles("h03", want)
+			if open := rollout.ListOpen(s.DB.Local()); len(open) > 0 {
+				t.Errorf("%q is still open", open[0].Title)
+			}
+		})
+	}
+}
+
+func TestLateHostsStopAtTheSmallestLimitOfFailures(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithTwoSettings(t, 4)
+	releaseWithoutLateHosts(s, waves{Batch: "1", MaxFailures: 3}, waves{Batch: "1"})
+	s.Failing = []string{"h01"}
+	for _, name := range s.Names[1:] {
+		s.SetOnline(name, true)
+	}
+
+	s.Settle()
+	s.ExpectWaves(1)
+}

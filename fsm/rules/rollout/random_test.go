@@ -40,11 +40,12 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		trySeed(t, seed)
 	}
 
-	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318, 1339792667} { // these have found faults
+	// These seeds have found faults.
+	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318, 1339792667, 1071152853} {
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
-	for _, seed := range []uint64{4016155744, 4092640918, 4038012449, 3646957935} { // these need gates or runs
+	for _, seed := range []uint64{4016155744, 4092640918, 4038012449, 3646957935, 2017940565} { // with gates or runs
 		trySeed(t, seed)
 	}
 

@@ -451,12 +451,8 @@ func (s status) candidates(
 ) (rows []*model.RolloutHostRow) {
 	pending := s.queue(r, onlyRetries)
 
-	// A batch that is a percentage counts only the hosts that have something to do.
-	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool {
-		return !row.Idle && row.State != model.RolloutSkipped
-	}))
-	all := s.countByWaves(s.rows)
-	taken := s.countByWaves(wave)
+	own := s.newBatch(wave)
+	others := newOtherBatches(r, s.RolloutRow)
 	gates := newPacer(r, s.RolloutRow)
 	for _, row := range pending {
 		// A scheduled run passes unreachable hosts. They get their turn if they return before it ends.
@@ -472,16 +468,42 @@ func (s status) candidates(
 			}
 		}
 
-		// An environment with its own waves is a separate group, with its own batch size.
-		group, waves := s.wavesOf(row)
-		hasRoom := len(rows) < limit && taken[group] < waves.Size(cmp.Or(working[group], all[group]))
-		if hasRoom && s.waitReason(r, row) == "" && gates.take(row) {
+		if len(rows) == limit || !own.hasRoom(row) || s.waitReason(r, row) != "" {
+			continue
+		}
+
+		if others.admit(row, gates) {
 			rows = append(rows, row)
-			taken[group]++
+			own.add(row)
 		}
 	}
 
 	return rows
+}
+
+// batch counts the hosts of a rollout that work together. An environment with its own waves is a separate group, with
+// its own batch size.
+type batch struct {
+	s                   status
+	all, working, taken map[string]int // by group
+	isClosed            bool           // it takes no more hosts
+}
+
+// newBatch returns the batch that consists of the hosts in taken.
+func (s status) newBatch(taken []*model.RolloutHostRow) *batch {
+	// A batch that is a percentage counts only the hosts that have something to do.
+	working := s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped })
+	return &batch{s: s, all: s.countByWaves(s.rows), working: s.countByWaves(working), taken: s.countByWaves(taken)}
+}
+
+func (b *batch) hasRoom(row *model.RolloutHostRow) bool {
+	group, waves := b.s.wavesOf(row)
+	return !b.isClosed && b.taken[group] < waves.Size(cmp.Or(b.working[group], b.all[group]))
+}
+
+func (b *batch) add(row *model.RolloutHostRow) {
+	group, _ := b.s.wavesOf(row)
+	b.taken[group]++
 }
 
 // queue returns the hosts that are waiting for their turn, in order. Hosts that were failing the rollout's revisions go
