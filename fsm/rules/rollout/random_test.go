@@ -62,6 +62,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 func trySeed(t *testing.T, seed uint64) {
 	t.Helper()
 	tryMoves(t, seed, randomMoves(seed))
+	tryMoves(t, seed, withLateHosts(randomMoves(seed)))
 	if seed%2 == 0 {
 		tryMoves(t, seed, withGates(seed, randomMoves(seed)))
 	} else {
@@ -128,6 +129,24 @@ func randomMoves(seed uint64) (moves []move) {
 	}
 
 	return moves
+}
+
+// withLateHosts makes all hosts but one miss the start of a sequence. The leader and that host work after each of those
+// moves, so that rollouts are released without the others.
+func withLateHosts(moves []move) (all []move) {
+	var toggles []move
+	for host := 1; host < machines; host++ {
+		toggles = append(toggles, move{op: &operation{run: (*fleet).toggleAgent}, host: host})
+	}
+
+	lead := move{op: &operation{run: (*fleet).lead}}
+	work := move{op: &operation{run: (*fleet).work}}
+	missed := len(moves) / 3
+	for _, m := range moves[:missed] {
+		all = append(all, m, lead, work, lead)
+	}
+
+	return slices.Concat(toggles, all, toggles, moves[missed:2*missed])
 }
 
 // play runs moves on a new fleet, and returns what it did until a promise was broken.
