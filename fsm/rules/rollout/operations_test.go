@@ -228,8 +228,9 @@ func (f *fleet) runDuties() error {
 // failingStore is the store of a leader that decides on an older state, and then loses its leadership.
 type failingStore struct {
 	orchestrate.Store
-	view    *state.View
-	commits bool // its last write takes effect
+	view      *state.View
+	commits   bool   // its last write takes effect
+	committed func() // is called after that
 }
 
 var errLeaderLost = errors.New("leadership was lost")
@@ -241,6 +242,8 @@ func (s failingStore) Update(ctx context.Context, fn func(*state.Tx) error) erro
 		if err := s.Store.Update(ctx, fn); err != nil {
 			return err
 		}
+
+		s.committed()
 	}
 
 	return errLeaderLost
@@ -251,13 +254,17 @@ func (s failingStore) Update(ctx context.Context, fn func(*state.Tx) error) erro
 func (f *fleet) loseLeader(m move) error {
 	f.logf("the leader takes one step and is lost (committed: %t)", !m.broken)
 	runner := f.Runner()
-	runner.Store = failingStore{Store: f.DB, view: f.decided, commits: !m.broken}
+
+	// After an error, the step continues with the next rollout, which may replace what the first has just sent.
+	var broken error
+	receive := func() { broken = errors.Join(broken, f.receiveTurns()) }
+	runner.Store = failingStore{Store: f.DB, view: f.decided, commits: !m.broken, committed: receive}
 	if _, err := runner.Step(f.T.Context(), state.NewWatchSet()); err != nil && !errors.Is(err, errLeaderLost) {
 		return err
 	}
 
 	f.decided = f.DB.Local()
-	return f.receiveTurns()
+	return broken
 }
 
 // work lets each agent finish its order, and then sends all orders and commands that are due.

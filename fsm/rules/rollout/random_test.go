@@ -45,6 +45,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
+	tryMoves(t, 880695630, withLateHosts(randomMoves(880695630)))
 	for _, seed := range []uint64{4016155744, 4092640918, 4038012449, 3646957935, 2017940565} { // with gates or runs
 		trySeed(t, seed)
 	}
