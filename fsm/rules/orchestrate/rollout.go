@@ -415,25 +415,9 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 	}
 
 	hasTurn := ok && row.State == model.RolloutRunning
-	rollouts := model.Union(change.Rollouts(), []string{ro.Key()})
 	mustWait := ro.InWaves() || ro.Action != nil
-	if hasTurn || !IsHeldByOther(tx, change, ro) {
-		change.Rollout = ro.Key()
-		change.Held = mustWait && !hasTurn
-	}
-
-	change.OtherRollouts = without(rollouts, []string{change.Rollout})
-
-	// ro has no turns in which it could keep the batch sizes of the change's other rollouts, so one of them sends it.
-	if !mustWait && !change.Held {
-		if awaited := agents.WavesAwaitedBy(tx, change); len(awaited) > 0 {
-			change.Rollout = awaited[0].Key()
-			change.Held = true
-			change.OtherRollouts = without(rollouts, []string{change.Rollout})
-		}
-	}
-
-	if hasTurn {
+	chooseSender(tx, change, ro, mustWait, hasTurn)
+	if hasTurn && KeepsOtherBatches(ro) {
 		if err := agents.StartInOtherRollouts(tx, change); err != nil {
 			return err
 		}
@@ -450,6 +434,32 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 
 	return state.Put(tx, change)
 }
+
+// chooseSender adds ro to the rollouts of a change, and decides which of them sends it and whether it is held until
+// then. mustWait is set if ro gives its hosts turns, and hasTurn if the change's host is in its turn.
+func chooseSender(r state.Reader, change *model.Change, ro *model.RolloutRow, mustWait, hasTurn bool) {
+	rollouts := model.Union(change.Rollouts(), []string{ro.Key()})
+	if hasTurn || !IsHeldByOther(r, change, ro) {
+		change.Rollout = ro.Key()
+		change.Held = mustWait && !hasTurn
+	}
+
+	change.OtherRollouts = without(rollouts, []string{change.Rollout})
+	if change.Held || KeepsOtherBatches(ro) {
+		return
+	}
+
+	if awaited := agents.WavesAwaitedBy(r, change); len(awaited) > 0 {
+		change.Rollout = awaited[0].Key()
+		change.Held = true
+		change.OtherRollouts = without(rollouts, []string{change.Rollout})
+	}
+}
+
+// KeepsOtherBatches reports whether a rollout's turns respect the batch sizes of the other rollouts that wait for the
+// same change. Only an edit in waves does. Any other rollout leaves such a change to one of them, because it may start
+// a host at any time, even one that is offline.
+func KeepsOtherBatches(ro *model.RolloutRow) bool { return ro.InWaves() && ro.Action == nil }
 
 // IsHeldByOther reports whether a change must keep waiting for a rollout other than ro. It need not if ro is an
 // emergency, or corrects the revisions that the change was waiting to deliver.

@@ -121,11 +121,10 @@ func (p pacer) otherHostWaitReason() string {
 	return ""
 }
 
-// admitted returns the subset of rows that the gates and the batches of other rollouts allow to start together.
+// admitted returns the subset of rows that the gates allow to start together.
 func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.RolloutHostRow {
 	p := newPacer(r, s.RolloutRow)
-	others := newOtherBatches(r, s.RolloutRow)
-	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !others.admit(row, p) })
+	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
 }
 
 // editsDesiredState reports whether a rollout's action edits the desired state, and can therefore change other hosts

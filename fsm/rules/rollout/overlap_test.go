@@ -256,3 +256,29 @@ func TestLateHostsStopAtTheSmallestLimitOfFailures(t *testing.T) {
 	s.Settle()
 	s.ExpectWaves(1)
 }
+
+func TestActionDoesNotTakeLateHostsPastTheirBatch(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithTwoSettings(t, 4)
+	releaseWithoutLateHosts(s, waves{Batch: "1"}, waves{Batch: "1"})
+	id := s.Act(waves{}, `"action": "set", "key": "size", "value": "3"`)
+	s.Expect(id, "running", counts{Succeeded: 1, Pending: 3})
+	s.TakeWaves()
+	for _, name := range s.Names[1:] {
+		s.SetOnline(name, true)
+	}
+
+	s.Expect(id, "succeeded", counts{Succeeded: 4})
+	s.ExpectWaves(1, 1, 1)
+	s.ExpectFiles("h03", "81 3")
+}
+
+func TestLateHostsOfAStoppedRolloutCanBePaused(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithTwoSettings(t, 4)
+	releaseWithoutLateHosts(s, waves{Batch: "1"}, waves{Batch: "1"})
+	s.Failing = []string{"h01"}
+	s.SetOnline("h01", true)
+	s.Settle()
+	s.Expect(s.Act(waves{Batch: "2"}, `"action": "pause", "for": "1h"`), "succeeded", counts{Succeeded: 4})
+}

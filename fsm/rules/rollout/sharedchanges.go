@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -37,8 +38,7 @@ func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 
 // of returns the batches of other rollouts in which a host's turn would take a place.
 func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
-	// A command sends no change, and an orchestration queues behind the held ones.
-	if actionOf(o.ro).executes() || o.ro.Orchestration != nil {
+	if !orchestrate.KeepsOtherBatches(o.ro) {
 		return nil
 	}
 
