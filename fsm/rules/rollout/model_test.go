@@ -429,8 +429,8 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 	return nil
 }
 
-// isLifted reports whether a change brings a released value in the waves of a later rollout. That is allowed if the
-// later one reverts an action that had overridden the value, or edits the value's application again.
+// isLifted reports whether a change may bring a value in the waves of a later rollout. That is allowed if the later one
+// reverts an action that was overriding the value in the host's turn, or edits the application of a released value.
 func (f *fleet) isLifted(l limit, c *model.Change) bool {
 	view := f.DB.Local()
 	own, ok := state.Get[model.RolloutRow](view, model.RolloutKey(f.Org, l.rollout))
@@ -438,7 +438,12 @@ func (f *fleet) isLifted(l limit, c *model.Change) bool {
 		own = f.Rollout(own.ReplacedBy)
 	}
 
-	isOpen := ok && rollout.StateOf(view, f.Org, own.ID).Open()
+	isDue := ok && rollout.StateOf(view, f.Org, own.ID).Open()
+	if isDue {
+		row, isListed := state.Get[model.RolloutHostRow](view, model.RolloutHostKey(own.Key(), c.HostID))
+		isDue = !isListed || row.State != model.RolloutSkipped
+	}
+
 	isReleasedEdit := ok && editsApplication(own) && !own.Unreleased
 	return slices.ContainsFunc(c.Rollouts(), func(key string) bool {
 		later, exists := state.Get[model.RolloutRow](view, key)
@@ -447,7 +452,7 @@ func (f *fleet) isLifted(l limit, c *model.Change) bool {
 		}
 
 		if later.Reverts && later.Action != nil {
-			return !isOpen
+			return !isDue
 		}
 
 		return isReleasedEdit && editsApplication(later) && later.Created.After(own.Created)

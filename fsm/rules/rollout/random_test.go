@@ -40,13 +40,11 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		trySeed(t, seed)
 	}
 
-	// These seeds have found faults.
-	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453, 1605930318, 1339792667, 1071152853} {
-		tryMoves(t, seed, randomMoves(seed))
-	}
-
-	tryMoves(t, 880695630, withLateHosts(randomMoves(880695630)))
-	for _, seed := range []uint64{4016155744, 4092640918, 4038012449, 3646957935, 2017940565} { // with gates or runs
+	// These seeds have found faults in the rules or in the model.
+	for _, seed := range []uint64{
+		201845453, 761607315, 880695630, 1071152853, 1339792667, 1605930318, 2017940565, 2965652202, 3244189987,
+		3646957935, 4016155744, 4038012449, 4092640918, 4258119329,
+	} {
 		trySeed(t, seed)
 	}
 
