@@ -16,7 +16,7 @@ func (c *Change) Key() string { return c.ID }
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
 	if !c.Done && c.Waits != "" {
-		r = append(r, WaitingChangesOf(c.OrgID))
+		r = append(r, WaitingChanges, WaitingChangesOf(c.OrgID))
 	}
 
 	if !c.Done {

@@ -30,9 +30,12 @@ func LeavingHostsOf(orgID string) string { return "open/leaving/" + orgID }
 // OrderedRolesOf returns the range of an organization's roles that come after other roles.
 func OrderedRolesOf(orgID string) string { return "ordered/" + orgID }
 
-// WaitingChangesOf returns the range of an organization's changes that wait for a host of another role. It begins like
-// OpenChanges, which keeps it in memory.
-func WaitingChangesOf(orgID string) string { return "openwaiting/" + orgID }
+// WaitingChanges is the range of all changes that wait for a host of another role. It begins like OpenChanges, which
+// keeps it in memory.
+const WaitingChanges = "openwaiting"
+
+// WaitingChangesOf returns the range of the WaitingChanges in one organization.
+func WaitingChangesOf(orgID string) string { return WaitingChanges + "/" + orgID }
 
 // ApplicationsWithOnce returns the range of an organization's applications that may have a command with once.
 func ApplicationsWithOnce(orgID string) string { return "once/" + orgID }

@@ -230,8 +230,8 @@ func TestUniqueNamesDoNotOverlap(t *testing.T) {
 }
 
 func TestOrderRanges(t *testing.T) {
-	o := &model.Order{ID: "I", HostID: "H"}
-	open := []string{model.OrdersOf("H"), model.OpenOrders, model.OpenOrderOf("H")}
+	o := &model.Order{ID: "I", OrgID: "O", HostID: "H"}
+	open := []string{model.OrdersOf("H"), model.OpenOrders, model.OpenOrdersIn("O"), model.OpenOrderOf("H")}
 	if got := o.Ranges(); !slices.Equal(got, open) {
 		t.Errorf("open: %v", got)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path"
 	"reflect"
 	"slices"
 	"sync"
@@ -51,14 +52,17 @@ type Runner struct {
 	searches *searchSchedule // nil outside of Run
 }
 
-// Run works until ctx ends. Each organization has its own loop, so that its slow steps don't delay other organizations,
-// and its changes don't make their rollouts decide again.
+// Run works until ctx ends. Each organization with work has its own loop, so that its slow steps don't delay other
+// organizations, and its changes don't make their rollouts decide again.
 func (u Runner) Run(ctx context.Context) error {
 	u.searches = &searchSchedule{next: map[string]time.Time{}}
 	slots := make(chan struct{}, maxConcurrentSteps)
-	stops := map[string]context.CancelFunc{} // by organization ID
-	var loops sync.WaitGroup
-	defer loops.Wait()
+	stops := map[string]func(){} // by organization ID
+	defer func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}()
 
 	supervise := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
 		view, err := u.Store.View(ctx)
@@ -67,20 +71,18 @@ func (u Runner) Run(ctx context.Context) error {
 		}
 
 		view = view.Watched(ws)
-		ended := stops
-		stops = map[string]context.CancelFunc{}
-		for _, id := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-			if stops[id] = ended[id]; stops[id] == nil {
-				loopCtx, stop := context.WithCancel(ctx)
-				stops[id] = stop
-				loops.Go(func() { u.runOrganization(loopCtx, id, slots) })
+		busy := busyOrganizations(view)
+		for _, id := range busy {
+			if stops[id] == nil {
+				stops[id] = u.startLoop(ctx, id, slots)
 			}
-
-			delete(ended, id)
 		}
 
-		for _, stop := range ended {
-			stop()
+		for id, stop := range stops {
+			if _, isBusy := slices.BinarySearch(busy, id); !isBusy {
+				stop()
+				delete(stops, id)
+			}
 		}
 
 		return u.endPauses(ctx, view)
@@ -90,11 +92,31 @@ func (u Runner) Run(ctx context.Context) error {
 	return nil
 }
 
-// runOrganization advances the rollouts of one organization until ctx ends. It holds one of the slots during each step.
-func (u Runner) runOrganization(ctx context.Context, orgID string, slots chan struct{}) {
+// busyOrganizations returns the sorted IDs of the organizations with an active rollout or a change that waits for a
+// role.
+func busyOrganizations(r state.Reader) (ids []string) {
+	for _, key := range state.Keys[model.RolloutRow](r, model.ActiveRollouts) {
+		ids = append(ids, path.Dir(key))
+	}
+
+	for _, change := range state.List[model.Change](r, model.WaitingChanges) {
+		ids = append(ids, change.OrgID)
+	}
+
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// startLoop advances the rollouts of one organization in a new goroutine, which holds one of the slots during each
+// step. stop returns when the goroutine has ended, so that an organization never has two.
+func (u Runner) startLoop(ctx context.Context, orgID string, slots chan struct{}) (stop func()) {
 	step := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
-		slots <- struct{}{}
-		defer func() { <-slots }()
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
 
 		view, err := u.Store.View(ctx)
 		if err != nil {
@@ -104,7 +126,13 @@ func (u Runner) runOrganization(ctx context.Context, orgID string, slots chan st
 		return u.stepOrganization(ctx, view.Watched(ws), orgID)
 	}
 
-	repeatSteps(ctx, step, u.report)
+	ctx, cancel := context.WithCancel(ctx)
+	var loop sync.WaitGroup
+	loop.Go(func() { repeatSteps(ctx, step, u.report) })
+	return func() {
+		cancel()
+		loop.Wait()
+	}
 }
 
 func (u Runner) report(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) }
@@ -141,8 +169,8 @@ func repeatSteps(
 }
 
 // Step does one round of Run's work in the calling goroutine: it ends the expired pauses of hosts, and takes one step
-// in each organization. It returns how long to wait before the next call unless something in ws changes first. The
-// errors of all rollouts are joined.
+// in each organization with work. It returns how long to wait before the next call unless something in ws changes
+// first. The errors of all rollouts are joined.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -151,7 +179,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
-	for _, id := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+	for _, id := range busyOrganizations(view) {
 		wait, stepErr := u.stepOrganization(ctx, view, id)
 		idle = min(idle, wait)
 		err = errors.Join(err, stepErr)

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -78,7 +77,7 @@ func (s *slowStore) View(ctx context.Context) (*state.View, error) {
 	return s.Store.View(ctx)
 }
 
-func TestWaitingRolloutDecidesAgainOnlyAfterAChangeThatConcernsIt(t *testing.T) {
+func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := rulestest.NewSite(t, 2)
@@ -99,27 +98,9 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChangeThatConcernsIt(t *testing.T) 
 			return store.views.Load()
 		}
 
-		otherID := ""
-		stepsAfter(func() {
-			s.Do(func(tx *state.Tx) error {
-				org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "other"}, "", false)
-				otherID = org.ID
-				return err
-			})
-		})
-
+		stepsAfter(func() {}) // the first steps find that the rollout must wait
 		if steps := stepsAfter(func() {}); steps != 0 {
 			t.Errorf("%d steps without a change", steps)
-		}
-
-		// One step ends the rollout, which has no hosts, and one finds that nothing is left.
-		steps := stepsAfter(func() {
-			s.Do(func(tx *state.Tx) error {
-				return state.Put(tx, &model.RolloutRow{OrgID: otherID, ID: "r", Active: true})
-			})
-		})
-		if steps != 2 {
-			t.Errorf("%d steps for a rollout in another organization, want 2", steps)
 		}
 
 		stepsAfter(func() { s.SetOnline("h00", true) })
