@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func (r *rig) muster(args ...string) string {
 
 // TestRestoreWhileAgentRuns saves a snapshot while two rollouts wait for one unsent change. That change is then planned
 // again, the agent finishes it and a later one, and the snapshot is restored twice. Each script must have run exactly
-// once, the changes must be reported as before the restore, and a new change must succeed.
+// once, and a new change must succeed. The snapshot's version of the change never ran, so it must not count as done.
 func TestRestoreWhileAgentRuns(t *testing.T) {
 	t.Parallel()
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
@@ -93,23 +94,33 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 			}
 		}
 
-		after := r.waitForChangeCount("victim", len(before))
-		for i, c := range after {
-			if c.Failed() || c.OrderNum != before[i].OrderNum || len(c.Tasks) != len(before[i].Tasks) {
-				t.Errorf("change %d, %s, was before the restore%s\nand is now%s",
-					c.OrderNum, c.Description, describe(before[i]), describe(c))
-			}
-		}
-
+		r.checkRestoredChanges(before, len(before)-2)
 		r.check(2)
 	}
 
 	set("settings.update", 3)
-	r.waitForChangeCount("victim", len(before)+1)
+	r.waitForChangeCount("victim", len(before)+2)
 	r.check(3)
 	for line := range r.lines() {
 		if strings.HasPrefix(line, "8 ") || strings.HasPrefix(line, "9 ") {
 			t.Errorf("the script that writes %q has run, although its value was replaced before it was sent", line)
+		}
+	}
+}
+
+// checkRestoredChanges checks that the host victim has the changes from before a restore. The one at the index
+// replanned is preceded by the snapshot's version of it, which has failed.
+func (r *rig) checkRestoredChanges(before []model.ChangeView, replanned int) {
+	r.t.Helper()
+	after := r.waitForChangeCount("victim", len(before)+1)
+	if got := describe(after[replanned]); !strings.Contains(got, "a later version of this change") {
+		r.t.Errorf("the snapshot's version of the change is%s", got)
+	}
+
+	for i, c := range slices.Delete(after, replanned, replanned+1) {
+		if c.Failed() || len(c.Tasks) != len(before[i].Tasks) {
+			r.t.Errorf("change %d, %s, was before the restore%s\nand is now%s",
+				c.OrderNum, c.Description, describe(before[i]), describe(c))
 		}
 	}
 }
