@@ -9,7 +9,6 @@ import (
 	"path"
 	"reflect"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -38,10 +37,6 @@ const (
 	maxIdle         = time.Hour
 )
 
-// maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
-// takes memory.
-const maxConcurrentSteps = 8
-
 // Runner is the leader's background task that advances rollouts and ends expired pauses of hosts. All its progress is
 // stored in rows, so the next leader continues where it stopped.
 type Runner struct {
@@ -56,13 +51,8 @@ type Runner struct {
 // organizations, and its changes don't make their rollouts decide again.
 func (u Runner) Run(ctx context.Context) error {
 	u.searches = &searchSchedule{next: map[string]time.Time{}}
-	slots := make(chan struct{}, maxConcurrentSteps)
-	stops := map[string]func(){} // by organization ID
-	defer func() {
-		for _, stop := range stops {
-			stop()
-		}
-	}()
+	loops := newOrganizationLoops(u)
+	defer loops.wait()
 
 	supervise := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
 		view, err := u.Store.View(ctx)
@@ -71,20 +61,7 @@ func (u Runner) Run(ctx context.Context) error {
 		}
 
 		view = view.Watched(ws)
-		busy := busyOrganizations(view)
-		for _, id := range busy {
-			if stops[id] == nil {
-				stops[id] = u.startLoop(ctx, id, slots)
-			}
-		}
-
-		for id, stop := range stops {
-			if _, isBusy := slices.BinarySearch(busy, id); !isBusy {
-				stop()
-				delete(stops, id)
-			}
-		}
-
+		loops.runOnly(ctx, busyOrganizations(view))
 		return u.endPauses(ctx, view)
 	}
 
@@ -105,34 +82,6 @@ func busyOrganizations(r state.Reader) (ids []string) {
 
 	slices.Sort(ids)
 	return slices.Compact(ids)
-}
-
-// startLoop advances the rollouts of one organization in a new goroutine, which holds one of the slots during each
-// step. stop returns when the goroutine has ended, so that an organization never has two.
-func (u Runner) startLoop(ctx context.Context, orgID string, slots chan struct{}) (stop func()) {
-	step := func(ctx context.Context, ws *state.WatchSet) (time.Duration, error) {
-		select {
-		case slots <- struct{}{}:
-			defer func() { <-slots }()
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		}
-
-		view, err := u.Store.View(ctx)
-		if err != nil {
-			return errorDelay, err
-		}
-
-		return u.stepOrganization(ctx, view.Watched(ws), orgID)
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	var loop sync.WaitGroup
-	loop.Go(func() { repeatSteps(ctx, step, u.report) })
-	return func() {
-		cancel()
-		loop.Wait()
-	}
 }
 
 func (u Runner) report(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) }
@@ -170,7 +119,7 @@ func repeatSteps(
 
 // Step does one round of Run's work in the calling goroutine: it ends the expired pauses of hosts, and takes one step
 // in each organization with work. It returns how long to wait before the next call unless something in ws changes
-// first. The errors of all rollouts are joined.
+// first. The errors of all rollouts are joined. Simulations use it instead of Run, to control the order of events.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {

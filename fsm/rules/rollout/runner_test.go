@@ -85,6 +85,9 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 		s.SetOnline("h01", false)
 		id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
 
+		neighbor := &rulestest.Site{World: addOrganization(s.World, "Neighbor")}
+		neighbor.Enroll("other", "other")
+
 		store := &slowStore{Store: s.DB}
 		runner := s.Runner()
 		runner.Store = store
@@ -101,6 +104,10 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 		stepsAfter(func() {}) // the first steps find that the rollout must wait
 		if steps := stepsAfter(func() {}); steps != 0 {
 			t.Errorf("%d steps without a change", steps)
+		}
+
+		if steps := stepsAfter(func() { neighbor.SetOnline("other", false) }); steps != 0 {
+			t.Errorf("%d steps after a change in another organization", steps)
 		}
 
 		stepsAfter(func() { s.SetOnline("h00", true) })

@@ -1,0 +1,104 @@
+package rollout
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
+// takes memory.
+const maxConcurrentSteps = 8
+
+// organizationLoops are the goroutines that advance rollouts, one for each organization with work. Its methods must not
+// be called concurrently.
+type organizationLoops struct {
+	runner Runner
+	slots  chan struct{}                // holds a value for each step in progress
+	latest map[string]*organizationLoop // by organization ID
+}
+
+// organizationLoop is the handle of one goroutine.
+type organizationLoop struct {
+	stop      context.CancelFunc // ends the goroutine after its current step
+	isStopped bool
+	done      chan struct{} // closed when the goroutine has ended
+}
+
+func newOrganizationLoops(runner Runner) organizationLoops {
+	return organizationLoops{
+		runner: runner,
+		slots:  make(chan struct{}, maxConcurrentSteps),
+		latest: map[string]*organizationLoop{},
+	}
+}
+
+// runOnly starts the missing loops of the organizations with the specified sorted IDs, and stops all others. It doesn't
+// wait for any step, so that a slow organization cannot delay the start of another. All loops end with ctx.
+func (l organizationLoops) runOnly(ctx context.Context, orgIDs []string) {
+	for _, id := range orgIDs {
+		if previous := l.latest[id]; previous == nil || previous.isStopped {
+			l.latest[id] = l.start(ctx, id, previous)
+		}
+	}
+
+	for id, loop := range l.latest {
+		if _, isWanted := slices.BinarySearch(orgIDs, id); isWanted {
+			continue
+		}
+
+		loop.stop()
+		loop.isStopped = true
+		select {
+		case <-loop.done:
+			delete(l.latest, id)
+		default: // a later call forgets it
+		}
+	}
+}
+
+// start advances the rollouts of one organization in a new goroutine. previous is the organization's stopped loop, or
+// nil.
+func (l organizationLoops) start(ctx context.Context, orgID string, previous *organizationLoop) *organizationLoop {
+	step := func(untilStopped context.Context, ws *state.WatchSet) (time.Duration, error) {
+		select {
+		case l.slots <- struct{}{}:
+			defer func() { <-l.slots }()
+		case <-untilStopped.Done():
+			return 0, untilStopped.Err()
+		}
+
+		// Stopping doesn't cancel a step. The organization may have new work by now, and the next loop must know the
+		// outcome of every commit for it.
+		view, err := l.runner.Store.View(ctx)
+		if err != nil {
+			return errorDelay, err
+		}
+
+		return l.runner.stepOrganization(ctx, view.Watched(ws), orgID)
+	}
+
+	untilStopped, stop := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+
+		// Two loops could each fill the same batch.
+		if previous != nil {
+			<-previous.done
+		}
+
+		repeatSteps(untilStopped, step, l.runner.report)
+	}()
+
+	return &organizationLoop{stop: stop, done: done}
+}
+
+// wait returns when all goroutines have ended, which they do once the context of runOnly has.
+func (l organizationLoops) wait() {
+	for _, loop := range l.latest {
+		<-loop.done
+	}
+}
