@@ -301,7 +301,7 @@ func (l lone) heapInUse(ctx context.Context) (float64, error) {
 		return 0, err
 	}
 
-	if _, err := agedListings()[0].measure(ctx, l.admin, l.node.Pid(), 1); err != nil {
+	if _, err := agedListings()[0].measure(ctx, l.admin, l.node.Pid(), 0); err != nil {
 		return 0, err
 	}
 
@@ -421,16 +421,8 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 		return err
 	}
 
-	for _, page := range agedListings() {
-		samples, err := page.measure(ctx, l.admin, l.node.Pid(), pick(r, 9, 3))
-		if err != nil {
-			r.log("%s: %v", page.name, err) // its row then does not hold
-			continue
-		}
-
-		row := report.Against(page.name, report.Median(samples), report.AtMost(pageTarget))
-		row.Note = fmt.Sprintf("first %.0f", samples[0])
-		r.add(row)
+	if err := measurePages(ctx, r, l.admin, l.node.Pid(), agedListings()); err != nil {
+		r.log("%v", err) // the rows of the pages then do not hold, but the others are still worth having
 	}
 
 	size, err := diskUse(l.node.Dir)

@@ -117,15 +117,8 @@ func runLists(ctx context.Context, r *run) (err error) {
 	}
 
 	pid := s.Nodes[0].Pid()
-	for _, l := range listings() {
-		samples, err := l.measure(ctx, admin, pid, pick(r, 15, 3))
-		if err != nil {
-			return fmt.Errorf("%s: %w", l.name, err)
-		}
-
-		row := report.Against(l.name, report.Median(samples), report.AtMost(pageTarget))
-		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[0], slices.Max(samples))
-		r.add(row)
+	if err := measurePages(ctx, r, admin, pid, listings()); err != nil {
+		return err
 	}
 
 	if err := measureCommand(ctx, r, admin, connected); err != nil {
@@ -174,37 +167,55 @@ func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connecte
 	})
 }
 
-// measure requests the list rounds times. For each round, it returns the processor time that the server with the given
-// process id used, in milliseconds. That includes the listing's write, if it has one.
-func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds int) (samples []float64, err error) {
-	for round := range rounds {
-		before, err := processorTime(pid)
-		if err == nil && l.write != nil {
-			err = admin.Call(ctx, l.write(round), nil)
-		}
+// measurePages adds a row for each listing. The listings take turns, because the server's processor time includes its
+// background work. One garbage collection can last as long as all the requests of a listing, and would set its median.
+func measurePages(ctx context.Context, r *run, admin *client.Client, pid int, pages []listing) error {
+	samples := make([][]float64, len(pages))
+	for round := range pick(r, 15, 3) {
+		for i, page := range pages {
+			sample, err := page.measure(ctx, admin, pid, round)
+			if err != nil {
+				return fmt.Errorf("%s: %w", page.name, err)
+			}
 
-		if err != nil {
-			return nil, err
+			samples[i] = append(samples[i], sample)
 		}
-
-		items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(l.params...), Query: l.query})
-		if err != nil {
-			return nil, err
-		}
-
-		if len(items) == 0 {
-			return nil, errors.New("the page is empty")
-		}
-
-		after, err := processorTime(pid)
-		if err != nil {
-			return nil, err
-		}
-
-		samples = append(samples, (after-before).Seconds()*1000)
 	}
 
-	return samples, nil
+	for i, page := range pages {
+		row := report.Against(page.name, report.Median(samples[i]), report.AtMost(pageTarget))
+		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[i][0], slices.Max(samples[i]))
+		r.add(row)
+	}
+
+	return nil
+}
+
+// measure requests the list once, and returns the processor time that the server with the given process id used, in
+// milliseconds. That includes the listing's write for the round, if it has one.
+func (l listing) measure(ctx context.Context, admin *client.Client, pid, round int) (float64, error) {
+	before, err := processorTime(pid)
+	if err != nil {
+		return 0, err
+	}
+
+	if l.write != nil {
+		if err := admin.Call(ctx, l.write(round), nil); err != nil {
+			return 0, err
+		}
+	}
+
+	items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(l.params...), Query: l.query})
+	if err != nil {
+		return 0, err
+	}
+
+	if len(items) == 0 {
+		return 0, errors.New("the page is empty")
+	}
+
+	after, err := processorTime(pid)
+	return (after - before).Seconds() * 1000, err
 }
 
 func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid int) error {
@@ -219,9 +230,9 @@ func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid in
 		return err
 	}
 
-	samples, err := listings()[0].measure(ctx, admin, pid, 1)
+	sample, err := listings()[0].measure(ctx, admin, pid, 0)
 	if err == nil {
-		r.add(report.Against(rowListLarge, samples[0], report.NoTarget()))
+		r.add(report.Against(rowListLarge, sample, report.NoTarget()))
 	}
 
 	return err
