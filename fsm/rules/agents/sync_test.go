@@ -287,6 +287,31 @@ func TestResultOfALaterVersionOfAChangeIsNotItsResult(t *testing.T) {
 	}
 }
 
+// The command is only added to a change with its order, so the snapshot cannot tell whether it has run.
+func TestChangeThatRanACommandWithOnceAfterTheSnapshotIsInterrupted(t *testing.T) {
+	t.Parallel()
+	var sent model.Change
+	r := newRestored(t, func(r *restoredWorld) {
+		r.App(`{"name": "db", "resources": [
+			{"collection": "commands", "name": "migrate", "attributes": {"run": "migrate", "once": true}}]}`)
+		r.Do(r.Install(r.hostID, "db"))
+		r.Must(state.DryRun(r.DB.Local(), "").Try(func(tx *state.Tx) error {
+			_, _, err := agents.NextOrder(tx, r.hostID, "o1", 1, time.Hour)
+			sent = *agents.FirstOpen(tx, r.hostID)
+			return err
+		}))
+	})
+
+	r.reportSync(1, heldFor("o1", &sent, 1, true, true))
+	if c := r.change(sent.ID); !c.Done || !c.Tasks[0].Interrupted {
+		t.Errorf("the change of the snapshot is %+v, want it interrupted", c)
+	}
+
+	if r.next("o2") {
+		t.Error("the change is sent again")
+	}
+}
+
 // Without an epoch, the agent is in sync if it enrolled since the epoch began.
 func TestLanesOfAnOlderVersion(t *testing.T) {
 	t.Parallel()

@@ -449,6 +449,8 @@ func chooseSender(r state.Reader, change *model.Change, ro *model.RolloutRow, mu
 		return
 	}
 
+	// The change would now be sent without a place in the batches of the other rollouts whose values it carries, so
+	// leave it to one of them.
 	if awaited := agents.WavesAwaitedBy(r, change); len(awaited) > 0 {
 		change.Rollout = awaited[0].Key()
 		change.Held = true
