@@ -112,6 +112,8 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 		Dir:   r.dir,
 		Nodes: 1,
 		Args:  []string{"--pprof", l.pprof, "--local-backup-every", "0"},
+
+		StartLimit: 10 * time.Minute, // a large node may have a long log to replay
 	}); err != nil {
 		return err
 	}
@@ -443,7 +445,8 @@ func (l lone) queryPackage(ctx context.Context) (time.Duration, error) {
 }
 
 // runRestart starts a node on the data in r.aged three times, and reports the median time of its first package query.
-// It doesn't measure the start itself, because each round leaves a longer log to replay.
+// Each round leaves a longer log to replay, during which the node already prepares for the query. The row's note
+// therefore says how long the starts took.
 func runRestart(ctx context.Context, r *run) error {
 	if _, err := os.Stat(filepath.Join(r.aged, "n1", "data")); err != nil {
 		return fmt.Errorf("run make bench-scale ONLY=large KEEP=1, and set AGED to the directory that it keeps: %w", err)
@@ -451,9 +454,11 @@ func runRestart(ctx context.Context, r *run) error {
 
 	// The caller deletes r.dir, so that must not become the directory with the data.
 	kept := &run{options: r.options, dir: r.aged}
-	var queries []float64
+	var starts, queries []float64
 	for round := range pick(r, 3, 1) {
+		start := time.Now()
 		err := kept.withLone(ctx, func(l lone) error {
+			starts = append(starts, time.Since(start).Seconds())
 			elapsed, err := l.queryPackage(ctx)
 			r.log("round %d: %.1f s", round, elapsed.Seconds())
 			queries = append(queries, elapsed.Seconds())
@@ -464,7 +469,9 @@ func runRestart(ctx context.Context, r *run) error {
 		}
 	}
 
-	r.add(report.Against(rowLargePackages, report.Median(queries), report.AtMost(2)))
+	row := report.Against(rowLargePackages, report.Median(queries), report.AtMost(2))
+	row.Note = fmt.Sprintf("after a start of %.0f s", report.Median(starts))
+	r.add(row)
 	return nil
 }
 

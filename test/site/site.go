@@ -36,6 +36,9 @@ type Config struct {
 	Args            []string // more arguments for each node
 	Admin           bool     // nodes get --admin-listen; they always do with Bus
 	Debug           bool     // nodes log at debug
+	// StartLimit bounds how long a node may take until it is ready. The default is enough for little data on a busy
+	// machine.
+	StartLimit time.Duration
 	// Dial connects this process to the nodes; nil uses net.Dialer. A site in a network namespace needs it.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -84,8 +87,7 @@ type Agent struct {
 	State string
 }
 
-// startLimit bounds how long a node may take until it is ready, also on a busy machine.
-const startLimit = 60 * time.Second
+const defaultStartLimit = 60 * time.Second
 
 // Start starts a cluster on free ports and waits until all nodes are ready. It applies the defaults that Config
 // documents. If a node fails to start, Start stops the others. Otherwise the caller must call Stop.
@@ -96,6 +98,10 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 
 	if cfg.Host == "" {
 		cfg.Host = "127.0.0.1"
+	}
+
+	if cfg.StartLimit == 0 {
+		cfg.StartLimit = defaultStartLimit
 	}
 
 	s := &Site{cfg: cfg, Org: "demo", Env: "production"}
@@ -239,7 +245,7 @@ func (s *Site) startAll(ctx context.Context) error {
 // WaitReady waits until node i answers a linearizable read.
 func (s *Site) WaitReady(ctx context.Context, i int) error {
 	n := s.Nodes[i]
-	return poll.Wait(ctx, n.Name+" to be ready", startLimit, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, n.Name+" to be ready", s.cfg.StartLimit, func(ctx context.Context) (bool, error) {
 		select {
 		case <-n.Done():
 			return false, poll.Permanent(fmt.Errorf("%s ended:\n%s", n.Name, n.Tail()))
@@ -258,7 +264,7 @@ func (s *Site) WaitReady(ctx context.Context, i int) error {
 
 // WaitVoters waits until the cluster has n voters.
 func (s *Site) WaitVoters(ctx context.Context, n int) error {
-	return poll.Wait(ctx, strconv.Itoa(n)+" voters", startLimit, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, strconv.Itoa(n)+" voters", s.cfg.StartLimit, func(ctx context.Context) (bool, error) {
 		st, err := s.Status(ctx)
 		if err != nil {
 			return false, err
@@ -320,7 +326,7 @@ func (s *Site) Status(ctx context.Context) (spec.ClusterStatus, error) {
 // Leader returns the index of the leader.
 func (s *Site) Leader(ctx context.Context) (int, error) {
 	leader := -1
-	err := poll.Wait(ctx, "a leader", startLimit, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(ctx, "a leader", s.cfg.StartLimit, func(ctx context.Context) (bool, error) {
 		st, err := s.Status(ctx)
 		if err != nil {
 			return false, err
