@@ -202,6 +202,8 @@ func (w *hostileSite) bodies(t *testing.T) {
 		"file":   hostileFiles(t),
 	}
 
+	// An archive may be larger than a file, so these routes read the large bodies, and find them invalid.
+	archiveErrors := map[string]string{"trees.content.set": "not a complete tar", "advisories.update": "not a zip file"}
 	sent := map[string]int{}
 	for i, r := range spec.Routes() {
 		if !r.Built() || takes(r) == "" || r.Name == "account.identities.link" { // only for browser sessions
@@ -216,9 +218,9 @@ func (w *hostileSite) bodies(t *testing.T) {
 				continue
 			}
 
-			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
+			if want, isArchive := archiveErrors[r.Name]; isArchive && c.status == 413 {
 				c.status = 400
-				c.want = "not a complete tar"
+				c.want = want
 			}
 
 			a := w.send(r.Method, path, c.body, c.headers...)

@@ -247,12 +247,17 @@ func expectedOutcome(m member, r spec.Route, required []string) string {
 		depth = 2
 	}
 
+	replacesMachine := r.Name == "host.machine.reenroll" || r.Name == "host.machine.separate"
 	switch {
 	case !m.has(required...):
 		return refused
 	case m.depth > 0 && r.Name == "host.machine.adopt": // the machine may come from any environment
 		return refused
 	case m.depth > 0 && r.Name == "environments.unisolate": // it grants the organization's secrets
+		return refused
+	case m.depth > 0 && r.Name == "hostsessions.recording.delete": // it is for the organization's administrators
+		return refused
+	case m.depth == 2 && replacesMachine: // a new machine requires deploy on its environment
 		return refused
 	case m.depth == 2 && strings.HasPrefix(r.Name, "host.facts.review."): // it grants secrets
 		return refused
