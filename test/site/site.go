@@ -36,8 +36,8 @@ type Config struct {
 	Args            []string // more arguments for each node
 	Admin           bool     // nodes get --admin-listen; they always do with Bus
 	Debug           bool     // nodes log at debug
-	// StartLimit bounds how long a node may take until it is ready. The default is enough for little data on a busy
-	// machine.
+	// StartLimit bounds each wait for a ready node, a leader or voters. The default of a minute is enough for little
+	// data on a busy machine.
 	StartLimit time.Duration
 	// Dial connects this process to the nodes; nil uses net.Dialer. A site in a network namespace needs it.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -86,7 +87,7 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 		id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
 
 		neighbor := &rulestest.Site{World: addOrganization(s.World, "Neighbor")}
-		neighbor.Enroll("other", "other")
+		otherID := neighbor.Enroll("other", "other")
 
 		store := &slowStore{Store: s.DB}
 		runner := s.Runner()
@@ -108,6 +109,21 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 
 		if steps := stepsAfter(func() { neighbor.SetOnline("other", false) }); steps != 0 {
 			t.Errorf("%d steps after a change in another organization", steps)
+		}
+
+		// One step starts the neighbor's loop, and one finds that its rollout is paused.
+		paused := &model.RolloutRow{OrgID: neighbor.Org, ID: "1", Active: true, Halt: model.RolloutPaused}
+		start := func(tx *state.Tx) error {
+			if err := state.Put(tx, paused); err != nil {
+				return err
+			}
+
+			host, _ := state.Get[model.HostRow](tx, otherID)
+			return state.Put(tx, orchestrate.NewRolloutHost(paused, host))
+		}
+
+		if steps := stepsAfter(func() { s.Do(start) }); steps != 2 {
+			t.Errorf("%d steps for a rollout in another organization, want 2", steps)
 		}
 
 		stepsAfter(func() { s.SetOnline("h00", true) })
