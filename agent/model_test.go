@@ -438,7 +438,7 @@ func shrinkAgain(t *testing.T, ops []operation, at int) []operation {
 func TestRandomEditsKeepWhatTheyReplaceAndLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	first := uint64(1)
-	last := uint64(12)
+	last := testenv.Seeds(12)
 	if seeds := os.Getenv("MUSTER_EDIT_SEEDS"); seeds != "" {
 		if _, err := fmt.Sscanf(seeds, "%d-%d", &first, &last); err != nil {
 			t.Fatalf("MUSTER_EDIT_SEEDS must be FIRST-LAST: %v", err)

@@ -15,6 +15,9 @@ import (
 // longVariable enables the long tests, and holds the duration of the randomized ones. make test-full sets it.
 const longVariable = "MUSTER_LONG"
 
+// quickSeeds is the number of seeds that a randomized test runs in make test.
+const quickSeeds = 10
+
 // IsLong reports whether long tests are enabled. A test that normally tries a sample of its cases should then try all.
 func IsLong() bool { return os.Getenv(longVariable) != "" }
 
@@ -39,6 +42,16 @@ func Long(t testing.TB) time.Duration {
 	}
 
 	return duration
+}
+
+// Seeds returns how many of its fixed seeds a randomized test should run: all of them if long tests are enabled, and at
+// most 10 otherwise.
+func Seeds(all uint64) uint64 {
+	if IsLong() {
+		return all
+	}
+
+	return min(all, quickSeeds)
 }
 
 // OptIn returns the path in an environment variable, and skips the test if the variable is not set. It is for programs

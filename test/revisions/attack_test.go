@@ -17,9 +17,9 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// TestRandomAttacksNeitherChangeProdNorReadItsSecrets runs the attacks of the seeds 0 to 199, and with MUSTER_LONG also
-// tries new seeds for that duration. To repeat one attack, pass -run 'TestRandomAttacks/^SEED$'. With -v, that also
-// prints its requests.
+// TestRandomAttacksNeitherChangeProdNorReadItsSecrets runs the attacks of the seeds 0 to 9. With MUSTER_LONG, it runs
+// all fixed seeds, and then tries new ones for that duration. To repeat one attack, pass
+// -run 'TestRandomAttacks/^SEED$'. With -v, that also prints its requests.
 //
 // Each attack is compared with two twins, so the test needs no model of permissions:
 //
@@ -43,7 +43,7 @@ func TestRandomAttacksNeitherChangeProdNorReadItsSecrets(t *testing.T) {
 		})
 	}
 
-	for seed := range uint64(fixedSeeds) {
+	for seed := range testenv.Seeds(fixedSeeds) {
 		runSeed(seed)
 		if t.Failed() {
 			return
@@ -55,7 +55,7 @@ func TestRandomAttacksNeitherChangeProdNorReadItsSecrets(t *testing.T) {
 	}
 
 	var seed uint64
-	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= fixedSeeds {
+	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= testenv.Seeds(fixedSeeds) {
 		runSeed(seed)
 	}
 

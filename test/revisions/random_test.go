@@ -25,8 +25,8 @@ func sequenceLength(seed uint64) int {
 	return 10 + int(seed%21)
 }
 
-// TestRandomSequencesKeepTheInvariants runs the sequences of the seeds 0 to 199, and with MUSTER_LONG also tries new
-// seeds for that duration. To repeat one sequence, pass -run 'TestRandomSequences/^SEED$'.
+// TestRandomSequencesKeepTheInvariants runs the sequences of the seeds 0 to 9. With MUSTER_LONG, it runs all fixed
+// seeds, and then tries new ones for that duration. To repeat one sequence, pass -run 'TestRandomSequences/^SEED$'.
 func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
@@ -43,7 +43,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 		})
 	}
 
-	for seed := range uint64(fixedSeeds) {
+	for seed := range testenv.Seeds(fixedSeeds) {
 		runSeed(seed)
 		if t.Failed() {
 			return
@@ -55,7 +55,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	}
 
 	var seed uint64
-	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= fixedSeeds {
+	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= testenv.Seeds(fixedSeeds) {
 		runSeed(seed)
 	}
 

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// The seeds that always run, and the length of a sequence.
+// The number of consecutive seeds that make test-full runs, and the length of a sequence.
 const (
 	fixedSeeds     = 24
 	sequenceLength = 40
@@ -36,15 +36,17 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		return
 	}
 
-	for seed := range uint64(fixedSeeds) {
-		trySeed(t, seed)
-	}
-
-	// These seeds have found faults in the rules or in the model.
-	for _, seed := range []uint64{
+	// These seeds have found bugs in the rules or in the model.
+	seeds := []uint64{
 		201845453, 761607315, 880695630, 1071152853, 1339792667, 1605930318, 2017940565, 2965652202, 3244189987,
 		3646957935, 4016155744, 4038012449, 4092640918, 4258119329,
-	} {
+	}
+
+	for seed := range uint64(fixedSeeds) {
+		seeds = append(seeds, seed)
+	}
+
+	for _, seed := range seeds[:testenv.Seeds(uint64(len(seeds)))] {
 		trySeed(t, seed)
 	}
 
