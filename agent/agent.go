@@ -250,8 +250,8 @@ func Open(o Options) (*Agent, error) {
 	return a, nil
 }
 
-// Run is the agent's main loop. Until ctx ends, it runs orders (changes that the orchestrator has sent), queries and
-// commands, and watches resources for drift. It lets a running step finish before it returns.
+// Run is the agent's main loop. Until ctx ends, it runs orders, queries and commands, and watches resources for drift.
+// It lets a running step finish before it returns.
 //
 // It returns nil after an orderly stop, and ErrUpgrade if a new binary is ready. If the journal can no longer be
 // trusted, it returns that error, and the process must exit.
@@ -452,9 +452,8 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 	return nil
 }
 
-// handleOrder accepts an order, which is the orchestrator's request to make one change on this machine. The caller has
-// verified its signature. handleOrder journals the order and wakes the executor. If the order is already known, it
-// records a cancellation that the new copy may carry, and sends any result again.
+// handleOrder accepts an order whose signature the caller has verified. It journals the order and wakes the executor.
+// If the order is already known, it records a cancellation that the new copy may carry, and sends any result again.
 //
 // Orders that are misaddressed, invalid, expired or not above the fence are logged and dropped. The fence is the
 // highest epoch (number of cluster restores), Raft term and sequence accepted so far, and stops replays and orders from

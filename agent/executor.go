@@ -110,9 +110,8 @@ type execution struct {
 	times   []wire.StepTime
 }
 
-// execute runs an order (the list of steps for one change), or resumes it from the progress p that the journal has, and
-// journals its result. A step that fails is part of the result. An error means that the order is unfinished and the
-// agent must stop.
+// execute runs an order, or resumes it from the progress p that the journal has, and journals its result. A step that
+// fails is part of the result. An error means that the order is unfinished and the agent must stop.
 //
 // It calls allowChecks as soon as drift checks can no longer mistake a half-finished order for drift.
 func (a *Agent) execute(ctx context.Context, p journal.Progress, allowChecks func()) error {
@@ -189,10 +188,10 @@ func (ex *execution) resumeStep(
 	return ex.runStep(ctx, num)
 }
 
-// afterStep runs after step num of an order (a change from the orchestrator). It updates the desired state against
-// which the step's resource is checked for drift, resumes those checks, and logs a change or a failure. resumeChecks
-// ends the suspension of one step's checks, and checks immediately if its second argument is true. afterStep does
-// nothing if the order's steps could not be loaded.
+// afterStep runs after step num of an order. It updates the desired state against which the step's resource is checked
+// for drift, resumes those checks, and logs a change or a failure. resumeChecks ends the suspension of one step's
+// checks, and checks immediately if its second argument is true. afterStep does nothing if the order's steps could not
+// be loaded.
 func (ex *execution) afterStep(
 	ctx context.Context, num int, result wire.StepResult, resumeChecks func(i int, check bool),
 ) error {

@@ -27,8 +27,7 @@ func withNumber[R state.Reader](
 	}
 }
 
-// changeEndpoints returns the endpoints for a host's changes. A change is a numbered list of tasks that is queued for
-// the host's agent.
+// changeEndpoints returns the endpoints for a host's changes.
 func changeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"rollouts.pending.list": reading(model.PermView, noSecrets, listPendingRollouts),

@@ -18,14 +18,13 @@ const (
 	maxWaitingOnline = 100
 )
 
-// inventoryRunEndpoints returns the endpoints for inventory runs, which ask the selected hosts to run an inventory
-// command now. Permissions are checked on each host.
+// inventoryRunEndpoints returns the endpoints for inventory runs. Permissions are checked on each host.
 func inventoryRunEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"inventory.runs.create": creating(model.PermVisit, noSecrets, withBody(createRun)),
-		"inventory.runs.list":   reading(model.PermVisit, noSecrets, listRuns),
-		"inventory.runs.show":   reading(model.PermVisit, marksSecrets, showRun),
-		"inventory.runs.cancel": acting(model.PermVisit, noSecrets, cancelRun),
+		"inventory.runs.create": creating(model.PermVisit, noSecrets, withBody(createInventoryRun)),
+		"inventory.runs.list":   reading(model.PermVisit, noSecrets, listInventoryRuns),
+		"inventory.runs.show":   reading(model.PermVisit, marksSecrets, showInventoryRun),
+		"inventory.runs.cancel": acting(model.PermVisit, noSecrets, cancelInventoryRun),
 	}
 }
 
@@ -34,10 +33,10 @@ func (at scope) hostPermissions(r state.Reader, hostID string) model.Permissions
 	return at.permissionsAt(r, model.Owner{OrgID: at.org.ID, Level: model.LevelHost, ID: hostID})
 }
 
-// createRun starts an inventory run, which asks the hosts that match a selector to run an inventory command now and
-// report its output. The caller must be allowed to operate all of them. Hosts without an agent are skipped and counted
-// in the response. It returns a Conflict error if no host has an agent.
-func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error) {
+// createInventoryRun starts an inventory run on the hosts that match a selector. The caller must be allowed to operate
+// all of them. Hosts without an agent are skipped and counted in the response. It returns a Conflict error if no host
+// has an agent.
+func createInventoryRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error) {
 	if strings.TrimSpace(req.Q) == "" {
 		return nil, model.Errorf(model.Invalid, "q: select the hosts, for example env:prod, or * for all")
 	}
@@ -73,15 +72,13 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 		return nil, err
 	}
 
-	out := describeRun(tx.Untracked(), at, run)
+	out := describeInventoryRun(tx.Untracked(), at, run)
 	out.WithoutAgent = len(selected.Hosts) - len(hostIDs)
 	return out, nil
 }
 
-// describeRun returns the document of an inventory run, which asks hosts to report a command's output. It describes the
-// run as if it had only the hosts that the caller may read, so that the counts and the state reveal nothing about
-// hidden hosts.
-func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
+// describeInventoryRun counts only the hosts that the caller may read, so it reveals nothing about the others.
+func describeInventoryRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 	out := spec.Run{
 		ID:      run.ID,
 		Command: run.Command,
@@ -120,8 +117,8 @@ func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 	return out
 }
 
-// visibleRun returns the run in the path, if the caller may see one of its hosts.
-func visibleRun(c *call, r state.Reader, at scope) (inventory.Run, error) {
+// visibleInventoryRun returns the run in the path, if the caller may see one of its hosts.
+func visibleInventoryRun(c *call, r state.Reader, at scope) (inventory.Run, error) {
 	if row, ok := state.Get[model.RunRow](r, c.params["run"]); ok && row.OrgID == at.org.ID {
 		run, err := inventory.LoadRun(r, row)
 		if err != nil || slices.ContainsFunc(run.HostIDs(), func(id string) bool {
@@ -134,7 +131,7 @@ func visibleRun(c *call, r state.Reader, at scope) (inventory.Run, error) {
 	return inventory.Run{}, model.Errorf(model.NotFound, "there is no run %.64q", c.params["run"])
 }
 
-func listRuns(_ *call, r state.Reader, at scope) (any, error) {
+func listInventoryRuns(_ *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	rows := state.List[model.RunRow](r, model.ObjectsOf(at.org.ID))
 	slices.SortFunc(rows, inventory.NewestFirst)
@@ -145,7 +142,7 @@ func listRuns(_ *call, r state.Reader, at scope) (any, error) {
 			return nil, err
 		}
 
-		if item := describeRun(r, at, run); item.Hosts > 0 {
+		if item := describeInventoryRun(r, at, run); item.Hosts > 0 {
 			items = append(items, item)
 		}
 	}
@@ -153,9 +150,9 @@ func listRuns(_ *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
+func cancelInventoryRun(c *call, tx *state.Tx, at scope) (any, error) {
 	r := tx.Untracked()
-	run, err := visibleRun(c, r, at)
+	run, err := visibleInventoryRun(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -169,16 +166,16 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, model.Errorf(model.Conflict, "the run is %s already", run.State)
 	}
 
-	out := describeRun(r, at, run)
+	out := describeInventoryRun(r, at, run)
 	out.State = model.RunCanceled
 	return out, inventory.EndRun(tx, run.ID, out.State)
 }
 
-// showRun returns the progress of an inventory run, which asks hosts to report a command's output. The response has the
-// results since the position in the query parameter "after", and a limited list of the hosts that have not reported
-// yet. Offline hosts come first, because they explain why a run does not finish.
-func showRun(c *call, r state.Reader, at scope) (any, error) {
-	run, err := visibleRun(c, r, at)
+// showInventoryRun returns the progress of an inventory run. The response has the results since the position in the
+// query parameter "after", and a limited list of the hosts that have not reported yet. Offline hosts come first,
+// because they explain why a run does not finish.
+func showInventoryRun(c *call, r state.Reader, at scope) (any, error) {
+	run, err := visibleInventoryRun(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -190,8 +187,8 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 
 	// Results are stored in numbered batches. The client sends Next as "after" in its next request.
 	out := spec.RunProgress{
-		Run:     describeRun(r, at, run),
-		Answers: runResults(c, r, at, run, after),
+		Run:     describeInventoryRun(r, at, run),
+		Answers: inventoryRunResults(c, r, at, run, after),
 		Waiting: []spec.WaitingHost{},
 		Next:    run.Batches,
 	}
@@ -214,10 +211,10 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	return out, nil
 }
 
-// runResults returns the results that hosts have reported for a run, starting at the batch with the number after. It
-// omits hosts that the caller may not read. With values=true it includes the commands' output, until that reaches a
-// size limit.
-func runResults(c *call, r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
+// inventoryRunResults returns the results that hosts have reported for a run, starting at the batch with the number
+// after. It omits hosts that the caller may not read. With values=true it includes the commands' output, until that
+// reaches a size limit.
+func inventoryRunResults(c *call, r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
 	bytesLeft := 0
 	if c.flag("values", false) {
 		bytesLeft = maxValueBytes / 4

@@ -256,9 +256,8 @@ func hostParameter(c *call, r state.Reader, at scope) (string, error) {
 	return h.ID, nil
 }
 
-// controlRollout pauses, resumes, cancels or retries the rollout in the path, and returns its document. A rollout is
-// the set of changes that one request causes on hosts. The query parameter "host" restricts the verb to one host, and
-// "kill" makes a cancellation end running commands too.
+// controlRollout pauses, resumes, cancels or retries the rollout in the path, and returns its document. The query
+// parameter "host" restricts the verb to one host, and "kill" makes a cancellation end running commands too.
 func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
 	ro, err := rolloutToControl(c, tx, at, verb)
 	if err != nil {

@@ -229,8 +229,8 @@ func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 	return err
 }
 
-// contextOwner returns a context as an owner of settings and files. A context is a host's use of an application, a
-// platform or a distribution, and level says which. It returns NotFound if the host has no such context.
+// contextOwner returns a context as an owner of settings and files. level says whether the context is for an
+// application, a platform or a distribution. It returns NotFound if the host has no such context.
 func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner, error) {
 	hostID := ""
 	if at.host != nil {

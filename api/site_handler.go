@@ -50,8 +50,7 @@ func siteEndpoints() map[string]endpoint {
 	}
 }
 
-// allowInSites marks the endpoints that applySite may call. A site is a directory of configuration files, and these are
-// the endpoints for the objects that it can describe.
+// allowInSites marks the endpoints that applySite may call, which cover the objects that a site can describe.
 func allowInSites(all map[string]endpoint) {
 	mark := func(use siteUse, names ...string) {
 		for _, name := range names {
@@ -82,9 +81,9 @@ func allowInSites(all map[string]endpoint) {
 	}
 }
 
-// applySite applies a site, which is a user's directory of configuration files. The client has turned the directory
-// into a list of ordinary API requests. Each runs through its own endpoint, with its permissions and checks, but all
-// share one transaction and one rollout. The response describes the site's record.
+// applySite applies a site. The client has turned the directory into a list of ordinary API requests. Each runs through
+// its own endpoint, with its permissions and checks, but all share one transaction and one rollout. The response
+// describes the site's record.
 func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, error) {
 	// This comes first, because the writes of the slower of two concurrent applies would fail with a vaguer error.
 	if err := sites.CheckRequest(tx, at.org.ID, doc); err != nil {
@@ -385,8 +384,7 @@ func warnOfOwnedEdits(c *call, tx *state.Tx, at scope, isTarget func(model.Owner
 // runSiteCalls runs the calls for a site's requests in order, and returns the ids of the objects that they created. It
 // leaves the calls that provision hosts to provisionSite.
 //
-// A site is a directory of configuration files that is applied in one transaction. writes[i] is the request behind
-// calls[i], and provides its title for errors.
+// writes[i] is the request behind calls[i], and provides its title for errors.
 func runSiteCalls(
 	ctx context.Context, tx *state.Tx, calls []*call, writes []model.SiteWrite,
 ) (created []string, err error) {
@@ -418,9 +416,9 @@ func runSiteCalls(
 	return created, nil
 }
 
-// siteCall returns the call for one of the requests with which a site, a directory of configuration files, is applied
-// in one transaction. The call has the same caller as c and shares its resource limits. siteCall checks that the route
-// is allowed in a site, validates the body, and evaluates the request's If-Match condition.
+// siteCall returns the call for one of the requests with which a site is applied in one transaction. The call has the
+// same caller as c and shares its resource limits. siteCall checks that the route is allowed in a site, validates the
+// body, and evaluates the request's If-Match condition.
 func siteCall(c *call, tx *state.Tx, write model.SiteWrite) (*call, error) {
 	path, query, _ := strings.Cut(write.Path, "?")
 	target, err := url.ParseRequestURI(c.srv.cfg.Root + path)
@@ -497,7 +495,7 @@ func setSiteBody(sub *call, w model.SiteWrite) error {
 // that the site can record them as its own. Indirect effects, such as the applications that a role installs on hosts,
 // do not count. result is the value of the request's response.
 //
-// A site is a directory of configuration files, and may only prune what it owns.
+// A site may only prune what it owns.
 func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {

@@ -263,9 +263,9 @@ func describeOffset(d time.Duration) string {
 	return size + " ahead of"
 }
 
-// ResetTime sets the cluster's time back to this node's clock, to recover after most clocks were far ahead. Time
-// never goes back within an epoch (the history between two restores), so ResetTime restores the current state into a
-// new epoch. This node must be a voter, and becomes the leader.
+// ResetTime sets the cluster's time back to this node's clock, to recover after most clocks were far ahead. Time never
+// goes back within an epoch, so ResetTime restores the current state into a new epoch. This node must be a voter, and
+// becomes the leader.
 //
 // It returns a Conflict error if the cluster's time isn't ahead, or if a majority of the voters doesn't agree with this
 // node's clock. See RestoreSealed for the other errors.

@@ -237,8 +237,7 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 		return nil, fmt.Errorf("opening term %d: %w", term, err)
 	}
 
-	// An epoch is the history between two restores, and is numbered by its start time. The first leader of a new cluster
-	// starts the first one.
+	// An epoch is numbered by its start time. The first leader of a new cluster starts the first one.
 	if n.store.Epoch() == 0 {
 		if err := n.command(fsm.Entry{Kind: fsm.KindEpoch, Epoch: uint64(n.cfg.Now().UnixMilli())}); err != nil {
 			return nil, fmt.Errorf("starting the first epoch: %w", err)

@@ -79,8 +79,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		return errors.Join(err, r.Close())
 	}
 
-	// Raft wraps the snapshot's reader. Underneath, a checkpoint (a directory of database files) has a CheckpointDir
-	// method. Streaming it to io.Discard reads every row, which finds any damage.
+	// Raft wraps the snapshot's reader. Underneath, a checkpoint has a CheckpointDir method. Streaming it to io.Discard
+	// reads every row, which finds any damage.
 	if wrapper, ok := r.(raft.ReadCloserWrapper); ok {
 		if c, ok := wrapper.WrappedReadCloser().(interface{ CheckpointDir() string }); ok && m.verify {
 			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard},

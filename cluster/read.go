@@ -39,8 +39,7 @@ func (n *Node) Local() *state.View { return n.store.View() }
 // has applied both that index and the given one. It retries until ctx ends, and returns the cluster's time according to
 // the leader.
 //
-// An epoch is the history between two restores. catchUp stops the node if the local state is in a later epoch than the
-// leader's.
+// catchUp stops the node if the local state is in a later epoch than the leader's.
 func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 	for {
 		// Read our epoch before asking. If it were committed, the leader would then know it, so a lower epoch in the response

@@ -213,9 +213,9 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 // Snapshot returns the state with which a node continues alone after its cluster has lost its majority.
 // raft.RecoverCluster calls it after replaying the log.
 //
-// The state consists of the replayed rows in a new epoch (a history that can't be confused with the old one). Every
-// other member becomes a former member, so that it is refused if it comes back. Snapshot also fills in r.out. It fails
-// if the replay hit damage, the cluster was never initialized, or the node lacks a key that it needs.
+// The state consists of the replayed rows in a new epoch. Every other member becomes a former member, so that it is
+// refused if it comes back. Snapshot also fills in r.out. It fails if the replay hit damage, the cluster was never
+// initialized, or the node lacks a key that it needs.
 func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.fatalErr.Load(); err != nil {
 		return nil, *err

@@ -99,10 +99,10 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 	return n.RestoreSealed(ctx, r, nil)
 }
 
-// RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch (a history whose
-// indexes can't be compared with earlier ones). The snapshot's secrets are sealed, which means encrypted. keys may be
-// nil if this cluster's own keys can read them. This node must be a voter, and becomes the leader. The whole snapshot
-// is verified before anything changes. Concurrent writes are refused, rerun on the new state, or fail with Unknown.
+// RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch. The snapshot's
+// secrets are sealed, which means encrypted. keys may be nil if this cluster's own keys can read them. This node must
+// be a voter, and becomes the leader. The whole snapshot is verified before anything changes. Concurrent writes are
+// refused, rerun on the new state, or fail with Unknown.
 //
 // The cluster keeps its own members, join tokens, node certificates and keys, so the snapshot may come from a cluster
 // of another size. The cluster ID and the CA that agents pin are taken from the snapshot. A snapshot from another
@@ -333,8 +333,7 @@ func (n *Node) runRestore(q *restoreRequest) error {
 }
 
 // restoreOnce makes one attempt to install a restored state. The new state combines the backup's rows with the
-// cluster's own current rows, such as members and keys, in a new epoch. An epoch is the history between two restores,
-// and a commit based on an earlier one is refused.
+// cluster's own current rows, such as members and keys, in a new epoch. A commit based on an earlier epoch is refused.
 //
 // Those current rows must not change between being read and being installed, or an acknowledged change would be lost.
 // So restoreOnce commits a barrier entry, builds the state as of that entry, and lets raft install it only if the

@@ -78,9 +78,9 @@ func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	return out, nil
 }
 
-// onFetch responds to an agent's request for the catalogs (lists of steps) and files that its open order needs. An
-// order is the message that tells an agent to carry out one change to its host. If the request cannot be served, the
-// response tells the agent to end the order. A lost response is harmless, because the agent repeats its request.
+// onFetch responds to an agent's request for the catalogs (lists of steps) and files that its open order needs. If the
+// request cannot be served, the response tells the agent to end the order. A lost response is harmless, because the
+// agent repeats its request.
 func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	var fetch wire.Fetch
 	agent, err := d.openAgentMessage(data, wire.KindFetch, &fetch)

@@ -21,8 +21,8 @@ const (
 	maxToken         = 64
 )
 
-// report is an update to an execution that is waiting to be committed. An execution is a command that an agent must run
-// at most once. The report is a claim (the agent asks to start), an outcome, or, if both are nil, a missed deadline.
+// report is an update to an execution that is waiting to be committed. The report is a claim (the agent asks to start),
+// an outcome, or, if both are nil, a missed deadline.
 type report struct {
 	agentID, id string
 	claim       *wire.Claim
@@ -252,10 +252,9 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 	return nil
 }
 
-// offerDue offers each open execution to its agent if the retry time has come, oldest first. An execution is a command
-// that must run at most once, and its offer is repeated until the outcome is recorded. offerDue also queues the end of
-// executions that are overdue, and discards the live output of rollouts (the work that one request caused) with no open
-// execution.
+// offerDue offers each open execution to its agent if the retry time has come, oldest first. The offer is repeated
+// until the outcome is recorded. offerDue also queues the end of executions that are overdue, and discards the live
+// output of rollouts with no open execution.
 //
 // previous is the retry state from the last call, by execution id. offerDue returns the new retry state and the time of
 // the next call. Offline agents are left out of that state, so they get their offers as soon as they return.
@@ -362,9 +361,9 @@ func (d *Dispatcher) onOutput(l *link, data []byte) error {
 	return nil
 }
 
-// onExecutionResult queues the outcome of an execution (a command that an agent runs at most once) for the next batch
-// commit, unless the execution has already ended. The message is acknowledged before that commit. That is safe, because
-// the offer is repeated until the outcome is in the state, and the agent responds by sending the outcome again.
+// onExecutionResult queues the outcome of an execution for the next batch commit, unless the execution has already
+// ended. The message is acknowledged before that commit. That is safe, because the offer is repeated until the outcome
+// is in the state, and the agent responds by sending the outcome again.
 func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
 	var result wire.ExecutionResult
 	agent, err := d.openAgentMessage(data, wire.KindExecutionResult, &result)

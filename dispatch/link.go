@@ -478,9 +478,8 @@ func (d *Dispatcher) noteActivity(l *link, agentID string) {
 	}
 }
 
-// onResult commits the progress or final result of an order, which is the message that tells an agent to carry out one
-// change to its host. It confirms a final result with a signed receipt, and the agent repeats the result until that
-// receipt arrives.
+// onResult commits the progress or final result of an order. It confirms a final result with a signed receipt, and the
+// agent repeats the result until that receipt arrives.
 func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 	var result wire.Result
 	agent, err := d.openAgentMessage(data, wire.KindResult, &result)

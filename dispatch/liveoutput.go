@@ -73,9 +73,9 @@ func (l *liveOutput) keep(rollouts map[string]bool) {
 	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
 }
 
-// Live lets a user follow commands while they run on hosts. It returns the output that the commands of one rollout (the
-// work that one request caused) have produced after cursor, up to maxLivePerResponse bytes, and the cursor for the next
-// call. Hosts are identified by id rather than by name.
+// Live lets a user follow commands while they run on hosts. It returns the output that the commands of one rollout have
+// produced after cursor, up to maxLivePerResponse bytes, and the cursor for the next call. Hosts are identified by id
+// rather than by name.
 //
 // The output is only kept in this leader's memory, so a cursor includes the Raft term. With an empty cursor, or a
 // cursor from another term, Live starts at the oldest output that it has.

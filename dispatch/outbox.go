@@ -55,8 +55,7 @@ func newOutbox(d *Dispatcher) *outbox {
 // hostsPerCommit is the number of orders that are created in one commit.
 const hostsPerCommit = 32
 
-// runOutbox turns open changes into orders and publishes them until they are answered. A change is a list of steps for
-// one host, and an order is the message that tells the host's agent to carry it out. It returns when ctx ends.
+// runOutbox turns open changes into orders and publishes them until they are answered. It returns when ctx ends.
 //
 // Each round first commits an order for every host that needs one. It then publishes the open orders whose retry time
 // has come, and waits until the state changes, the next retry is due, or wakeOutbox is called. Only committed orders
@@ -154,9 +153,8 @@ func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next t
 	return ctx.Err()
 }
 
-// hostsWithoutOrder returns the ids of the hosts that have an open change (steps that have not been carried out yet)
-// and whose agent is ready for its next order, the message that delivers a change. Either list can be very long, so it
-// scans the agents or the open changes, whichever are fewer.
+// hostsWithoutOrder returns the ids of the hosts that have an open change and whose agent is ready for its next order.
+// Either list can be very long, so it scans the agents or the open changes, whichever are fewer.
 func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	var hosts []string
 	if fewerAgentsThanChanges(r) {

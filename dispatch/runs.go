@@ -26,9 +26,8 @@ const (
 	requestsPerRound = 2000
 )
 
-// runSender sends the requests of inventory runs. A run asks many hosts to execute one inventory command, and each
-// online host is asked until its response is recorded. The retry state is not stored, so a new leader asks all of them
-// again.
+// runSender sends the requests of inventory runs. Each online host is asked until its response is recorded. The retry
+// state is not stored, so a new leader asks all of them again.
 type runSender struct {
 	d        *Dispatcher
 	runs     []inventory.Run // keeps their lists of hosts decoded

@@ -203,8 +203,8 @@ func (c *contents) applyState(r record) error {
 	return nil
 }
 
-// applyAccepted handles the record that the agent has accepted an order (a change from the orchestrator). It adds the
-// order as unfinished, and raises the fence to the order's position, so that older orders are refused from then on.
+// applyAccepted handles the record that the agent has accepted an order. It adds the order as unfinished, and raises
+// the fence to the order's position, so that older orders are refused from then on.
 func (c *contents) applyAccepted(r record) error {
 	o := r.Accepted
 	if o == nil || o.ID != r.Order || o.ID == "" {

@@ -84,9 +84,9 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
-// Begin records the current state of every resource that the order (the steps of this change) manages and that has no
-// record yet, so that an uninstall can restore it. This must happen before the first step, because one step may change
-// the resource of another, as a package does with its configuration files.
+// Begin records the current state of every resource that the order manages and that has no record yet, so that an
+// uninstall can restore it. This must happen before the first step, because one step may change the resource of
+// another, as a package does with its configuration files.
 //
 // journaled is the last step that was started before the agent restarted, or -1. The records of that step and earlier
 // ones are not updated.

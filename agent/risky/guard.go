@@ -52,10 +52,9 @@ func (m *Machine) deleteBootJob() error {
 	return m.Guard.System.DeleteBootJob(m.bootJob())
 }
 
-// startGuard starts the guard, a separate process that rolls back the risky change with this id if the agent dies or
-// misses its deadline. It waits until the guard confirms through a file that it is watching, and returns an error if
-// the guard exits first. If Guard.AtBoot is set, the guard is also installed to run after a reboot. Without a Guard, it
-// does nothing.
+// startGuard starts the guard for the risky change with this id. It waits until the guard confirms through a file that
+// it is watching, and returns an error if the guard exits first. If Guard.AtBoot is set, the guard is also installed to
+// run after a reboot. Without a Guard, it does nothing.
 func (m *Machine) startGuard(ctx context.Context, id string) error {
 	if m.Guard == nil {
 		return nil
@@ -86,9 +85,8 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
 }
 
-// RunGuard is the main function of the guard, the process that protects a machine from being cut off by a risky change,
-// such as to its firewall. It waits until the agent has kept or reverted the pending change, and reverts the change
-// itself if the agent misses its deadline or the machine has rebooted.
+// RunGuard is the main function of the guard process. It waits until the agent has kept or reverted the pending change,
+// and reverts the change itself if the agent misses its deadline or the machine has rebooted.
 //
 // After a rollback, it restarts the agent if that is gone or was started with the reverted files. Several guards may
 // run concurrently.

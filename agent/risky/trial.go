@@ -230,8 +230,7 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 }
 
 // arm sets the deadline after which a risky change is rolled back. It is called before each step, and does nothing
-// until the first risky one. For that step, it also reserves disk space for the rollback and starts the guard, the
-// process that enforces the deadline.
+// until the first risky one. For that step, it also reserves disk space for the rollback and starts the guard.
 func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 	first := len(t.Marks) == 0
 	if first && s.Risky == nil {

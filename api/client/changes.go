@@ -88,7 +88,7 @@ func (c *Client) changesAfter(
 // If the server is unreachable or unavailable, WaitChanges retries after interval, so it survives the loss of a node.
 // If ctx ends, it returns the last result and the context's cause.
 //
-// A change is a numbered list of tasks for the host's agent. host has the path parameters of the host.
+// host has the path parameters of the host.
 func (c *Client) WaitChanges(
 	ctx context.Context,
 	host map[string]string,

@@ -372,7 +372,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 
 	if err == nil {
-		// A rollout is the set of changes that a write causes on hosts. track does nothing unless the client tracks them.
+		// track does nothing unless the client tracks rollouts.
 		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout))
 	}
 

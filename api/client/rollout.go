@@ -104,8 +104,6 @@ func (f *Rollout) track(org, id string) {
 // A rollout that a later write has joined counts as the rollout that replaced it. If that one succeeds
 // but has overwritten values of the write, the state is "replaced", and the reason names the later revision. Blocked is
 // set if all unfinished rollouts are blocked. Progress returns the same errors as Client.Call.
-//
-// A rollout is the set of changes that one write causes on hosts.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Lock()
 	writes := slices.Clone(f.writes)

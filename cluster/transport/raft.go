@@ -243,7 +243,7 @@ func countWithin(entries []*raft.Log, limit int) int {
 }
 
 // InstallSnapshot sends a snapshot to a peer, and waits until the peer has loaded it. A snapshot that is stored as a
-// checkpoint (a directory of database files) is converted to a stream first.
+// checkpoint is converted to a stream first.
 func (t *RaftTransport) InstallSnapshot(
 	id raft.ServerID,
 	target raft.ServerAddress,

@@ -239,8 +239,7 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		return facts, err
 	}
 
-	// The guard is a separate process that rolls back a risky change if this one dies. The argument true tells it that the
-	// change comes from this command instead of the running agent.
+	// The argument true tells the guard that the change comes from this command instead of the running agent.
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}

@@ -15,8 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// newGuard returns the command line and settings for starting the guard, a separate process that rolls back a risky
-// change unless the change is confirmed in time.
+// newGuard returns the command line and settings for starting the guard (see risky.Guard).
 func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard, error) {
 	program, err := os.Executable()
 	if err == nil && root != "" {

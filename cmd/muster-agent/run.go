@@ -308,7 +308,6 @@ func runAgent(
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	// The guard is a separate process that rolls back a risky change, such as to the network, if the agent cannot.
 	guard, err := newGuard(f.root, f.manager, false)
 	if err != nil {
 		return err

@@ -231,8 +231,8 @@ func (k *OrgKey) Ranges() []string {
 // Parent returns the organization.
 func (k *OrgKey) Parent() (table, key string) { return "organization", k.OrgID }
 
-// Order is the row of an order. It is written before the order is published, and contains what a later leader needs to
-// publish it again.
+// Order is the row of the message that tells an agent to run one change. It is written before the order is published,
+// and contains what a later leader needs to publish it again.
 type Order struct {
 	ID       string    `json:"id"`
 	AgentID  string    `json:"agentId"`

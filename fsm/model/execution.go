@@ -123,7 +123,7 @@ type ExecutionSpec struct {
 	EndsTurn   bool `json:"endsTurn,omitempty"`   // its result becomes the host's result
 }
 
-// ExecutionRow is the row of an execution.
+// ExecutionRow is the row of an execution: work that an agent runs at most once, such as a command or a health check.
 type ExecutionRow struct {
 	ExecutionSpec
 	ID            string    `json:"id"`      // random; a repetition has another

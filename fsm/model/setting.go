@@ -113,10 +113,9 @@ const (
 	LinkDistribution = "distribution"
 )
 
-// ParseLink parses the target of a link, which is a setting that takes its value from another one. The target is a path
-// such as organizations/o/environments/e/settings/k (contract section 3.2). The path names the setting's owner from the
-// organization downward, and ends with settings/KEY. It returns an Invalid error for any other path, and doesn't check
-// that the objects exist.
+// ParseLink parses the target of a link. The target is a path such as organizations/o/environments/e/settings/k
+// (contract section 3.2). The path names the setting's owner from the organization downward, and ends with
+// settings/KEY. It returns an Invalid error for any other path, and doesn't check that the objects exist.
 func ParseLink(link string) (LinkTarget, error) {
 	bad := Errorf(Invalid, "link %q is not the path of a setting: "+
 		"write organizations/ORG[/environments/ENV[/hosts/HOST[/applications/APP]]]/settings/KEY, "+

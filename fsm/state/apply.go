@@ -233,10 +233,9 @@ func isAscending(list []string) bool {
 	return true
 }
 
-// conflict returns the first row or range (a named set of rows) that the commit read or writes and that has changed
-// since the commit's base index, formatted by conflictKey. It returns false if there is none. The kind of a read
-// determines which changes count: a transaction that only listed the keys of a range, for example, is not affected by
-// edits to the rows in it.
+// conflict returns the first row or range that the commit read or writes and that has changed since the commit's base
+// index, formatted by conflictKey. It returns false if there is none. The kind of a read determines which changes
+// count: a transaction that only listed the keys of a range, for example, is not affected by edits to the rows in it.
 func (b *Batch) conflict(c *Commit) (string, bool) {
 	h := b.st.history
 	changed := func(kind byte, table, name string) bool {
@@ -303,8 +302,8 @@ func (b *Batch) write(w *Write, old *record) {
 }
 
 // replace replaces the row old with rec. A nil old creates the row, and a nil rec deletes it. Besides updating the
-// trees, replace adjusts the organization's stored bytes and records the changes to the row and to each of its ranges
-// (the named sets of rows that it is in), which later commits are verified against and which wake watchers.
+// trees, replace adjusts the organization's stored bytes and records the changes to the row and to each of its ranges,
+// which later commits are verified against and which wake watchers.
 func (b *Batch) replace(old, rec *record) {
 	row := cmp.Or(rec, old)
 	if old == nil || rec == nil {

@@ -32,8 +32,8 @@ const (
 	tagLeftRange  byte = 12 // key of a tombstone in the tree of members
 )
 
-// Checkpoint is the state at one raft index, to be saved on this node. The time to save it depends only on the rows in
-// memory, because the files on disk are hard-linked.
+// Checkpoint is the state at one raft index, to be saved on this node as a directory of database files. The time to
+// save it depends only on the rows in memory, because the files on disk are hard-linked.
 type Checkpoint struct {
 	sn      *Snapshot
 	stored  map[string]int64
@@ -151,7 +151,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 
 	out.record(tagBuffer, binary.AppendUvarint(binary.AppendVarint(nil, p.buffered), writes))
 
-	// An empty value in the tree of members is a tombstone: the row has left that range (a named set of rows).
+	// An empty value in the tree of members is a tombstone: the row has left that range.
 	for _, table := range p.layout.tables() {
 		for e := range entries(p.members, []byte(table+sep)) {
 			if e.value == "" {

@@ -39,10 +39,9 @@ type EpochOptions struct {
 	Add []Row
 }
 
-// NewEpoch returns a snapshot of the store's rows, modified according to o, that starts a new epoch. An epoch is a
-// stretch of history in which raft indexes are comparable; a restore starts a new one because indexes can repeat
-// afterward. The snapshot has no events and no change history, because commits and cursors from earlier epochs are
-// refused anyway. The store itself does not change.
+// NewEpoch returns a snapshot of the store's rows, modified according to o, that starts a new epoch. The snapshot has
+// no events and no change history, because commits and cursors from earlier epochs are refused anyway. The store itself
+// does not change.
 //
 // NewEpoch returns a Conflict error if the store has a newer schema than the running cluster, o.Current.
 func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {

@@ -262,8 +262,8 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 }
 
 // onDisk yields the entries as database keys and values, in ascending key order. A nil value deletes its key, so an
-// entry that says that a row is in a range (a named set of rows) gets an empty value that is not nil. The slices are
-// reused and are valid only until yield returns.
+// entry that says that a row is in a range gets an empty value that is not nil. The slices are reused and are valid
+// only until yield returns.
 func (w *writes) onDisk(yield func(key, value []byte) bool) {
 	// The first byte of a key separates range entries from rows. In memory, "" and nil mark deletions.
 	key := []byte{}

@@ -6,9 +6,9 @@ import (
 	"iter"
 )
 
-// InOrder yields the rows of all ranges (named sets of rows) whose names start with prefix, sorted by range name. For
-// example, if each row names a range after its timestamp, InOrder lists the rows by time. It starts after the range
-// prefix+after, and reads only as far as the caller iterates.
+// InOrder yields the rows of all ranges whose names start with prefix, sorted by range name. For example, if each row
+// names a range after its timestamp, InOrder lists the rows by time. It starts after the range prefix+after, and reads
+// only as far as the caller iterates.
 //
 // The rows must also be in one common range, which the parameter all names. If the view is watched, it reports changes
 // to the members of that range. InOrder does not see the writes of a transaction, and causes no conflicts.

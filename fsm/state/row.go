@@ -1,6 +1,9 @@
 // Package state stores Muster's replicated rows and verifies the optimistic transactions that change them. It provides
 // consistent views for reading, transactions that record what they read, and watches that report when it changes.
 //
+// A "range" is a named set of rows. An "epoch" is a stretch of history in which raft indexes are comparable. A restore
+// starts a new epoch, because indexes can repeat afterward.
+//
 // The package does not know what the rows mean. Their types are in fsm/model, and the rules are in fsm/rules. See
 // DESIGN.md for an overview.
 package state

@@ -172,9 +172,8 @@ type trees struct {
 func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
 
 // replace replaces the row old with rec in both trees: the one of rows, and the one that lists the members of each
-// range (a named set of rows). A nil old creates the row, and a nil rec deletes it. An entry that may be on disk, or on
-// its way there, is replaced with a tombstone instead of being removed, because the copy on disk would otherwise
-// reappear.
+// range. A nil old creates the row, and a nil rec deletes it. An entry that may be on disk, or on its way there, is
+// replaced with a tombstone instead of being removed, because the copy on disk would otherwise reappear.
 //
 // replace returns the number of bytes by which the write buffer (what is waiting to be flushed to disk) grows. A
 // deletion counts as much as the deleted row, so that deleting large rows soon triggers a flush that frees the disk.

@@ -144,9 +144,9 @@ func (b *outliner) file() *element {
 	return root
 }
 
-// block reads a block of the template into the outline, the tree that white space stripping works on. It adds children
-// to e up to the next closing tag or clause, such as #else, which it does not consume. It returns the line on which the
-// last child ends. Without children, it returns the optional argument emptyEnd, or 0.
+// block reads a block of the template into the outline. It adds children to e up to the next closing tag or clause,
+// such as #else, which it does not consume. It returns the line on which the last child ends. Without children, it
+// returns the optional argument emptyEnd, or 0.
 func (b *outliner) block(e *element, emptyEnd ...int) int {
 	b.depth++
 	if b.depth > maxNesting {
@@ -180,9 +180,8 @@ func (b *outliner) block(e *element, emptyEnd ...int) int {
 	return append(emptyEnd, 0)[0]
 }
 
-// leaf returns the node of the outline (the tree that white space stripping works on) for a run of text, an
-// interpolation or a comment. It returns nil for top-level text that <#ftl strip_text=true> discards. Any other piece
-// marks the outline as bad.
+// leaf returns the node of the outline for a run of text, an interpolation or a comment. It returns nil for top-level
+// text that <#ftl strip_text=true> discards. Any other piece marks the outline as bad.
 func (b *outliner) leaf(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	switch x.kind {
@@ -244,9 +243,8 @@ func (b *outliner) next(name string) *piece {
 	return b.pieces[b.i-1]
 }
 
-// tag returns the node of the outline (the tree that white space stripping works on) for the opening tag x, which has
-// already been consumed. For a directive with a body, it also consumes the body, any clauses, and the closing tag. The
-// node's begin and end are line numbers.
+// tag returns the node of the outline for the opening tag x, which has already been consumed. For a directive with a
+// body, it also consumes the body, any clauses, and the closing tag. The node's begin and end are line numbers.
 func (b *outliner) tag(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	if x.kind == pieceCall {

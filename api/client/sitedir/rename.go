@@ -117,7 +117,7 @@ func (t *Tree) WithRenames(site *Tree) *Tree {
 
 		newNames[old] = o.name
 
-		// A context is an application on a host, and has the application's name.
+		// A context has the name of its application.
 		if o.Type.Name == "application" {
 			newNames[typedName{"context", old.name}] = o.name
 		}

@@ -227,8 +227,6 @@ func generatedLength(n *yamldoc.Node) int {
 // Schema returns the JSON Schema for a file of a site. The argument is "site" for muster.yaml, a type name such as
 // "role" for a file with one object, or a top-level key such as "roles" for a file that holds that key's value. Any
 // other name is an Invalid error.
-//
-// A site is a directory of YAML files that describes an organization.
 func Schema(of string) ([]byte, error) {
 	site := siteShape()
 	shapes := map[string]*yamldoc.Shape{"site": site}

@@ -41,11 +41,9 @@ func IsSite(dir string) bool {
 	return err == nil
 }
 
-// ReadSite reads and validates the site in dir, and translates it into objects. A site is a directory of YAML files,
-// with muster.yaml at the top, that describes an organization. ReadSite does not contact a Muster server, but fetches
-// the applications that come from Git unless they are cached. If the site is
-// invalid, the error is a *model.Error with the code Invalid, which lists the first mistakes with their files and
-// lines.
+// ReadSite reads and validates the site in dir, and translates it into objects. It does not contact a Muster server,
+// but fetches the applications that come from Git unless they are cached. If the site is invalid, the error is a
+// *model.Error with the code Invalid, which lists the first mistakes with their files and lines.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	tree, err := ReadSitePartly(dir, how)
 	if err != nil {

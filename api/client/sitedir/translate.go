@@ -425,7 +425,7 @@ func (r *siteReader) readObjectDir(o *Object, dir string) error {
 func (r *siteReader) validate(top *yamldoc.Node, o *Object, n *yamldoc.Node) {
 	var appRefs []*yamldoc.Node
 	switch {
-	// A context is an application on a host, and has the application's name.
+	// A context has the name of its application.
 	case o.Type.Name == "context":
 		appRefs = []*yamldoc.Node{{File: n.File, Line: n.Line, Scalar: o.name}}
 	case o.Type.Name != "role":

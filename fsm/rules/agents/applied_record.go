@@ -45,8 +45,8 @@ func DeleteApplied(tx *state.Tx, hostID string) {
 	}
 }
 
-// recordApplied adds what a finished change (a list of tasks for one host) did to the host's AppliedRow, which records
-// the tasks that have reached the machine. late means that the results arrived after the change had expired.
+// recordApplied adds what a finished change did to the host's AppliedRow, which records the tasks that have reached the
+// machine. late means that the results arrived after the change had expired.
 //
 // Comparing the machine with its desired state renders every file of the host, so it is only requested if there is a
 // reason to expect a difference, such as a failure.

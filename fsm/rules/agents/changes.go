@@ -19,9 +19,9 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange stores a change (a list of tasks for one host) with the results of its tasks. Outputs and errors are
-// truncated so that the change fits in a commit. When the change ends, or late results alter the outcome of a finished
-// change, PutChange also updates the host's rollout and its record of applied resources.
+// PutChange stores a change with the results of its tasks. Outputs and errors are truncated so that the change fits in
+// a commit. When the change ends, or late results alter the outcome of a finished change, PutChange also updates the
+// host's rollout and its record of applied resources.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()
 

@@ -182,9 +182,9 @@ type ExecutionOutcome struct {
 	Printed         int64 // bytes of all output
 }
 
-// RecordOutcomes ends executions (single runs of a command on a host) with the results that one organization's agents
-// reported. Results of unknown or finished executions are ignored. room is the number of bytes that the organization
-// may still store. Output that exceeds it, or the limit of its rollout, is shortened.
+// RecordOutcomes ends executions with the results that one organization's agents reported. Results of unknown or
+// finished executions are ignored. room is the number of bytes that the organization may still store. Output that
+// exceeds it, or the limit of its rollout, is shortened.
 func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err error) {
 	budget := outputBudget{room: room, stored: map[string]int{}}
 	for _, o := range outcomes {

@@ -14,9 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// NextOrder creates the order (the message that tells an agent to run a change) for the first open change of a host. A
-// host runs its changes one at a time, in order of their numbers (contract section 4.2). id is a random ID for the
-// order, term is the leader's Raft term, and ttl is how long the agent has to start.
+// NextOrder creates the order for the first open change of a host. A host runs its changes one at a time, in order of
+// their numbers (contract section 4.2). id is a random ID for the order, term is the leader's Raft term, and ttl is how
+// long the agent has to start.
 //
 // It returns false if an order is already open, if the host has no agent, if the agent has not reported its state after
 // a restore, or if the first open change is withheld (for example because the host is paused) or there is none.

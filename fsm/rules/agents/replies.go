@@ -26,9 +26,9 @@ type StepOutcome struct {
 	Ended       int64
 }
 
-// RecordResult records the step results that an agent reported for an order (the message that told it to run a change,
-// which is a list of tasks). The change and the order are done when every task has a result, and notifications are then
-// sent. Repeated results are ignored, and so are results for an unknown order or another agent's order.
+// RecordResult records the step results that an agent reported for an order. The change and the order are done when
+// every task has a result, and notifications are then sent. Repeated results are ignored, and so are results for an
+// unknown order or another agent's order.
 func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) error {
 	o, ok := state.Edit[model.Order](tx, orderID)
 	if !ok || o.AgentID != agentID {

@@ -265,8 +265,7 @@ func settleRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rol
 	return EndRolloutHost(tx, row, result, reason)
 }
 
-// EndRolloutHost records that a host has finished its work in a rollout (an edit or action that is carried out on many
-// hosts) with the specified result, and stores row.
+// EndRolloutHost records that a host has finished its work in a rollout with the specified result, and stores row.
 //
 // The host stays in the running state if more operations of an orchestration follow, or if it succeeded and the
 // rollout's health check has yet to pass. Every kind of work ends here, so no host can bypass the check.

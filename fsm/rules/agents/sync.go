@@ -112,10 +112,9 @@ func BlockedReason(r state.Reader, hostID string) string {
 // the snapshot. Each call handles at most one order, to keep commits small, so call it again in a new transaction
 // while more is true.
 //
-// Results of orders (the messages that tell an agent to run a change) are recorded, and orders in progress are
-// restored. Changes whose orders the agent never accepted will be sent again. If the agent's journal does not reach
-// back to the snapshot, open changes end as interrupted, because they may have run. The last call marks the agent as in
-// sync, so that it receives orders again.
+// Results of orders are recorded, and orders in progress are restored. Changes whose orders the agent never accepted
+// will be sent again. If the agent's journal does not reach back to the snapshot, open changes end as interrupted,
+// because they may have run. The last call marks the agent as in sync, so that it receives orders again.
 //
 // A report is ignored if it responds to an outdated request, or if the agent is already in sync.
 func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err error) {
@@ -227,10 +226,10 @@ func discardUnreceivedOrder(tx *state.Tx, a *model.Agent, s SyncState, complete 
 	return false, nil
 }
 
-// recordHeldOrder records one order (a message that told the agent to run a change) that an agent reports after the
-// cluster was restored from a snapshot, and reports whether it stored anything. If the snapshot has the order, only the
-// results are added. Otherwise the order is recreated, and so is its change if the snapshot lacks that too. Reports
-// that concern another agent or host are ignored.
+// recordHeldOrder records one order that an agent reports after the cluster was restored from a snapshot, and reports
+// whether it stored anything. If the snapshot has the order, only the results are added. Otherwise the order is
+// recreated, and so is its change if the snapshot lacks that too. Reports that concern another agent or host are
+// ignored.
 func recordHeldOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held HeldOrder) (did bool, err error) {
 	if o, known := state.Edit[model.Order](tx, held.ID); known {
 		if o.AgentID != agent.ID {
@@ -361,10 +360,9 @@ const maxRestoredTasks = 100_000
 // of them.
 const maxSkippedNumbers = 100
 
-// restoredChange creates a placeholder for a change (a numbered list of tasks for one host) that an agent ran but the
-// restored snapshot lacks. The agent reports only the number of steps, so the tasks have no content, and all resources
-// of the host are marked as possibly different from their desired state. The change keeps its original number unless
-// that is in use or implausibly high.
+// restoredChange creates a placeholder for a change that an agent ran but the restored snapshot lacks. The agent
+// reports only the number of steps, so the tasks have no content, and all resources of the host are marked as possibly
+// different from their desired state. The change keeps its original number unless that is in use or implausibly high.
 func restoredChange(tx *state.Tx, a *model.Agent, held HeldOrder) (*model.Change, error) {
 	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
 	if !ok {

@@ -58,8 +58,7 @@ func ChangeWaitReason(r state.Reader, first, c *model.Change) string {
 		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaitReason(r, nil, first))
 	}
 
-	// An order is the message that tells the agent to run the change. A change can be withheld, for example by its
-	// rollout, only until its order is sent.
+	// A change can be withheld, for example by its rollout, only until its order is sent.
 	o, sent := state.Get[model.Order](r, c.Order)
 	if why := WithheldReason(r, c); why != "" && !sent {
 		return WithAgentReason(r, c.HostID, why)

@@ -117,7 +117,6 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		doc.Distribution = &d.Name
 	}
 
-	// A context is one application on this host.
 	for _, c := range lookup.Contexts(r, h.OrgID, h.ID) {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, c.AppID))
 	}

@@ -76,8 +76,7 @@ func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, erro
 	return out, nil
 }
 
-// DescribeDeferred returns the API document of a deferred plan, which is a request whose changes the leader is still
-// creating host by host.
+// DescribeDeferred returns the API document of a deferred plan.
 func DescribeDeferred(p *model.DeferredPlan) model.UpcomingChange {
 	return model.UpcomingChange{Description: p.Description, Created: model.FormatTime(p.Created), Actor: p.Actor}
 }

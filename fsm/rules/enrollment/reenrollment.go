@@ -91,7 +91,7 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	token.HostID = hostID
 	token.InstanceID = instance.ID
 
-	// An order is a change on its way to the agent. Passing true marks its unfinished tasks as interrupted.
+	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, order, "interrupted: "+why+" after this was sent to its agent", true); err != nil {

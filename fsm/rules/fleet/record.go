@@ -92,7 +92,6 @@ func readRecord(r state.Reader, id string) *record {
 		rec.packages = d
 	}
 
-	// A context is one application on this host, with settings of its own.
 	var applications []string
 	for _, c := range rec.contexts {
 		applications = append(applications, c.AppID)
@@ -181,8 +180,7 @@ func (rec *record) fact(name string, now time.Time) string {
 	return value
 }
 
-// readLastChange fills in the summary of the host's most recent change (a numbered list of tasks for its agent). It
-// also notes the last deferred plan (an edit whose changes are computed host by host in the background) that was
+// readLastChange fills in the summary of the host's most recent change. It also notes the last deferred plan that was
 // processed for the host. The newest changes may have been deleted, so it tries a few earlier numbers before it gives
 // up.
 func (rec *record) readLastChange(r state.Reader) {

@@ -214,7 +214,6 @@ func (r *Reporter) report(
 	rows, done, postponed := unreported(fleet, reported)
 
 	// The progress of deferred plans changes summaries without events.
-	// A deferred plan is an edit whose changes are computed host by host in the background.
 	planning := state.Any[model.DeferredPlan](view, model.DeferredPlansOf(orgID))
 
 	// Pause in proportion to the time spent, so that a large organization cannot keep the leader busy.

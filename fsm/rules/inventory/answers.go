@@ -122,8 +122,8 @@ type recording struct {
 	room  int64
 }
 
-// run records the responses to the inventory run (one request to several hosts) with the given ID as one new batch, and
-// marks the run as done once all its hosts have responded. It does nothing if the organization has no such run.
+// run records the responses to the inventory run with the given ID as one new batch, and marks the run as done once all
+// its hosts have responded. It does nothing if the organization has no such run.
 func (rec *recording) run(id string, answers []Answer) error {
 	if id == "" {
 		return nil

@@ -18,9 +18,9 @@ const (
 	versionsPerCommit  = 256
 )
 
-// CleanRuns ends the open inventory runs (requests to hosts to report something) that have expired, and deletes all but
-// the newest keptRuns ended runs of each organization. since is the position of the view in the last successful call.
-// Organizations whose runs have not changed since then have nothing new to delete, and are skipped.
+// CleanRuns ends the open inventory runs that have expired, and deletes all but the newest keptRuns ended runs of each
+// organization. since is the position of the view in the last successful call. Organizations whose runs have not
+// changed since then have nothing new to delete, and are skipped.
 func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since state.Position) error {
 	for _, run := range state.List[model.RunRow](view, model.OpenRuns) {
 		// Runs do not expire while their organization is suspended.

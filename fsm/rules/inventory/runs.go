@@ -164,9 +164,9 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	return run, state.Put(tx, run.RunRow)
 }
 
-// supersede ends up to maxSuperseded open inventory runs (requests to hosts to execute a command) that the new run next
-// makes redundant: runs of the same command whose remaining hosts are all offline and part of next. Otherwise, periodic
-// runs would pile up behind one dead machine. It returns the number of the organization's runs that stay open.
+// supersede ends up to maxSuperseded open inventory runs that the new run next makes redundant: runs of the same
+// command whose remaining hosts are all offline and part of next. Otherwise, periodic runs would pile up behind one
+// dead machine. It returns the number of the organization's runs that stay open.
 func supersede(tx *state.Tx, next Run) (open int, err error) {
 	// Read without tracking, so that responses arriving for the other runs don't make this transaction conflict.
 	r := tx.Untracked()

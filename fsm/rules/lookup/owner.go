@@ -31,10 +31,8 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	return "", false
 }
 
-// TemplatedOfOwner returns the one application, platform or distribution that the settings of o configure. An owner is
-// any object that has settings. A context is an application, platform or distribution as it is used on one host. It
-// returns nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does
-// not exist.
+// TemplatedOfOwner returns the one application, platform or distribution that the settings of o configure. It returns
+// nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does not exist.
 func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	id := ""
 	switch o.Level {
@@ -92,7 +90,6 @@ func CheckOwnerExists(r state.Reader, o model.Owner) error {
 		_, err = EnvironmentByID(r, o.OrgID, o.ID)
 	case model.LevelHost:
 		_, err = ByID[model.HostRow](r, o.OrgID, o.ID)
-	// A context is an application, platform or distribution as it is used on one host.
 	case model.LevelContext:
 		if c, ok := state.Get[model.ContextRow](r, o.ID); !ok || c.OrgID != o.OrgID {
 			err = model.Errorf(model.NotFound, "application context not found")

@@ -9,9 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// WithTasks returns a copy of a change (the work for one host) with Tasks filled in. A stored change has only the
-// digests of its catalogs, which list the planned tasks, and the results. WithTasks joins the catalogs and applies the
-// results.
+// WithTasks returns a copy of a change with Tasks filled in. A stored change has only the digests of its catalogs,
+// which list the planned tasks, and the results. WithTasks joins the catalogs and applies the results.
 func WithTasks(r state.Reader, c *model.Change) *model.Change {
 	out := *c
 	total := 0

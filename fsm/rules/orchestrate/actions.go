@@ -62,10 +62,10 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), ctx, f))
 }
 
-// RunServiceAction queues a change (a list of tasks for the host's agent) that runs an action on one service of an
-// application on a host. The verb is start, stop, restart, reload, update, enable or disable. Enable and disable are
-// also stored as an override for this host, so that the next full apply does not undo them. It can fail with a NotFound
-// error, an Invalid error for an unknown verb, or a Conflict error if the host has no agent.
+// RunServiceAction queues a change that runs an action on one service of an application on a host. The verb is start,
+// stop, restart, reload, update, enable or disable. Enable and disable are also stored as an override for this host, so
+// that the next full apply does not undo them. It can fail with a NotFound error, an Invalid error for an unknown verb,
+// or a Conflict error if the host has no agent.
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
 	installed, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {

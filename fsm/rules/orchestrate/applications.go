@@ -178,8 +178,8 @@ func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error)
 	return edit()
 }
 
-// moveApplicationLinks updates the settings and jobs that refer to a renamed application. A link is a setting that
-// takes its value from another setting, which it names by a path that can include an application's name.
+// moveApplicationLinks updates the settings and jobs that refer to a renamed application. A link names its target by a
+// path that can include an application's name.
 func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
 	if err := moveApplicationJobs(tx, orgID, oldName, newName); err != nil {
 		return err

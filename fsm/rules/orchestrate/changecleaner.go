@@ -162,8 +162,8 @@ func expireChange(tx *state.Tx, id string, cutoff time.Time) (bool, error) {
 		return false, err
 	}
 
-	// An order is a change on its way to the agent. A change that was already sent ends when its order is closed. If
-	// the agent has replied, tasks may have taken effect, so they are marked as interrupted (the last argument).
+	// A change that was already sent ends when its order is closed. If the agent has replied, tasks may have taken effect,
+	// so they are marked as interrupted (the last argument).
 	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
 		if order.Answered {
 			return true, agents.CloseOrder(tx, order,
@@ -191,9 +191,9 @@ type oldChanges struct {
 	oldest int // the host's lowest change number afterwards; 0 leaves it unchanged
 }
 
-// DeleteOld deletes the processed changes (finished lists of tasks for a host) that exceed the retention's age or
-// count, and returns how many it deleted. For a host with nothing to delete, it reads only the oldest change. It
-// returns an error only if the store fails or ctx ends.
+// DeleteOld deletes the processed changes that exceed the retention's age or count, and returns how many it deleted.
+// For a host with nothing to delete, it reads only the oldest change. It returns an error only if the store fails or
+// ctx ends.
 func (cl *ChangeCleaner) DeleteOld(ctx context.Context) (deleted int, err error) {
 	view, err := cl.store.View(ctx)
 	if err != nil {

@@ -206,9 +206,8 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 	return v
 }
 
-// changeView returns the API document of a change, which is a list of tasks for a host. It omits the task details that
-// the permission check see hides. oldestOpen is the host's oldest unfinished change, and is used to explain what this
-// change is waiting for.
+// changeView returns the API document of a change. It omits the task details that the permission check see hides.
+// oldestOpen is the host's oldest unfinished change, and is used to explain what this change is waiting for.
 func changeView(r state.Reader, host *model.HostRow, oldestOpen, change *model.Change, see plan.See) model.ChangeView {
 	doc := model.ChangeView{
 		UUID:         change.ID,
@@ -402,7 +401,7 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	change.Canceled = true
 	change.Moves = nil
 
-	// An order is a change on its way to the agent. If there is one, only the agent can stop the change.
+	// Once a change has an order, only the agent can stop it.
 	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {
 		order.Cancel = true
 		if err := state.Put(tx, order); err != nil {

@@ -95,9 +95,8 @@ func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 }
 
 // resolveHostLists updates host lists, which are settings whose value is the list of the hosts that match a selector.
-// It runs after the last write of a site (a set of YAML files that is applied as a whole), when everything that a
-// selector may name exists. It computes the lists that the site wrote, and the lists whose matching hosts the site
-// changed.
+// It runs after the last write of a site, when everything that a selector may name exists. It computes the lists that
+// the site wrote, and the lists whose matching hosts the site changed.
 func resolveHostLists(tx *state.Tx, orgID string) error {
 	if err := checkHostLists(tx, orgID); err != nil {
 		return err

@@ -141,7 +141,7 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 			"with muster machine forget --operation %s", work.Name, instance.ID)
 	}
 
-	// An order is a change on its way to the agent. Passing true marks its unfinished tasks as interrupted.
+	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		order, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, order,

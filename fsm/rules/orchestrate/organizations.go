@@ -338,9 +338,9 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 }
 
 // CloneEnvironment copies an environment with its settings and hosts. The copied hosts have no machines (contract
-// section 4.1). A copied link (a setting that takes its value from another setting) that pointed into the original
-// environment points into the copy. It can fail with a NotFound or Invalid error, or a Conflict error if the name is
-// taken or an open rollout changes something that would be copied.
+// section 4.1). A copied link that pointed into the original environment points into the copy. It can fail with a
+// NotFound or Invalid error, or a Conflict error if the name is taken or an open rollout changes something that would
+// be copied.
 func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.EnvironmentRow, error) {
 	from, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {

@@ -86,9 +86,8 @@ func HasDeferredPlans(r state.Reader) bool {
 	return state.Any[model.DeferredPlan](r, model.AllDeferredPlans)
 }
 
-// Step runs one batch of each organization's oldest deferred plan, which is a write that affects too many hosts for one
-// commit. It returns the number of hosts that it planned, and whether it found any plan, in which case it should be
-// called again. It returns an error only if the store fails.
+// Step runs one batch of each organization's oldest deferred plan. It returns the number of hosts that it planned, and
+// whether it found any plan, in which case it should be called again. It returns an error only if the store fails.
 func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	view, err := e.store.View(ctx)
 	if err != nil {
@@ -121,9 +120,8 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	return hosts, len(visited) > 0, nil
 }
 
-// batch commits the changes for the next hosts of a deferred plan (a write that affects too many hosts for one commit),
-// and returns how many hosts it planned. If the commit is too large, it plans none and halves the batch size for the
-// next call.
+// batch commits the changes for the next hosts of a deferred plan, and returns how many hosts it planned. If the commit
+// is too large, it plans none and halves the batch size for the next call.
 func (e *Planner) batch(ctx context.Context, view *state.View, deferred *model.DeferredPlan) (planned int, err error) {
 	cached, _ := e.plans.Load(deferred.Key())
 	cursor, _ := cached.(*planCursor)
@@ -163,9 +161,9 @@ func (e *Planner) batch(ctx context.Context, view *state.View, deferred *model.D
 	return planned, nil
 }
 
-// planBatch queues the changes that the given hosts receive from a deferred plan (a write that affects too many hosts
-// for one commit) and from all earlier ones. It returns how many hosts it planned, which is fewer than requested if
-// that takes longer than maxBatchTime. If isLastBatch is set and all hosts were planned, it also finishes the plan.
+// planBatch queues the changes that the given hosts receive from a deferred plan and from all earlier ones. It returns
+// how many hosts it planned, which is fewer than requested if that takes longer than maxBatchTime. If isLastBatch is
+// set and all hosts were planned, it also finishes the plan.
 func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLastBatch bool) (done int, err error) {
 	if _, ok := state.Get[model.DeferredPlan](tx, deferred.Key()); !ok {
 		return len(hosts), nil // the organization was deleted

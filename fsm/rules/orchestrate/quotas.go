@@ -86,9 +86,8 @@ func upcomingChanges(r state.Reader, orgID string) int {
 	return n
 }
 
-// affectedHosts returns how many hosts with a machine a deferred plan (a large write whose changes are queued later)
-// may affect, for the quota of changes in flight. It returns a cheap upper bound if that already fits the quota, and
-// counts the hosts only otherwise.
+// affectedHosts returns how many hosts with a machine a deferred plan may affect, for the quota of changes in flight.
+// It returns a cheap upper bound if that already fits the quota, and counts the hosts only otherwise.
 func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
 	// The write saves values without sending them, so it queues no changes.
 	if deferred.Delta.Unsent {

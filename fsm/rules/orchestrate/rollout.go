@@ -29,8 +29,8 @@ func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
 	}
 }
 
-// SetWaves decides whether a new rollout (the delivery of one write to its hosts) proceeds in waves, which are groups
-// of hosts that change together. If it does, SetWaves stores the options in ro and marks it as active.
+// SetWaves decides whether a new rollout proceeds in waves, which are groups of hosts that change together. If it does,
+// SetWaves stores the options in ro and marks it as active.
 //
 // waves holds the options that the request specified. The others are inherited from the rollout that ro replaces.
 // Failing that, if several is set because the write may change several hosts, they come from the organization's and

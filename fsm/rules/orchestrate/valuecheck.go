@@ -151,9 +151,9 @@ func checkParameters(k model.TemplatedRow) error {
 	return nil
 }
 
-// checkLinkCycle follows a link (a setting that takes its value from another setting) from target to target. It returns
-// Invalid if the chain loops or is longer than plan.MaxLinks. A link whose target does not exist is allowed. Call it
-// after all settings are written, because they may link to one another.
+// checkLinkCycle follows a link from target to target. It returns Invalid if the chain loops or is longer than
+// plan.MaxLinks. A link whose target does not exist is allowed. Call it after all settings are written, because they
+// may link to one another.
 func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 	var chain []*model.SettingRow
 	for current := row; current != nil && current.Kind() == model.SettingLink; {

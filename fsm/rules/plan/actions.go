@@ -119,8 +119,8 @@ func planTasks(r revision.View, ctx *model.ContextRow, description string, add f
 	return p.draft
 }
 
-// Retry returns a draft that repeats the unsuccessful tasks of a change (a list of tasks for one host), except the
-// interrupted one if skipInterrupted is set.
+// Retry returns a draft that repeats the unsuccessful tasks of a change, except the interrupted one if skipInterrupted
+// is set.
 //
 // The desired state may have changed in the meantime. So files are rendered again, a resource that is declared again is
 // not released (removed or restored), and one that is no longer declared is not applied.

@@ -256,9 +256,8 @@ func overrideReason(r state.Reader, chain Chain, row, chosen *model.SettingRow) 
 	return "a nearer one applies"
 }
 
-// linkPath follows a link (a setting that takes its value from another setting), and returns the path of each setting
-// that it leads through. If the link cannot be resolved, the last element usually says why. The result is empty, but
-// not nil, if row is not a link.
+// linkPath follows a link, and returns the path of each setting that it leads through. If the link cannot be resolved,
+// the last element usually says why. The result is empty, but not nil, if row is not a link.
 func linkPath(r state.Reader, row *model.SettingRow) []string {
 	steps := []string{}
 

@@ -98,8 +98,8 @@ func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 	return out
 }
 
-// hasTargetValue reports whether row is the changed setting, or leads to it through links (settings that take their
-// value from another setting) within the organization. row may be nil.
+// hasTargetValue reports whether row is the changed setting, or leads to it through links within the organization. row
+// may be nil.
 func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= MaxLinks; {
 		if row.Key() == x.target {

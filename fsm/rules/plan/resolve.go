@@ -412,9 +412,8 @@ func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
 	return ChainOf(r, o), t.Key, true
 }
 
-// OwnerAt looks up the owner of the setting that a link (a setting that takes its value from another setting) points
-// to, by following the names in target from the organization down. It returns false if one of them does not exist, or
-// if target names an application without a host.
+// OwnerAt looks up the owner of the setting that a link points to, by following the names in target from the
+// organization down. It returns false if one of them does not exist, or if target names an application without a host.
 func OwnerAt(r state.Reader, target model.LinkTarget) (model.Owner, bool) {
 	org, err := lookup.OrganizationByName(r, target.Organization)
 	if err != nil {

@@ -232,9 +232,8 @@ func (s status) check(r state.Reader, verb string) error {
 	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
 }
 
-// Control pauses, resumes or cancels a rollout (the delivery of one request to its hosts), or retries its failed hosts,
-// and returns the updated row. If hostID is not empty, only that host is retried. It returns a Conflict error if the
-// verb is not possible in the rollout's state.
+// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the updated row. If hostID is
+// not empty, only that host is retried. It returns a Conflict error if the verb is not possible in the rollout's state.
 //
 // Control only records the request, and the Runner does the work. The hosts are read without tracking, so that their
 // progress does not conflict with the transaction.

@@ -81,10 +81,9 @@ func storeScript(tx *state.Tx, orgID string, a *model.HostAction) (err error) {
 // executes reports whether the turn of each host is an execution instead of changes.
 func (a Action) executes() bool { return a.execution != nil }
 
-// execute starts a host's turn in a rollout whose action is an execution, which is work such as a command that an agent
-// runs at most once. It offers the execution to the host's agent. If that is not possible, it ends the turn as
-// canceled, skipped or failed. The author's permission is checked again, because it may have been revoked after the
-// request. In every case row is stored.
+// execute starts a host's turn in a rollout whose action is an execution. It offers the execution to the host's agent.
+// If that is not possible, it ends the turn as canceled, skipped or failed. The author's permission is checked again,
+// because it may have been revoked after the request. In every case row is stored.
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	// A retry replaces the result of the earlier attempt.
 	deleteExecution(tx, ro, row)
@@ -171,9 +170,8 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 	}
 }
 
-// nextExecutions decides the next step of a rollout whose action is an execution, which is work such as a command that
-// an agent runs at most once. It starts the hosts that are ready, in waves (groups that run together) if the rollout
-// has them.
+// nextExecutions decides the next step of a rollout whose action is an execution. It starts the hosts that are ready,
+// in waves (groups that run together) if the rollout has them.
 //
 // A command should not run long after it was requested. So once only unreachable hosts remain, the rollout gets a
 // deadline, and the hosts that are still pending at that time fail.

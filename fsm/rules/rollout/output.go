@@ -128,9 +128,9 @@ func (v Viewer) executionsByHost(ro *model.RolloutRow) map[string][]*model.Execu
 	return executions
 }
 
-// results returns an output group for each execution (a command or health check) of one host. The groups have no hosts
-// yet, and their Output is the digest of the stored output. If the host has not run the rollout's command, or is about
-// to retry it, there is a single group with the host's state instead.
+// results returns an output group for each execution of one host. The groups have no hosts yet, and their Output is the
+// digest of the stored output. If the host has not run the rollout's command, or is about to retry it, there is a
+// single group with the host's state instead.
 func (v Viewer) results(
 	s status, row *model.RolloutHostRow, executions []*model.ExecutionRow,
 ) (groups []model.OutputGroup) {

@@ -224,9 +224,9 @@ func deleteRollout(ctx context.Context, store orchestrate.Store, key string) err
 	return nil
 }
 
-// deleteSome deletes as much of a rollout as fits in one commit: first its executions (the records of its commands),
-// then its hosts, and with the last hosts the rollout itself. It reports whether more is left. A rollout that has
-// become active again is not touched.
+// deleteSome deletes as much of a rollout as fits in one commit: first its executions, then its hosts, and with the
+// last hosts the rollout itself. It reports whether more is left. A rollout that has become active again is not
+// touched.
 func deleteSome(tx *state.Tx, key string) bool {
 	if ro, ok := state.Get[model.RolloutRow](tx, key); !ok || ro.Active {
 		return false

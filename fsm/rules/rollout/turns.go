@@ -199,10 +199,9 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	return w.operate(tx, ro, row)
 }
 
-// operate starts a host's next operation in an orchestration run, either as a change (a list of tasks) or as an
-// execution (a command), and stores row. Operations that have nothing to do on the host are recorded as skipped. If
-// none is left, the host's turn ends: as skipped if all operations were, and otherwise as succeeded. An operation that
-// cannot start fails the host.
+// operate starts a host's next operation in an orchestration run, either as a change or as an execution, and stores
+// row. Operations that have nothing to do on the host are recorded as skipped. If none is left, the host's turn ends:
+// as skipped if all operations were, and otherwise as succeeded. An operation that cannot start fails the host.
 func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	for turn := row.Turn; turn.Left > 0; {
 		// The host that would run the command is paused. A later step tries again.

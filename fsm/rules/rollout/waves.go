@@ -52,9 +52,8 @@ func (w World) next(r state.Reader, s status) step {
 }
 
 // nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose platform
-// driver or execution (a command or health check) has finished come first, even if the rollout is paused. After that,
-// it continues orchestrations, cleans up after a restore or a cancellation, marks a finished rollout as inactive, or
-// starts more hosts.
+// driver or execution has finished come first, even if the rollout is paused. After that, it continues orchestrations,
+// cleans up after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
 func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) }); len(rows) > 0 {

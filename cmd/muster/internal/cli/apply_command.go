@@ -137,8 +137,8 @@ func (s *session) siteRecords(org string) ([]model.Site, error) {
 	return records, err
 }
 
-// compareSite compares a site (a local directory with a muster.yaml) with the server's version of the organization,
-// which is nil if the organization does not exist. records says what each site owns, and which apply came last.
+// compareSite compares a site with the server's version of the organization, which is nil if the organization does not
+// exist. records says what each site owns, and which apply came last.
 func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site) (*siteComparison, error) {
 	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
 	if err != nil {
@@ -236,8 +236,8 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 	return nil, errors.New("the server did not return a plan for the dry run: check that --server is a Muster server")
 }
 
-// applySite applies a site (a local directory with a muster.yaml) to the server as one transaction, after creating its
-// organization if necessary. It returns the differences that it applied, or in a dry run would apply.
+// applySite applies a site to the server as one transaction, after creating its organization if necessary. It returns
+// the differences that it applied, or in a dry run would apply.
 func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	hasPlanID := s.peek("plan") != ""
 	if c.newOrganization && hasPlanID {

@@ -48,7 +48,7 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	text := pastTense(verb) + " " + object
 	verb = cmp.Or(map[string]string{"off": "turn off", "image": "create an image of"}[verb], verb)
 	switch {
-	// The response is a change (a numbered list of tasks) that was queued for the host's agent.
+	// The response is a change that was queued for the host's agent.
 	case later && doc.OrderNum != nil:
 		host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
 		text = fmt.Sprintf("change %d of %s: %s", *doc.OrderNum, host, doc.Description)

@@ -79,8 +79,8 @@ files:
       ${greeting} to ${_host.name}. Muster manages this machine.
 `
 
-// initSite implements "muster init". It writes a starter site, which is a directory that describes an organization:
-// muster.yaml, one application and JSON Schemas. It writes nothing if any of these files exists.
+// initSite implements "muster init". It writes a starter site: muster.yaml, one application and JSON Schemas. It writes
+// nothing if any of these files exists.
 func initSite(s *session) error {
 	// The directory is the optional argument, or else the current one.
 	dir := cmp.Or(append(s.args, ".")...)

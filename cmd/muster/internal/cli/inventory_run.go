@@ -48,7 +48,7 @@ func inventoryRunCommand() command {
 		example: `  muster inventory run facter -l env:Prod
   muster inventory run updates -l '*' --summary
   muster inventory run web1 ps --full`,
-		run: startRun,
+		run: startInventoryRun,
 		flags: func(f *pflag.FlagSet) {
 			selectionFlags(f)
 			followFlags(f)
@@ -91,12 +91,12 @@ func showInventoryRuns(s *session) error {
 		return err
 	}
 
-	return s.followRun(org, s.args[0])
+	return s.followInventoryRun(org, s.args[0])
 }
 
-// startRun implements "muster inventory run". It asks the selected hosts to execute an inventory command (a named,
-// read-only report such as "facts" or "packages") and prints their responses. A dry run only lists the hosts.
-func startRun(s *session) (err error) {
+// startInventoryRun implements "muster inventory run". It asks the selected hosts to execute an inventory command (a
+// named, read-only report such as "facts" or "packages") and prints their responses. A dry run only lists the hosts.
+func startInventoryRun(s *session) (err error) {
 	request := spec.RunRequest{Command: s.text("command")}
 
 	// Without --command, the last argument is the command, and any argument before it is the host.
@@ -114,12 +114,12 @@ func startRun(s *session) (err error) {
 		return err
 	}
 
-	if request.Q, err = s.runSelector(request.Command); err != nil {
+	if request.Q, err = s.inventoryRunSelector(request.Command); err != nil {
 		return err
 	}
 
 	if s.on("dry-run") {
-		return s.previewRun(request)
+		return s.previewInventoryRun(request)
 	}
 
 	var run spec.Run
@@ -132,7 +132,7 @@ func startRun(s *session) (err error) {
 	}
 
 	// Hosts that will never respond take precedence over the ones that will respond later.
-	err = s.followRun(op.Params["org"], run.ID)
+	err = s.followInventoryRun(op.Params["org"], run.ID)
 	if run.WithoutAgent > 0 && (err == nil || exitStatus(err) == exitWaitOver) {
 		return failedf("skipped %s without an agent: to exclude such hosts, add -agent:none to the selector",
 			hostCount(run.WithoutAgent))
@@ -141,9 +141,9 @@ func startRun(s *session) (err error) {
 	return err
 }
 
-// runSelector returns the selector for an inventory run, from exactly one of HOST, --selector and -n. A name in -n that
-// matches no host is an error.
-func (s *session) runSelector(command string) (string, error) {
+// inventoryRunSelector returns the selector for an inventory run, from exactly one of HOST, --selector and -n. A name
+// in -n that matches no host is an error.
+func (s *session) inventoryRunSelector(command string) (string, error) {
 	nodes := s.list("node")
 	switch {
 	// Count the ways in which hosts were specified. Any number of -n flags counts as one.
@@ -172,7 +172,7 @@ func (s *session) runSelector(command string) (string, error) {
 	return q, nil
 }
 
-func (s *session) previewRun(request spec.RunRequest) error {
+func (s *session) previewInventoryRun(request spec.RunRequest) error {
 	hosts, err := s.selectedHosts(request.Q)
 	if err != nil {
 		return err
@@ -195,10 +195,10 @@ func (s *session) previewRun(request spec.RunRequest) error {
 	return err
 }
 
-// followRun prints the responses to an inventory run, until all connected hosts have responded or --timeout expires.
-// With --wait-offline, it also waits for offline hosts. Tables show each response as it arrives, and other formats get
-// one list at the end.
-func (s *session) followRun(org, id string) error {
+// followInventoryRun prints the responses to an inventory run, until all connected hosts have responded or --timeout
+// expires. With --wait-offline, it also waits for offline hosts. Tables show each response as it arrives, and other
+// formats get one list at the end.
+func (s *session) followInventoryRun(org, id string) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
 		return err
@@ -242,7 +242,7 @@ func (s *session) followRun(org, id string) error {
 	}
 
 	// Print the summary after a timeout too, but report the timeout.
-	outcome := s.finishRun(last, answers)
+	outcome := s.finishInventoryRun(last, answers)
 	if err != nil {
 		return err
 	}
@@ -317,10 +317,10 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 	return err
 }
 
-// finishRun ends the output of an inventory run. It prints a summary for tables, or the collected responses for other
-// formats, and names the hosts that have not responded. It returns an error unless the command has succeeded on all
-// hosts.
-func (s *session) finishRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
+// finishInventoryRun ends the output of an inventory run. It prints a summary for tables, or the collected responses
+// for other formats, and names the hosts that have not responded. It returns an error unless the command has succeeded
+// on all hosts.
+func (s *session) finishInventoryRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
 	// Add a row for each host that has not responded, so that the list covers all hosts.
 	for _, h := range progress.Waiting {
 		missing := spec.RunAnswer{HostName: h.HostName, Command: progress.Command, Status: "waiting"}

@@ -155,9 +155,9 @@ func (s *session) printMarkdown(c comparison) error {
 	return refusal
 }
 
-// writeMarkdownPlan requests a dry run of applying a site (a directory with a muster.yaml), and writes the effect on
-// hosts and the plan's ID to b, for a pull request comment. It returns the reason why applying the site would be
-// refused, or nil. A reviewer's lack of permission for the dry run is not such a reason.
+// writeMarkdownPlan requests a dry run of applying a site, and writes the effect on hosts and the plan's ID to b, for a
+// pull request comment. It returns the reason why applying the site would be refused, or nil. A reviewer's lack of
+// permission for the dry run is not such a reason.
 func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
 	var p *model.Plan
 	doc, err := s.siteRequest(c)

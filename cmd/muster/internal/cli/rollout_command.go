@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// rolloutCommand declares "muster rollout". A rollout is the set of changes that one request causes on hosts.
+// rolloutCommand declares "muster rollout".
 func rolloutCommand() command {
 	control := func(verb, short, long string) command {
 		return command{

@@ -188,8 +188,8 @@ func (g *gauges) auditExport(n *cluster.Node, set setGauge) {
 const overdueAfter = 5 * time.Minute
 
 // collectLeader reports the gauges that describe the whole cluster: failure tolerance, the message bus, agents, and how
-// long the oldest change (a unit of work for an agent) has been ready without starting. Only the leader reports them,
-// so that they aren't counted once per node.
+// long the oldest change has been ready without starting. Only the leader reports them, so that they aren't counted
+// once per node.
 func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 	defer cancel()

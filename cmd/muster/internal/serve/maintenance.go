@@ -19,9 +19,9 @@ const (
 	expiriesPerCleanup = 120 // times expireInterval
 )
 
-// cleanChanges is the leader's background task that cleans up changes, the units of work sent to agents. It frequently
-// expires changes whose agents have been offline for too long, and occasionally deletes finished changes that are past
-// their retention. It runs until ctx ends or an error occurs.
+// cleanChanges is the leader's background task that cleans up changes. It frequently expires changes whose agents have
+// been offline for too long, and occasionally deletes finished changes that are past their retention. It runs until ctx
+// ends or an error occurs.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 	cleaner := orchestrate.NewChangeCleaner(lead, d.cfg.Changes, nil)
 	for round := 0; ; round++ {

@@ -226,8 +226,8 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 	return nil
 }
 
-// countEnded updates the metrics for every change (a unit of work for an agent) that is done in the view now but wasn't
-// in the view before. It finds these changes through the events between the two views.
+// countEnded updates the metrics for every change that is done in the view now but wasn't in the view before. It finds
+// these changes through the events between the two views.
 func (c *counters) countEnded(before, now *state.View) {
 	// Event kinds start with the name of the table.
 	prefix := (*model.Change)(nil).Table() + "."
