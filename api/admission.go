@@ -14,7 +14,7 @@ import (
 // callKey is the key of the request's call in its context.
 type callKey struct{}
 
-// errNotAdmitted reports a bug: a handler started expensive work in a way that bypasses the request's turns.
+// errNotAdmitted reports a bug: a handler started expensive work in a way that bypasses the request's slots.
 var errNotAdmitted = errors.New(
 	"expensive work without an admission: use the request's context, and a view that was given to the handler")
 
@@ -24,10 +24,8 @@ func callOf(ctx context.Context) *call {
 	return c
 }
 
-// admitted wraps the services of a configuration so that each expensive call first waits for a turn of the request in
+// admitted wraps the services of a configuration so that each expensive call first waits for a slot of the request in
 // its context. Handlers only ever see the wrapped services, so they cannot bypass admission.
-//
-// A turn is a slot in a fair semaphore that organizations share.
 func admitted(cfg Config) Config {
 	cfg.Store = admittedStore{cfg.Store}
 	cfg.Machines = admittedMachines{cfg.Machines}
@@ -46,7 +44,7 @@ func admitted(cfg Config) Config {
 	return cfg
 }
 
-// admittedStore returns views and transactions in which state.Admit waits for a turn of the context's request.
+// admittedStore returns views and transactions in which state.Admit waits for the CPU slot of the context's request.
 type admittedStore struct{ store Store }
 
 func refuseAdmission(string) (context.Context, error) { return nil, errNotAdmitted }
@@ -72,44 +70,45 @@ func (s admittedStore) View(ctx context.Context) (*state.View, error) {
 // Update implements Store.
 func (s admittedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 	beforeWaiting(ctx)
-	return s.store.Update(ctx, inTurn(ctx, fn))
+	return s.store.Update(ctx, withCPUSlot(ctx, fn))
 }
 
 // UpdateIndex implements Store.
 func (s admittedStore) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
 	beforeWaiting(ctx)
-	return s.store.UpdateIndex(ctx, inTurn(ctx, fn))
+	return s.store.UpdateIndex(ctx, withCPUSlot(ctx, fn))
 }
 
-// inTurn wraps a transaction so that its expensive computations wait for a turn of the context's request. The turn ends
-// with each run of the transaction, before the commit is awaited.
-func inTurn(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx) error {
+// withCPUSlot wraps a transaction so that its expensive computations wait for the CPU slot of the context's request.
+// The slot is released after each run of the transaction, before the commit is awaited.
+func withCPUSlot(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
 		tx.SetAdmission(refuseAdmission)
 		if c := callOf(ctx); c != nil {
 			tx.SetAdmission(func(orgID string) (context.Context, error) { return ctx, c.admitWithin(ctx, orgID) })
-			defer c.endComputation()
+			defer c.releaseCPUSlot()
 		}
 
 		return fn(tx)
 	}
 }
 
-// beforeWaiting ends the computing turn of the context's request, because a request that waits needs no CPU.
+// beforeWaiting releases the CPU slot of the context's request, because a request that waits needs no CPU.
 func beforeWaiting(ctx context.Context) {
 	if c := callOf(ctx); c != nil {
-		c.endComputation()
+		c.releaseCPUSlot()
 	}
 }
 
-// onPlatform calls ask once the request's organization has a turn for calls to platforms.
+// onPlatform calls ask once the request's organization has a slot for calls to platforms.
 func onPlatform(ctx context.Context, ask func() error) error {
 	c := callOf(ctx)
 	if c == nil || c.chargedOrgID == "" {
 		return errNotAdmitted
 	}
 
-	release, err := c.turn(ctx, c.srv.shares.platforms, c.chargedOrgID, "requests of this organization that ask platforms")
+	release, err := c.acquireSlot(ctx, c.srv.shares.platforms, c.chargedOrgID,
+		"requests of this organization that ask platforms")
 	if err != nil {
 		return err
 	}
@@ -128,8 +127,8 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 	return result, err
 }
 
-// admittedPlatforms calls Platforms in turns. It does not embed the interface, so that a new method fails to compile
-// until it has a wrapper here.
+// admittedPlatforms takes a slot for each call to Platforms. It does not embed the interface, so that a new method
+// fails to compile until it has a wrapper here.
 type admittedPlatforms struct{ platforms Platforms }
 
 // Test implements Platforms.
@@ -185,7 +184,8 @@ func (a admittedPlatforms) Orphan(
 	return fromPlatform(ctx, func() (model.InstanceRow, error) { return a.platforms.Orphan(ctx, r, p, hostID, id) })
 }
 
-// admittedMachines asks platforms in turns. It embeds Machines, whose methods without a context reach no platform.
+// admittedMachines takes a slot before it asks a platform. It embeds Machines, whose methods without a context reach no
+// platform.
 type admittedMachines struct{ Machines }
 
 // Console implements Machines.
@@ -205,7 +205,7 @@ func (a admittedMachines) Images(ctx context.Context, r state.Reader, p *model.P
 	return fromPlatform(ctx, func() ([]model.Image, error) { return a.Machines.Images(ctx, r, p) })
 }
 
-// admittedConsoles asks platforms in turns.
+// admittedConsoles takes a slot before it asks a platform.
 type admittedConsoles struct{ consoles Consoles }
 
 // Output implements Consoles. It asks the leader, not the platform.
@@ -219,12 +219,12 @@ func (a admittedConsoles) Screen(ctx context.Context, r state.Reader, i *model.I
 	return fromPlatform(ctx, func() ([]byte, error) { return a.consoles.Screen(ctx, r, i) })
 }
 
-// Dial implements Consoles. The turn ends once the stream is open.
+// Dial implements Consoles. The slot is released once the stream is open.
 func (a admittedConsoles) Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error) {
 	return fromPlatform(ctx, func() (io.ReadWriteCloser, error) { return a.consoles.Dial(ctx, r, i) })
 }
 
-// admittedAgents ends the request's computing turn before it waits for an agent. The leader limits how many calls each
+// admittedAgents releases the request's CPU slot before it waits for an agent. The leader limits how many calls each
 // organization makes to agents.
 type admittedAgents struct{ agents Agents }
 
@@ -239,7 +239,7 @@ func (a admittedAgents) ReadFile(ctx context.Context, hostID, path string, offse
 		return FilePart{}, err
 	}
 
-	c.endComputation()
+	c.releaseCPUSlot()
 	part, err := a.agents.ReadFile(ctx, hostID, path, offset)
 	if err != nil {
 		return part, err

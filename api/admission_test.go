@@ -136,7 +136,7 @@ func (s *site) fileLink() string {
 }
 
 // TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted calls every route without permissions, with a used idempotency key,
-// and without turns.
+// and without slots.
 func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	t.Parallel()
 	w := &hostileSite{twoOrganizations: newTwoOrganizations(t)}
@@ -163,7 +163,7 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 
 		busy.send(r.Method, path, body, len(body), admin...)
 		if _, read := full.send(r.Method, path, body, -1, admin...); read {
-			t.Errorf("%s reads a body of unknown length without a turn", r.Name)
+			t.Errorf("%s reads a body of unknown length without a slot", r.Name)
 		}
 
 		if r.Public {
@@ -184,7 +184,7 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	}
 }
 
-func TestInstallersAndPlatformsNeedATurn(t *testing.T) {
+func TestInstallersAndPlatformsNeedASlot(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "rootpw ${pw}")
 	s.machine("up", model.InstanceRunning)
@@ -279,7 +279,7 @@ func TestOneTimeAddressIsUsedUpByAnErrorOfItsTemplate(t *testing.T) {
 	}
 
 	link := s.fileLink()
-	busy(t, "without a turn", s.limited(func(l *limits.Limits) {
+	busy(t, "without a slot", s.limited(func(l *limits.Limits) {
 		l.Renderings = 0
 		l.RequestsWaiting = 0
 	}).raw("GET", link, "", "Authorization", ""))

@@ -60,7 +60,7 @@ func (unadmittedBody) Close() error { return nil }
 // decoderBytes is the memory that a zstd decoder may use for its window.
 const decoderBytes = 8 << 20
 
-// admitBody waits for a turn to hold a large body in memory. A body of unknown length may be compressed, so the
+// admitBody waits for a slot to hold a large body in memory. A body of unknown length may be compressed, so the
 // decoder's memory is counted too.
 func admitBody(c *call) error {
 	size := c.req.ContentLength
@@ -75,8 +75,8 @@ func admitBody(c *call) error {
 	return c.reserveMemory(decoderBytes)
 }
 
-// admitDecoding waits for a computing turn before a large body is decoded. A document can take a hundred times the
-// memory of its JSON, and its patterns have to be compiled.
+// admitDecoding waits for a CPU slot before a large body is decoded. A document can take a hundred times the memory of
+// its JSON, and its patterns have to be compiled.
 func admitDecoding(c *call) error {
 	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admitWithin(c.req.Context(), c.party())
@@ -147,7 +147,7 @@ func readBody(c *call) error {
 		c.extendConnection(c.srv.cfg.Timeout + bodyGrace)
 	}
 
-	// Decoding a large document is expensive, so wait for a turn. Then check that a JSON body is an array or an object,
+	// Decoding a large document is expensive, so wait for a slot. Then check that a JSON body is an array or an object,
 	// whichever the endpoint takes.
 	switch err := admitDecoding(c); {
 	case err != nil || kind.isUpload() || kind == textBody:

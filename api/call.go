@@ -18,7 +18,7 @@ type call struct {
 	request     // what the client sent
 	outcome     // the response, and what the audit log needs to know about it
 	writeState  // used only by requests that run a transaction
-	*heldShares // the request's turns, which calls derived from this one share
+	*heldShares // the request's slots, which calls derived from this one share
 
 	caller caller
 

@@ -171,7 +171,7 @@ func readFullOutput(
 	c *call, at scope, e *model.ExecutionRow, secrets plan.SecretPieces,
 ) (text string, size int64, err error) {
 	// Limit how many large outputs the organization holds in memory at the same time.
-	c.endComputation()
+	c.releaseCPUSlot()
 	if err := c.reserveTransfer(); err != nil {
 		return "", 0, err
 	}
@@ -206,7 +206,7 @@ func readFullOutput(
 
 		next := agents.EscapeOutput(unescaped[:end])
 		unescaped = unescaped[end:]
-		c.endComputation()
+		c.releaseCPUSlot()
 		if err := c.reserveMemory(len(next)); err != nil {
 			return "", 0, err
 		}

@@ -72,9 +72,9 @@ func compileDesigns(c *call) error {
 	return err
 }
 
-// runViews runs a job over documents, once the organization has a turn for views.
+// runViews runs a job over documents, once the organization has a slot for views.
 func runViews(c *call, job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
-	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.chargedOrgID, "views of this organization")
+	release, err := c.acquireSlot(c.req.Context(), c.srv.shares.views, c.chargedOrgID, "views of this organization")
 	if err != nil {
 		return spec.ViewResult{}, err
 	}

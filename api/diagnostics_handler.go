@@ -66,7 +66,7 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	}
 
 	auditIfPossible(c)
-	c.endComputation()
+	c.releaseCPUSlot()
 	c.setTimeout(bundleTimeout)
 	w := &streamWriter{c: c, name: "muster-bundle.tar.gz"}
 	if err := cl.WriteBundle(c.req.Context(), w, time.Duration(seconds)*time.Second); err != nil {

@@ -135,7 +135,7 @@ func pendingMachines(
 		return nil, nil
 	}
 
-	c.endComputation()
+	c.releaseCPUSlot()
 	return c.srv.cfg.Discovery.Pending(c.req.Context(), env.OrgID, env.ID, codes)
 }
 

@@ -83,7 +83,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 	}
 
 	// tryWrite takes the organization's share of the CPU, which must be released.
-	defer c.endComputation()
+	defer c.releaseCPUSlot()
 
 	var plan model.Plan
 	var at scope

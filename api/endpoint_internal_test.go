@@ -132,7 +132,7 @@ func TakesKey(route string) bool {
 	return e.isWrite()
 }
 
-// The services are nil, so a method that does not ask for a turn panics.
+// The services are nil, so a method that does not ask for a slot panics.
 func TestPlatformsCannotBeAskedWithoutARequest(t *testing.T) {
 	t.Parallel()
 	cfg := admitted(Config{

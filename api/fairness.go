@@ -13,29 +13,29 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// shares are this node's limited resources, which callers and organizations use in turns. The field comments say who
-// competes for each.
+// shares are this node's limited resources, which are divided fairly among callers and organizations. The field
+// comments say who competes for each.
 type shares struct {
-	renderings turns          // by organization: requests that render templates, or read much
-	writes     turns          // by organization: requests that run and commit their transaction
-	transfers  turns          // by organization: requests that hold a large content in memory
-	runs       turns          // by organization: webhooks that callers wait for
-	requests   turns          // by caller
-	views      turns          // by organization: processes that compute views
-	watches    turns          // by caller: requests that wait for changes
-	platforms  turns          // by organization: questions to platforms
-	links      turns          // by one-time link
+	renderings slots          // by organization: requests that render templates, or read much
+	writes     slots          // by organization: requests that run and commit their transaction
+	transfers  slots          // by organization: requests that hold a large content in memory
+	runs       slots          // by organization: webhooks that callers wait for
+	requests   slots          // by caller
+	views      slots          // by organization: processes that compute views
+	watches    slots          // by caller: requests that wait for changes
+	platforms  slots          // by organization: questions to platforms
+	links      slots          // by one-time link
 	bytes      *limits.Shares // by organization: bodies and responses in memory
 	accounts   *limits.Rates  // by account and route: writes outside of organizations
 	errors     *limits.Rates  // by caller: responses with errors
 
-	// longRenderings has an element for each rendering turn that may last until its request's deadline.
+	// longRenderings has an element for each CPU slot that may last until its request's deadline.
 	longRenderings chan struct{}
 }
 
-// turns is a fair semaphore together with the name of its limit, which is one of LimitNames.
-type turns struct {
-	*limits.Turns
+// slots is a fair semaphore together with the name of its limit, which is one of LimitNames.
+type slots struct {
+	*limits.Slots
 	limit string
 }
 
@@ -63,27 +63,27 @@ func limitReached(limit string, e *model.Error) error {
 
 // heldShares is the part of the shares that a request currently holds.
 type heldShares struct {
-	turns   []func() // end the turns that last until the response is sent
+	slots   []func() // release the slots that last until the response is sent
 	rated   bool     // the request has been counted in its account's rate limit
-	content bool     // one of the turns is for holding a large file in memory
+	content bool     // one of the slots is for holding a large file in memory
 
-	mu        sync.Mutex // goroutines of a handler may end the computation
-	computing func()     // ends the turn of an expensive computation
-	computed  time.Time  // when it began
-	isLong    bool       // it has an element in shares.longRenderings
+	mu         sync.Mutex // goroutines of a handler may release the CPU slot
+	releaseCPU func()     // releases the CPU slot; nil if the request has none
+	cpuSince   time.Time  // when the request received the slot
+	isLong     bool       // it has an element in shares.longRenderings
 }
 
 func newShares(l limits.Limits) shares {
 	return shares{
-		renderings: turns{limits.NewTurns(l.Renderings, 1, l.RequestsWaiting), "renderings"},
-		writes:     turns{limits.NewTurns(2*l.Writes, l.Writes, math.MaxInt), "writes"},
-		transfers:  turns{limits.NewTurns(math.MaxInt, l.Transfers, l.RequestsWaiting), "transfers"},
-		runs:       turns{limits.NewTurns(math.MaxInt, l.WebhookRuns, 0), "webhookRuns"},
-		requests:   turns{limits.NewTurns(math.MaxInt, l.Requests, 0), "requests"},
-		views:      turns{limits.NewTurns(l.Renderings, 1, l.RequestsWaiting), "views"},
-		watches:    turns{limits.NewTurns(math.MaxInt, l.Watches, 0), "watches"},
-		platforms:  turns{limits.NewTurns(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting), "platformCalls"},
-		links:      turns{limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting), "links"},
+		renderings: slots{limits.NewSlots(l.Renderings, 1, l.RequestsWaiting), "renderings"},
+		writes:     slots{limits.NewSlots(2*l.Writes, l.Writes, math.MaxInt), "writes"},
+		transfers:  slots{limits.NewSlots(math.MaxInt, l.Transfers, l.RequestsWaiting), "transfers"},
+		runs:       slots{limits.NewSlots(math.MaxInt, l.WebhookRuns, 0), "webhookRuns"},
+		requests:   slots{limits.NewSlots(math.MaxInt, l.Requests, 0), "requests"},
+		views:      slots{limits.NewSlots(l.Renderings, 1, l.RequestsWaiting), "views"},
+		watches:    slots{limits.NewSlots(math.MaxInt, l.Watches, 0), "watches"},
+		platforms:  slots{limits.NewSlots(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting), "platformCalls"},
+		links:      slots{limits.NewSlots(math.MaxInt, 1, l.RequestsWaiting), "links"},
 		bytes:      limits.NewShares(l.RequestBytes),
 		accounts:   limits.NewRates(l.AccountWrites, int(100*l.AccountWrites)),
 		errors:     limits.NewRates(l.ErrorsPerSecond, int(2*l.ErrorsPerSecond)),
@@ -96,35 +96,35 @@ func newShares(l limits.Limits) shares {
 // Requests that wait for changes have a separate limit, so that they don't crowd out others.
 func admitRequest(c *call) error {
 	if c.route.Public {
-		return c.take(c.srv.shares.requests, c.party(), "requests from this address")
+		return c.takeSlot(c.srv.shares.requests, c.party(), "requests from this address")
 	}
 
 	if c.isRead() && (c.wait > 0 || c.wantsStream() || c.endpoint.webSocket) {
-		return c.take(c.srv.shares.watches, c.caller.party(), "requests with these credentials that wait for changes")
+		return c.takeSlot(c.srv.shares.watches, c.caller.party(), "requests with these credentials that wait for changes")
 	}
 
-	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
+	return c.takeSlot(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
 }
 
-// take waits for a party's turn at a shared resource, and holds it until the response is sent. what describes such
+// takeSlot waits for a party's slot in a shared resource, and holds it until the response is sent. what describes such
 // requests in the error.
-func (c *call) take(of turns, party, what string) error {
-	release, err := c.turn(c.req.Context(), of, party, what)
+func (c *call) takeSlot(of slots, party, what string) error {
+	release, err := c.acquireSlot(c.req.Context(), of, party, what)
 	if err == nil {
-		c.turns = append(c.turns, release)
+		c.slots = append(c.slots, release)
 	}
 
 	return err
 }
 
-// turn waits for a party's turn at a shared resource, and returns the function that releases it. It first ends the
-// request's computing turn, because holding one turn while waiting for another could deadlock.
-func (c *call) turn(ctx context.Context, of turns, party, what string) (release func(), err error) {
-	c.endComputation()
+// acquireSlot waits for a party's slot in a shared resource, and returns the function that releases it. It first
+// releases the request's CPU slot, because holding one slot while waiting for another could deadlock.
+func (c *call) acquireSlot(ctx context.Context, of slots, party, what string) (release func(), err error) {
+	c.releaseCPUSlot()
 	return acquire(ctx, of, party, what)
 }
 
-func acquire(ctx context.Context, of turns, party, what string) (release func(), err error) {
+func acquire(ctx context.Context, of slots, party, what string) (release func(), err error) {
 	release, err = of.Acquire(ctx, party)
 	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
 		return nil, errTooMany(of.limit, what)
@@ -134,29 +134,28 @@ func acquire(ctx context.Context, of turns, party, what string) (release func(),
 }
 
 const (
-	// maxWriteWait is how long a change may wait for its turn. It is shorter than the usual timeouts of clients, or an
+	// maxWriteWait is how long a change may wait for a slot. It is shorter than the usual timeouts of clients, or an
 	// overloaded node would spend all its time on requests that nobody waits for anymore.
 	maxWriteWait = 3 * time.Second
-	// maxWriteTurn ends the turn of a slow change, so that it can't hold up the others.
-	maxWriteTurn = time.Second
+	// maxWriteSlotTime limits how long a slow change keeps its slot, so that it can't hold up the others.
+	maxWriteSlotTime = time.Second
 )
 
-// admitWrite waits for the request's turn to run and commit its transaction, and returns the function that ends the
-// turn.
+// admitWrite waits for a slot to run and commit a transaction, and returns the function that releases the slot.
 //
 // Go shares the processors equally among goroutines. On an overloaded node, hundreds of transactions would delay raft's
-// heartbeats by seconds, and the cluster would hold one election after another. A turn includes the commit, so a node
-// starts transactions only as fast as the cluster commits them.
+// heartbeats by seconds, and the cluster would hold one election after another. The slot is held during the commit, so
+// a node starts transactions only as fast as the cluster commits them.
 func admitWrite(c *call) (end func(), err error) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), maxWriteWait)
 	defer cancel()
 
-	release, err := c.turn(ctx, c.srv.shares.writes, c.party(), "changes")
+	release, err := c.acquireSlot(ctx, c.srv.shares.writes, c.party(), "changes")
 	if err != nil {
 		return nil, err
 	}
 
-	timer := time.AfterFunc(maxWriteTurn, release)
+	timer := time.AfterFunc(maxWriteSlotTime, release)
 	return func() {
 		if timer.Stop() {
 			release()
@@ -164,7 +163,7 @@ func admitWrite(c *call) (end func(), err error) {
 	}, nil
 }
 
-// errTooMany returns the error for a request that gets no turn.
+// errTooMany returns the error for a request that gets no slot.
 func errTooMany(limit, what string) error {
 	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: "+
 		"wait for the responses to some of them, and try again after the time in Retry-After", what)
@@ -172,7 +171,7 @@ func errTooMany(limit, what string) error {
 	return limitReached(limit, e)
 }
 
-// isTooMany reports whether err means that a request was refused a turn or has used up a quota.
+// isTooMany reports whether err means that a request was refused a slot or has used up a quota.
 func isTooMany(err error) bool {
 	e, ok := errors.AsType[*statusError](err)
 	return ok && e.status == http.StatusTooManyRequests
@@ -204,7 +203,7 @@ const (
 	largeResponse = 1 << 20  // above this size, a response counts as a large transfer
 )
 
-// party returns the name under which the request competes for turns: its organization, or else its caller, or else its
+// party returns the name under which the request competes for slots: its organization, or else its caller, or else its
 // network.
 func (c *call) party() string {
 	if c.chargedOrgID != "" {
@@ -233,25 +232,24 @@ func delayError(c *call) {
 		return
 	}
 
-	// The turns that account for the request's memory end here, so drop the body and what the steps derived from it.
+	// The request's memory is no longer accounted for, so drop the body and what the steps derived from it.
 	c.body = nil
 	c.view = nil
 	c.endpoint = c.srv.endpoints[c.route.Name]
-	c.endTurns()
+	c.releaseSlots()
 	select {
 	case <-time.After(errorDelay):
 	case <-c.conn.Done():
 	}
 }
 
-// reserveTransfer waits for the request's turn to hold a large file in memory. The turn lasts until the response is
-// sent.
+// reserveTransfer waits for a slot to hold a large file in memory. The slot is held until the response is sent.
 func (c *call) reserveTransfer() error {
 	if c.content {
 		return nil
 	}
 
-	err := c.take(c.srv.shares.transfers, c.party(), "uploads and downloads of this organization or caller")
+	err := c.takeSlot(c.srv.shares.transfers, c.party(), "uploads and downloads of this organization or caller")
 	c.content = err == nil
 	return err
 }
@@ -271,7 +269,7 @@ func (c *call) reserveMemory(n int) error {
 		return errTooMany("requestBytes", "large requests and responses of this organization or caller")
 	}
 
-	c.turns = append(c.turns, func() { bytes.Add(-n, path...) })
+	c.slots = append(c.slots, func() { bytes.Add(-n, path...) })
 	return nil
 }
 
@@ -294,39 +292,39 @@ func holdResponse(c *call, size int) error {
 	return err
 }
 
-// admit waits for the organization's turn to compute something expensive. The turn lasts until endComputation, which
-// must be called before waiting for anything else.
+// admit waits for a CPU slot, which lets the organization compute something expensive. The slot is held until
+// releaseCPUSlot, which must be called before waiting for anything else.
 func (c *call) admit(orgID string) (context.Context, error) {
 	ctx := c.req.Context()
 	return ctx, c.admitWithin(ctx, orgID)
 }
 
-// renderingRequests describes the requests that need a rendering turn, for errors.
+// renderingRequests describes the requests that need a CPU slot, for errors.
 const renderingRequests = "requests of this organization that render templates or read many objects"
 
 func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.computing != nil {
-		return c.continueComputation()
+	if c.releaseCPU != nil {
+		return c.keepCPUSlot()
 	}
 
-	c.computing, err = acquire(ctx, c.srv.shares.renderings, orgID, renderingRequests)
-	c.computed = time.Now()
+	c.releaseCPU, err = acquire(ctx, c.srv.shares.renderings, orgID, renderingRequests)
+	c.cpuSince = time.Now()
 	return err
 }
 
-// longComputation is how long any request may keep its turn while other organizations wait.
+// longComputation is how long any request may keep its slot while other organizations wait.
 const longComputation = 2 * time.Second
 
-// continueComputation decides whether a request may keep its computing turn. The caller holds c.mu.
+// keepCPUSlot decides whether a request may keep its CPU slot. The caller holds c.mu.
 //
-// A request over many hosts or applications can compute until its deadline. If such requests had all turns, the short
-// requests of every other organization would time out. So all turns but one may be long, and a long request in the last
-// turn is refused as soon as another organization needs that turn.
-func (c *call) continueComputation() error {
-	if c.isLong || time.Since(c.computed) < longComputation {
+// A request over many hosts or applications can compute until its deadline. If such requests had all slots, the short
+// requests of every other organization would time out. So all slots but one may be long, and a long request in the last
+// slot is refused as soon as another organization needs that slot.
+func (c *call) keepCPUSlot() error {
+	if c.isLong || time.Since(c.cpuSince) < longComputation {
 		return nil
 	}
 
@@ -347,18 +345,18 @@ func (c *call) continueComputation() error {
 // shortComputation is how long a computation may take without a pause after it.
 const shortComputation = 50 * time.Millisecond
 
-// endComputation ends the request's computing turn, if it has one. After a long computation, the turn is released only
+// releaseCPUSlot releases the request's CPU slot, if it has one. After a long computation, the slot is released only
 // after the same time again, so that an organization which computes constantly leaves half of a CPU to others.
-func (c *call) endComputation() {
+func (c *call) releaseCPUSlot() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.computing == nil {
+	if c.releaseCPU == nil {
 		return
 	}
 
-	release := c.computing
-	switch elapsed := time.Since(c.computed); {
+	release := c.releaseCPU
+	switch elapsed := time.Since(c.cpuSince); {
 	case c.isLong:
 		time.AfterFunc(elapsed, func() {
 			<-c.srv.shares.longRenderings
@@ -370,18 +368,18 @@ func (c *call) endComputation() {
 		release()
 	}
 
-	c.computing = nil
+	c.releaseCPU = nil
 	c.isLong = false
 }
 
-// endTurns releases everything that the request holds.
-func (c *call) endTurns() {
-	c.endComputation()
-	for _, release := range c.turns {
+// releaseSlots releases everything that the request holds.
+func (c *call) releaseSlots() {
+	c.releaseCPUSlot()
+	for _, release := range c.slots {
 		release()
 	}
 
-	c.turns = nil
+	c.slots = nil
 }
 
 // party returns the id of the user or API key.

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-func TestLongRequestsOfTwoOrganizationsLeaveATurnForAThird(t *testing.T) {
+func TestLongRequestsOfTwoOrganizationsLeaveASlotForAThird(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 30 * time.Second
 		srv := &Server{shares: newShares(limits.Default())}
@@ -22,7 +22,7 @@ func TestLongRequestsOfTwoOrganizationsLeaveATurnForAThird(t *testing.T) {
 		results := make(chan error, 2)
 		compute := func(orgID string) {
 			c := &call{heldShares: &heldShares{}, srv: srv}
-			defer c.endComputation()
+			defer c.releaseCPUSlot()
 
 			err := c.admitWithin(ctx, orgID)
 			for err == nil && ctx.Err() == nil {
@@ -46,7 +46,7 @@ func TestLongRequestsOfTwoOrganizationsLeaveATurnForAThird(t *testing.T) {
 			t.Errorf("the third organization got %v after %s", err, time.Since(start))
 		}
 
-		third.endComputation()
+		third.releaseCPUSlot()
 		refused := <-results
 		kept := <-results
 		if !isTooMany(refused) || kept != nil {
@@ -55,7 +55,7 @@ func TestLongRequestsOfTwoOrganizationsLeaveATurnForAThird(t *testing.T) {
 
 		time.Sleep(2 * timeout)
 		if len(srv.shares.longRenderings) > 0 {
-			t.Error("the long turn was not released")
+			t.Error("the long slot was not released")
 		}
 	})
 }

@@ -54,7 +54,7 @@ func (hangingHooks) Run(
 	return model.WebhookResult{}, nil, ctx.Err()
 }
 
-// busy checks the response to a request for which there is no turn.
+// busy checks the response to a request for which there is no slot.
 func busy(t *testing.T, name string, a answer) {
 	t.Helper()
 	if a.status != http.StatusTooManyRequests || a.header.Get("Retry-After") == "" ||
@@ -65,9 +65,9 @@ func busy(t *testing.T, name string, a answer) {
 
 const webHost = "/organizations/acme/environments/Dev/hosts/web1"
 
-// TestExpensiveRequestsNeedATurn sends requests to a node that lets none compute anything expensive, and checks that
+// TestExpensiveRequestsNeedASlot sends requests to a node that lets none compute anything expensive, and checks that
 // others succeed.
-func TestExpensiveRequestsNeedATurn(t *testing.T) {
+func TestExpensiveRequestsNeedASlot(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin,
@@ -267,7 +267,7 @@ func TestErrorsAreDelayedForACallerWhoCausesMany(t *testing.T) {
 	})
 }
 
-func TestWriteIsRefusedIfItGetsNoTurn(t *testing.T) {
+func TestWriteIsRefusedIfItGetsNoSlot(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	full := s.limited(func(l *limits.Limits) { l.Writes = 0 })

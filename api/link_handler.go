@@ -111,8 +111,8 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 
 	digest := linkDigest(c)
 
-	// Requests for the same link take turns, so that only the first one renders the file.
-	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil {
+	// Requests for the same link share one slot, so that only the first one renders the file.
+	if err := c.takeSlot(c.srv.shares.links, digest, "requests for this address"); err != nil {
 		return nil, err
 	}
 

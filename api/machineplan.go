@@ -45,8 +45,8 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 
 		// A request for one machine has asked in its prepare step, where a site's platforms don't exist yet.
 		if c.site != "" {
-			c.endComputation()
-			err := c.srv.cfg.Platforms.Check(ctx, tx, effect.HostID, c.endComputation)
+			c.releaseCPUSlot()
+			err := c.srv.cfg.Platforms.Check(ctx, tx, effect.HostID, c.releaseCPUSlot)
 			if err != nil && model.CodeOf(err) == model.Conflict {
 				return withWriteTitle(i, model.SiteWrite{Title: "machine " + effect.Host}, err)
 			}
@@ -56,7 +56,7 @@ func askAboutMachines(c *call, tx *state.Tx, at scope, effects []model.PlanMachi
 			continue
 		}
 
-		c.endComputation()
+		c.releaseCPUSlot()
 		isOn, err := c.srv.cfg.Platforms.IsOn(ctx, tx, at.org.ID, effect.HostID)
 		switch {
 		case err != nil: // the effect already says what happens in either state

@@ -38,13 +38,13 @@ func lastError(g *gin.Context) error {
 	return nil
 }
 
-// callMiddleware connects the call to the response. Once the request is over, it releases the call's turns and timer.
+// callMiddleware connects the call to the response. Once the request is over, it releases the call's slots and timer.
 func callMiddleware(g *gin.Context) {
 	c := callFrom(g)
 	c.writer = g.Writer
 	c.header = g.Writer.Header()
 	defer c.end()
-	defer c.endTurns()
+	defer c.releaseSlots()
 
 	g.Next()
 }
@@ -134,7 +134,7 @@ func responseMiddleware(g *gin.Context) {
 
 	// The client may read slowly, so let other requests compute in the meantime.
 	c := callFrom(g)
-	c.endComputation()
+	c.releaseCPUSlot()
 	if lastError(g) == nil && !c.response.sent {
 		if err := sendResponse(c, c.response); err != nil {
 			_ = g.Error(err) // it returns its argument
@@ -183,7 +183,7 @@ func recoveryMiddleware(g *gin.Context) {
 	g.Next()
 }
 
-// panicError returns the error for a recovered panic. The store panics when it cannot read a row or is refused a turn,
+// panicError returns the error for a recovered panic. The store panics when it cannot read a row or is refused a slot,
 // and then has an error of its own. Any other panic is a bug and is logged with its stack, except for
 // http.ErrAbortHandler, which panicError raises again so that net/http closes the connection.
 func panicError(c *call, p any) error {
@@ -268,7 +268,7 @@ func (s *Server) authenticationMiddleware(g *gin.Context) {
 }
 
 // admissionMiddleware limits how many requests one caller may have in progress. Expensive steps within a request wait
-// for turns of their own: see admission.go.
+// for slots of their own: see admission.go.
 func admissionMiddleware(g *gin.Context) {
 	if err := admitRequest(callFrom(g)); err != nil {
 		abort(g, err)

@@ -135,14 +135,14 @@ func checkMachineAction(c *call, action string) error {
 	}
 
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
-		defer c.endComputation()
+		defer c.releaseCPUSlot()
 
 		err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
 			if _, err := c.rolloutServices().Do(tx, at.host, model.HostAction{Action: action}); err != nil {
 				return err
 			}
 
-			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.endComputation)
+			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.releaseCPUSlot)
 		})
 		if model.CodeOf(err) != model.Conflict {
 			// Other errors, such as a busy node, do not refuse the request. The check is left to the background job.

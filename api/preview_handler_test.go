@@ -141,7 +141,7 @@ func TestPreviewStopsWhenItsClientDisconnects(t *testing.T) {
 	const body = `{"document": {"format": 2, "name": "x", "files": [
 		{"name": "f", "each": "${1..9000}", "path": "/${item}", "content": "<#list 1..400000 as i></#list>"}]}}`
 
-	// The client disconnects when the expansion reads the host's facts, by which time the request has its turn.
+	// The client disconnects when the expansion reads the host's facts, by which time the request has its slot.
 	ctx, disconnect := context.WithCancel(t.Context())
 	defer disconnect()
 	s.db.Store().OnRead(func(table string, _ int) {

@@ -122,7 +122,7 @@ func readOnce(c *call, view *state.View) (reply, error) {
 func readResponse(c *call, view *state.View) (reply, error) {
 	// Expensive work on this view waits for the organization's share of the CPU, which is released on return.
 	view = view.WithAdmission(c.admit)
-	defer c.endComputation()
+	defer c.releaseCPUSlot()
 
 	c.setStateHeaders(view.Epoch(), view.Index())
 
@@ -220,10 +220,10 @@ func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 	return withNotModified(c, response), err
 }
 
-// waitContext ends the request's computing turn and returns a context for waiting. The context ends after wait, or
+// waitContext releases the request's CPU slot and returns a context for waiting. The context ends after wait, or
 // earlier if the request ends, clients must leave this node, or the caller's key or session expires.
 func (c *call) waitContext(view *state.View, wait time.Duration) (context.Context, context.CancelFunc) {
-	c.endComputation()
+	c.releaseCPUSlot()
 	if key := c.caller.key; key != nil {
 		if expiry := account.KeyExpiry(view, key); !expiry.IsZero() {
 			wait = min(wait, max(expiry.Sub(view.Now()), 0))

@@ -34,7 +34,7 @@ func environmentMatcher(r state.Reader, at scope, name string) func(*model.Histo
 	return func(rec *model.HistoryRecord) bool { return rec.Environment == name || rec.EnvID == id }
 }
 
-// reportPeriod returns the period in the query, and waits for the organization's turn to read its history.
+// reportPeriod returns the period in the query, and waits for a CPU slot to read the organization's history.
 func reportPeriod(c *call, r state.Reader, at scope) (period state.LogRange, err error) {
 	if period.Since, err = timeParameter(c, r, "since"); err != nil {
 		return period, err

@@ -49,7 +49,7 @@ func authorizeAddress(c *call) (*state.View, error) {
 		return nil, errSuspended()
 	}
 
-	return view, c.take(c.srv.shares.requests, "addresses of "+orgID,
+	return view, c.takeSlot(c.srv.shares.requests, "addresses of "+orgID,
 		"requests of this organization's installers and one-time addresses")
 }
 

@@ -97,7 +97,7 @@ func (w *streamWriter) Write(p []byte) (int, error) {
 		w.c.writer.WriteHeader(http.StatusOK)
 	}
 
-	w.c.endComputation()
+	w.c.releaseCPUSlot()
 	w.c.extendConnection(snapshotIdle)
 	return w.c.writer.Write(p)
 }

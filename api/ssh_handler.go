@@ -254,9 +254,9 @@ func openHostSession(
 		return notify.AuditRead(tx, row.OrgID, rec)
 	}
 
-	// Release the organization's share of the CPU before waiting for the machine. Open calls the last argument repeatedly,
-	// and ends the session when it fails.
-	c.endComputation()
+	// Release the CPU slot before waiting for the machine. Open calls the last argument repeatedly, and ends the session
+	// when it fails.
+	c.releaseCPUSlot()
 	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error {
 		return checkMayUseHost(c, r, row.OrgID, row.HostID)
 	})

@@ -139,8 +139,8 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 // It returns a Forbidden error if the caller could not make the change, and a Conflict error if the request would no
 // longer do what it did when it was stored.
 func reviewStoredWrite(c *call, view *state.View, row *model.StoredRequestRow, doc *model.StoredRequest) error {
-	// The dry run waits for its own share of the CPU, so release this request's share first.
-	c.endComputation()
+	// The dry run waits for its own CPU slot, so release this request's slot first.
+	c.releaseCPUSlot()
 	err := c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
 		// The review must not need the permission for an emergency.
 		sub.gates.isReview = true
@@ -356,7 +356,7 @@ func (s *Server) asCall(
 	c.request = request{req: req, id: row.ID, start: time.Now(), conn: conn, body: []byte{}}
 	c.setTimeout(s.cfg.Timeout)
 	defer c.end()
-	defer c.endTurns()
+	defer c.releaseSlots()
 	defer func() {
 		if p := recover(); p != nil {
 			err = panicError(c, p)
@@ -381,7 +381,7 @@ func (s *Server) asCall(
 	return f(c)
 }
 
-// loadBody loads the body of a stored request into c.body, after waiting for its organization's turn to hold content.
+// loadBody loads the body of a stored request into c.body, after waiting for a slot to hold content.
 func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 	if row.Write.Body == "" {
 		return nil

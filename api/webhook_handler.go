@@ -27,12 +27,12 @@ type webhookRun struct {
 
 func webhookRunSteps() steps {
 	run := &webhookRun{}
-	return steps{prepare: takeWebhookTurn, write: run.begin, after: run.deliver}
+	return steps{prepare: takeWebhookSlot, write: run.begin, after: run.deliver}
 }
 
-// takeWebhookTurn limits how many webhooks of an organization run for callers at the same time.
-func takeWebhookTurn(c *call) error {
-	return c.take(c.srv.shares.runs, c.chargedOrgID, "runs of this organization's webhooks")
+// takeWebhookSlot limits how many webhooks of an organization run for callers at the same time.
+func takeWebhookSlot(c *call) error {
+	return c.takeSlot(c.srv.shares.runs, c.chargedOrgID, "runs of this organization's webhooks")
 }
 
 func webhookEndpoints() map[string]endpoint {

@@ -112,12 +112,12 @@ type writeResult struct {
 // leave part of the work to the leader: first without the changes for the hosts, and then, for a deletion, by only
 // marking the object as deleted.
 func commitWrite(c *call) (result writeResult, err error) {
-	endTurn, err := admitWrite(c)
+	releaseSlot, err := admitWrite(c)
 	if err != nil {
 		return result, err
 	}
 
-	defer endTurn()
+	defer releaseSlot()
 
 	transaction := func(tx *state.Tx) (err error) {
 		tx.SetActor(c.caller.name)

@@ -20,7 +20,8 @@ const (
 	bytesPerCommit   = 1 << 20
 )
 
-// answerQueues holds the responses to inventory commands until they are committed. Organizations take turns.
+// answerQueues holds the responses to inventory commands until they are committed. Organizations are served
+// round-robin.
 type answerQueues struct {
 	// Agents announce changes to their built-in ("native") documents without being asked. These rates limit how often such
 	// a document is requested from an agent, and how many bytes are accepted.

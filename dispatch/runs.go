@@ -22,7 +22,7 @@ const (
 	collectTTL = 2 * time.Minute
 	// runsPerAgent is how many runs an agent is asked for at a time. Its queue is short and must have room for orders.
 	runsPerAgent = 8
-	// requestsPerRound is how many requests an organization sends before others have their turn.
+	// requestsPerRound is how many requests an organization sends before the next one is served.
 	requestsPerRound = 2000
 )
 

@@ -8,10 +8,10 @@ import (
 )
 
 // workQueues runs the handlers of messages in the background, fairly. Functions with the same key run one at a time, in
-// the order in which they were added. Organizations take turns for the workers. Each sender may only have a limited
+// the order in which they were added. Organizations receive workers round-robin. Each sender may only have a limited
 // amount of work waiting, and add refuses more instead of blocking, so one sender cannot stall a consumer.
 type workQueues struct {
-	turns  *limits.Turns  // of organizations
+	slots  *limits.Slots  // of organizations
 	places *limits.Shares // of organizations, and the senders in them
 
 	mu     sync.Mutex
@@ -28,7 +28,7 @@ const placeBytes = 16 << 10
 
 func newWorkQueues(workers, places int) *workQueues {
 	return &workQueues{
-		turns:  limits.NewTurns(workers, max(1, workers*3/4), places),
+		slots:  limits.NewSlots(workers, max(1, workers*3/4), places),
 		places: limits.NewShares(places),
 		queues: map[string][]func(){},
 	}
@@ -84,7 +84,8 @@ func (w *workQueues) pending(key string) int {
 	return 0
 }
 
-// runQueue runs the functions with a key until none are left. Each of them first waits for its organization's turn.
+// runQueue runs the functions with a key until none are left. Each of them first waits for one of its organization's
+// slots.
 func (w *workQueues) runQueue(ctx context.Context, organization, key string) {
 	for {
 		w.mu.Lock()
@@ -97,7 +98,7 @@ func (w *workQueues) runQueue(ctx context.Context, organization, key string) {
 
 		w.queues[key] = queue[1:]
 		w.mu.Unlock()
-		release, err := w.turns.Acquire(ctx, organization)
+		release, err := w.slots.Acquire(ctx, organization)
 		if err != nil { // only if more wait than there are places
 			release = func() {}
 		}

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 )
 
-// TestOrganizationsTakeTurns fills the queues with the work of one organization, which does not end.
-func TestOrganizationsTakeTurns(t *testing.T) {
+// TestOrganizationsAreServedRoundRobin fills the queues with the work of one organization, which does not end.
+func TestOrganizationsAreServedRoundRobin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

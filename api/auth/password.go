@@ -66,14 +66,14 @@ const cacheTTL = time.Minute
 // Passwords hashes and verifies passwords, and caches successful checks for a minute. The cache only holds HMACs with a
 // per-process key.
 //
-// Each hash costs 19 MiB and tens of milliseconds, so only a few are computed concurrently, and client addresses take
-// turns. Addresses from which the account has logged in before have their own queue, so that an attack doesn't delay
-// regular users. Passwords is safe for concurrent use.
+// Each hash costs 19 MiB and tens of milliseconds, so only a few are computed concurrently, and client addresses are
+// served round-robin. Addresses from which the account has logged in before have their own queue, so that an attack
+// doesn't delay regular users. Passwords is safe for concurrent use.
 type Passwords struct {
 	hasher        Hasher
 	secret        []byte
 	decoy         string
-	known, others *limits.Turns
+	known, others *limits.Slots
 	now           func() time.Time
 
 	mu   sync.Mutex
@@ -89,13 +89,13 @@ func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 	random := make([]byte, 32)
 	_, _ = rand.Read(random)
 	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // only fails for a size below 1
-	turns := func() *limits.Turns { return limits.NewTurns(l.Passwords, 1, l.PasswordsWaiting) }
+	slots := func() *limits.Slots { return limits.NewSlots(l.Passwords, 1, l.PasswordsWaiting) }
 	return &Passwords{
 		hasher: h,
 		secret: random,
 		decoy:  h.prefix() + encode64(random[:16]) + "$",
-		known:  turns(),
-		others: turns(),
+		known:  slots(),
+		others: slots(),
 		now:    now,
 		seen:   seen,
 	}
@@ -109,7 +109,7 @@ func (p *Passwords) Remembers(user, stored, password string) bool {
 // Hash returns the hash to store for a password. from is the client's address, which determines its place in the queue.
 // The error is a *DelayError if the queue is full, or wraps ctx's error.
 func (p *Passwords) Hash(ctx context.Context, from netip.Addr, password string) (string, error) {
-	release, err := p.turn(ctx, &Attempt{from: from})
+	release, err := p.acquireSlot(ctx, &Attempt{from: from})
 	if err != nil {
 		return "", err
 	}
@@ -117,16 +117,16 @@ func (p *Passwords) Hash(ctx context.Context, from netip.Addr, password string) 
 	return p.hasher.Hash(password), nil
 }
 
-// turn waits until a hash may be computed for an attempt; nil is one from an unknown address.
-func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err error) {
-	turns := p.others
+// acquireSlot waits until a hash may be computed for an attempt; nil is one from an unknown address.
+func (p *Passwords) acquireSlot(ctx context.Context, a *Attempt) (release func(), err error) {
+	slots := p.others
 	if a == nil {
 		a = &Attempt{}
 	} else if a.known {
-		turns = p.known
+		slots = p.known
 	}
 
-	release, err = turns.Acquire(ctx, limits.Network(a.from))
+	release, err = slots.Acquire(ctx, limits.Network(a.from))
 	if errors.Is(err, limits.ErrBusy) {
 		return nil, &DelayError{time.Second}
 	}
@@ -147,7 +147,7 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 		return true, nil
 	}
 
-	release, err := p.turn(ctx, a)
+	release, err := p.acquireSlot(ctx, a)
 	if err != nil {
 		return false, err
 	}

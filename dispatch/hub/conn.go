@@ -177,9 +177,9 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("%w: no AMQP 0-9-1 header", errFrame), err)
 	}
 
-	// Logins are rate limited. With TLS, the connection has already waited for its turn in serverTLS.
+	// Logins are rate limited. With TLS, the connection has already waited for a slot in serverTLS.
 	if c.tls == nil && !c.trusted {
-		return c.waitForTurn(ctx, "")
+		return c.waitForLoginSlot(ctx, "")
 	}
 
 	return nil

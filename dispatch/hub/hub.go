@@ -38,8 +38,8 @@ type Config struct {
 	Auth      Authenticator // required for Serve, unless it is for streams only
 	Log       *slog.Logger  // nil disables it
 	Heartbeat time.Duration // 15 s; a peer that is silent for two intervals counts as dead
-	// HandshakeTimeout limits the wait for a peer's first bytes, and separately the time from its turn to log in until
-	// connection.open. The wait for that turn may take half as long. The default is 10 seconds.
+	// HandshakeTimeout limits the wait for a peer's first bytes, and separately the time from getting a login slot until
+	// connection.open. The wait for that slot may take half as long. The default is 10 seconds.
 	HandshakeTimeout time.Duration
 	WriteTimeout     time.Duration // 20 s; a peer that reads nothing for so long counts as dead
 	Limits           limits.Limits // limits.Default()

@@ -15,18 +15,18 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// errShed ends a connection that got no turn to log in.
+// errShed ends a connection that got no slot to log in.
 var errShed = errors.New("the hub is busy: the login was shed")
 
 // errTurnedAway ends a connection that arrives while Config.TurnAway is true.
 var errTurnedAway = errors.New("this node sends its agents to other nodes")
 
-// loginQueue decides the order in which connections start their handshakes. Organizations take turns, and so do the
-// addresses within each organization. Connections that name no organization are treated as one organization.
+// loginQueue decides the order in which connections start their handshakes. Organizations are served round-robin, and
+// so are the addresses within each organization. Connections that name no organization are treated as one organization.
 type loginQueue struct {
 	places        *limits.Shares
-	addresses     *limits.Turns // one connection of each address in an organization waits for the organization's turn
-	organizations *limits.Turns
+	addresses     *limits.Slots // one connection of each address in an organization waits for the organization's slot
+	organizations *limits.Slots
 	rate          *limiter
 }
 
@@ -34,13 +34,13 @@ func newLoginQueue(l limits.Limits) *loginQueue {
 	return &loginQueue{
 		places:        limits.NewShares(l.SilentConnections),
 		rate:          newLimiter(l.LoginsPerSecond),
-		addresses:     limits.NewTurns(math.MaxInt, 1, math.MaxInt),
-		organizations: limits.NewTurns(1, 1, math.MaxInt),
+		addresses:     limits.NewSlots(math.MaxInt, 1, math.MaxInt),
+		organizations: limits.NewSlots(1, 1, math.MaxInt),
 	}
 }
 
 // wait blocks until a connection may start its handshake. The connection first waits behind others from its address,
-// then for its organization's turn, and finally for the overall login rate. That way neither one address nor one
+// then for its organization's slot, and finally for the overall login rate. That way neither one address nor one
 // organization can crowd out the others. It returns false if too many connections are waiting, or if a stage would
 // exceed maxWait.
 func (q *loginQueue) wait(ctx context.Context, organization, address string, maxWait time.Duration) bool {
@@ -77,11 +77,11 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 	return q.rate.wait(ctx, maxWait)
 }
 
-// waitForTurn blocks until the hub's rate limit on logins lets the connection start its handshake, and then restarts
-// its deadlines so that the wait does not shorten the handshake. organization is the id that the peer claims, or "". It
-// returns errShed if the hub is too busy or the organization has too many connections, and the peer should then retry
-// later or elsewhere.
-func (c *conn) waitForTurn(ctx context.Context, organization string) error {
+// waitForLoginSlot blocks until the hub's rate limit on logins lets the connection start its handshake, and then
+// restarts its deadlines so that the wait does not shorten the handshake. organization is the id that the peer claims,
+// or "". It returns errShed if the hub is too busy or the organization has too many connections, and the peer should
+// then retry later or elsewhere.
+func (c *conn) waitForLoginSlot(ctx context.Context, organization string) error {
 	h := c.hub
 	if h.cfg.TurnAway() {
 		return errTurnedAway
@@ -115,7 +115,7 @@ func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 // connKey is the key of the *conn in the context of its TLS handshake.
 type connKey struct{}
 
-// serverTLS extends config so that each connection waits for its turn after the peer's hello, before any expensive
+// serverTLS extends config so that each connection waits for a slot after the peer's hello, before any expensive
 // cryptography. If the hub accepts streams, it also negotiates wire.StreamProtocol with peers that ask for it. Other
 // peers are offered no ALPN protocols, because TLS would reject them for lack of a common one.
 func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
@@ -124,7 +124,8 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	streams.NextProtos = []string{wire.StreamProtocol}
 	all.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		ctx := hello.Context()
-		if err := ctx.Value(connKey{}).(*conn).waitForTurn(ctx, h.claimedOrganization(hello.SupportedProtos)); err != nil {
+		err := ctx.Value(connKey{}).(*conn).waitForLoginSlot(ctx, h.claimedOrganization(hello.SupportedProtos))
+		if err != nil {
 			return nil, err
 		}
 
@@ -139,7 +140,7 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 }
 
 // claimedOrganization returns the organization that a TLS hello names in its first ALPN protocol, or "". Unknown ids
-// are ignored, because an attacker could otherwise get extra turns by inventing them.
+// are ignored, because an attacker could otherwise get extra slots by inventing them.
 func (h *Hub) claimedOrganization(protocols []string) string {
 	if len(protocols) == 0 || h.cfg.IsOrganization == nil {
 		return ""

@@ -79,7 +79,7 @@ func runRound(
 	view := cfg.Store.Local()
 	start := time.Now()
 	due, next := jobs.Due(view.Watched(ws), cfg.Now())
-	for _, id := range inTurns(view, due) {
+	for _, id := range inFairOrder(view, due) {
 		if time.Since(start) > maxRound {
 			return cfg.Now(), true, nil
 		}
@@ -104,9 +104,9 @@ func runRound(
 // maxRound is how long one round may run jobs before it checks which other jobs have become due.
 const maxRound = time.Second
 
-// inTurns sorts jobs so that organizations take turns.
-func inTurns(r state.Reader, due []string) []string {
-	return limits.InTurns(due, func(id string) string { return organizationOf(r, id) }, nil)
+// inFairOrder sorts jobs so that organizations are served round-robin.
+func inFairOrder(r state.Reader, due []string) []string {
+	return limits.RoundRobin(due, func(id string) string { return organizationOf(r, id) }, nil)
 }
 
 func organizationOf(r state.Reader, jobID string) string {

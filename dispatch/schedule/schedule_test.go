@@ -199,8 +199,8 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 	})
 }
 
-// TestJobsOfOrganizationsTakeTurns lets many jobs of an organization become due together with one of another.
-func TestJobsOfOrganizationsTakeTurns(t *testing.T) {
+// TestJobsOfOrganizationsStartRoundRobin lets many jobs of an organization become due together with one of another.
+func TestJobsOfOrganizationsStartRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		at := model.FormatTime(time.Now().Add(time.Minute))

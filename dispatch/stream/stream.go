@@ -48,7 +48,7 @@ type Config struct {
 type Switch struct {
 	cfg      Config
 	places   *limits.Shares // by organization
-	forwards *limits.Turns  // by address
+	forwards *limits.Slots  // by address
 	life     context.Context
 
 	mu       sync.Mutex
@@ -68,7 +68,7 @@ func New(ctx context.Context, cfg Config) *Switch {
 		cfg:      cfg,
 		life:     ctx,
 		places:   limits.NewShares(cfg.Limits.Streams),
-		forwards: limits.NewTurns(maxForwards, forwardsPerAddress, forwardsWaiting),
+		forwards: limits.NewSlots(maxForwards, forwardsPerAddress, forwardsWaiting),
 		waiting:  map[string]*caller{},
 		perAgent: map[string]int{},
 	}

@@ -139,8 +139,8 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 	}
 }
 
-// TestOrganizationsTakeTurns checks in which order the messages of several organizations start.
-func TestOrganizationsTakeTurns(t *testing.T) {
+// TestOrganizationsAreServedRoundRobin checks in which order the messages of several organizations start.
+func TestOrganizationsAreServedRoundRobin(t *testing.T) {
 	t.Parallel()
 	message := func(org, id string) notify.Message {
 		return notify.Message{ID: id, HookID: org + id, Deliveries: []model.Delivery{{OrgID: org}}}
@@ -148,7 +148,7 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 	d := New(Config{})
 	d.perTarget["a"] = 1
 	got := ""
-	for _, m := range d.inTurns([]notify.Message{
+	for _, m := range d.inFairOrder([]notify.Message{
 		message("a", "1"), message("a", "2"), message("a", "3"), message("b", "4"), message("b", "5"),
 	}) {
 		got += m.ID

@@ -161,7 +161,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	}
 
 	// Alternate between organizations, so that one backlog cannot use up all concurrent deliveries.
-	due = d.inTurns(due)
+	due = d.inFairOrder(due)
 	for i := range due {
 		// Keep the shortest wait. A zero next means that nothing is scheduled.
 		if wait := d.start(ctx, &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
@@ -198,13 +198,13 @@ func (d *Duty) enqueueEvents(ctx context.Context, view *state.View) error {
 	return nil
 }
 
-// inTurns removes the messages that are already in flight, and orders the rest so that organizations take turns. The
-// organizations with the fewest messages in flight go first.
-func (d *Duty) inTurns(due []notify.Message) []notify.Message {
+// inFairOrder removes the messages that are already in flight, and orders the rest so that organizations are served
+// round-robin. The organizations with the fewest messages in flight go first.
+func (d *Duty) inFairOrder(due []notify.Message) []notify.Message {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	due = slices.DeleteFunc(due, func(m notify.Message) bool { return d.inFlight[m.ID] })
-	return limits.InTurns(due, func(m notify.Message) string { return m.OrgID() }, d.perTarget)
+	return limits.RoundRobin(due, func(m notify.Message) string { return m.OrgID() }, d.perTarget)
 }
 
 // start sends a message in the background, unless too many are in flight in total, for its organization, or for its

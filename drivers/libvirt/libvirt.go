@@ -25,9 +25,9 @@ const Class = drivers.ClassPrefix + "LibvirtDriver"
 // maxCopies is how many downloads a Driver runs at once.
 const maxCopies = 2
 
-// copyTurn is how long a download counts towards maxCopies. Without this limit, two endless downloads would block all
-// organizations.
-const copyTurn = 10 * time.Minute
+// maxCopySlotTime is how long a download counts towards maxCopies. Without this limit, two endless downloads would
+// block all organizations.
+const maxCopySlotTime = 10 * time.Minute
 
 // Driver implements drivers.Driver and its optional interfaces, except Attacher. A node has one.
 type Driver struct {
@@ -71,7 +71,7 @@ func (d *Driver) beginCopy(organization string) bool {
 
 	recent := 0
 	for _, since := range d.copying {
-		if d.now().Sub(since) < copyTurn {
+		if d.now().Sub(since) < maxCopySlotTime {
 			recent++
 		}
 	}

@@ -90,7 +90,7 @@ func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
 		t.Error("a finished download keeps its place")
 	}
 
-	d.now = func() time.Time { return time.Now().Add(copyTurn) }
+	d.now = func() time.Time { return time.Now().Add(maxCopySlotTime) }
 	if d.beginCopy("b") || !d.beginCopy("a") {
 		t.Error("endless downloads block other organizations, or not their own")
 	}

@@ -28,7 +28,7 @@ func (tx *Tx) SetAdmission(a Admission) { tx.base = tx.base.WithAdmission(a) }
 // background task that r belongs to. If the reader's Admission refuses, Admit panics, and Unreadable converts the panic
 // back into the Admission's error. Every reader that the API creates has an Admission. The leader's duties never wait.
 //
-// A long computation should call Admit again between its steps, because the Admission may want the turn back.
+// A long computation should call Admit again between its steps, because the Admission may want its CPU slot back.
 func Admit(r Reader, orgID string) context.Context {
 	a := r.admitted()
 	if a == nil {

@@ -1,5 +1,5 @@
 // Package limits keeps one agent, token, organization or network address from using up resources that all of them
-// share. Every limit is a field of Limits, so that the limits can be compared and documented together. Turns, Rates and
+// share. Every limit is a field of Limits, so that the limits can be compared and documented together. Slots, Rates and
 // Shares enforce them. The package calls whoever is being limited a party.
 package limits
 

@@ -13,11 +13,12 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// TestPartiesTakeTurns checks that one request of a party waits for one request of another party, not for all of them.
-func TestPartiesTakeTurns(t *testing.T) {
+// TestPartiesReceiveSlotsRoundRobin checks that one request of a party waits for one request of another party, not for
+// all of them.
+func TestPartiesReceiveSlotsRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := limits.NewTurns(1, 1, 100)
-		first, err := turns.Acquire(t.Context(), "busy")
+		slots := limits.NewSlots(1, 1, 100)
+		first, err := slots.Acquire(t.Context(), "busy")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -27,7 +28,7 @@ func TestPartiesTakeTurns(t *testing.T) {
 		var wg sync.WaitGroup
 		ask := func(name string) {
 			wg.Go(func() {
-				release, err := turns.Acquire(t.Context(), name)
+				release, err := slots.Acquire(t.Context(), name)
 				if err != nil {
 					t.Error(err)
 					return
@@ -57,12 +58,12 @@ func TestPartiesTakeTurns(t *testing.T) {
 
 func TestPartyIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := limits.NewTurns(3, 2, 1)
-		one, _ := turns.Acquire(t.Context(), "a")
-		two, _ := turns.Acquire(t.Context(), "a")
+		slots := limits.NewSlots(3, 2, 1)
+		one, _ := slots.Acquire(t.Context(), "a")
+		two, _ := slots.Acquire(t.Context(), "a")
 		got := make(chan func(), 1)
 		go func() {
-			release, err := turns.Acquire(t.Context(), "a")
+			release, err := slots.Acquire(t.Context(), "a")
 			if err != nil {
 				t.Error(err)
 			}
@@ -75,11 +76,11 @@ func TestPartyIsLimited(t *testing.T) {
 			t.Error("a party got more slots than it may have")
 		}
 
-		if _, err := turns.Acquire(t.Context(), "a"); !errors.Is(err, limits.ErrBusy) {
+		if _, err := slots.Acquire(t.Context(), "a"); !errors.Is(err, limits.ErrBusy) {
 			t.Errorf("one request too many: %v", err)
 		}
 
-		other, err := turns.Acquire(t.Context(), "b")
+		other, err := slots.Acquire(t.Context(), "b")
 		if err != nil {
 			t.Errorf("another party: %v", err)
 		}
@@ -89,7 +90,7 @@ func TestPartyIsLimited(t *testing.T) {
 		two()
 		other()
 		for _, name := range []string{"a", "b", "c"} { // all slots are free again
-			if _, err := turns.Acquire(t.Context(), name); err != nil {
+			if _, err := slots.Acquire(t.Context(), name); err != nil {
 				t.Error(err)
 			}
 		}
@@ -98,17 +99,17 @@ func TestPartyIsLimited(t *testing.T) {
 
 func TestCanceledRequestTakesNoSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := limits.NewTurns(1, 1, 5)
-		release, _ := turns.Acquire(t.Context(), "a")
+		slots := limits.NewSlots(1, 1, 5)
+		release, _ := slots.Acquire(t.Context(), "a")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
-		if _, err := turns.Acquire(ctx, "b"); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := slots.Acquire(ctx, "b"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("waited for a slot in use: %v", err)
 		}
 
 		release()
-		if release, err := turns.Acquire(t.Context(), "c"); err != nil {
+		if release, err := slots.Acquire(t.Context(), "c"); err != nil {
 			t.Error(err)
 		} else {
 			release()
@@ -175,13 +176,13 @@ func TestSharesLeaveSomethingForOthers(t *testing.T) {
 	}
 }
 
-func TestInTurns(t *testing.T) {
+func TestRoundRobin(t *testing.T) {
 	party := func(s string) string { return s[:1] }
 	for _, c := range []struct {
 		had  map[string]int
 		want string
 	}{{nil, "a1 b1 c1 a2 b2 a3"}, {map[string]int{"a": 1}, "b1 c1 a1 b2 a2 a3"}} {
-		if got := strings.Join(limits.InTurns([]string{"a1", "a2", "a3", "b1", "b2", "c1"}, party, c.had),
+		if got := strings.Join(limits.RoundRobin([]string{"a1", "a2", "a3", "b1", "b2", "c1"}, party, c.had),
 			" "); got != c.want {
 			t.Errorf("with %v: %s, want %s", c.had, got, c.want)
 		}

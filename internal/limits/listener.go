@@ -21,7 +21,7 @@ func Network(a netip.Addr) string {
 type listener struct {
 	net.Listener
 	all    *Shares
-	each   *Turns
+	each   *Slots
 	exempt func(netip.Addr) bool
 }
 
@@ -29,7 +29,7 @@ type listener struct {
 // may be open. Each Network may have at most n of them, and no more than its share (see Shares). Addresses for which
 // exempt returns true are limited only by total.
 func NewListener(ln net.Listener, total, n int, exempt func(netip.Addr) bool) net.Listener {
-	return &listener{ln, NewShares(total), NewTurns(total, n, 0), exempt}
+	return &listener{ln, NewShares(total), NewSlots(total, n, 0), exempt}
 }
 
 // Accept implements net.Listener.

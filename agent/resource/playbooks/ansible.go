@@ -50,7 +50,7 @@ type outcome struct {
 }
 
 // run runs a playbook, in check mode if isCheck is set. It first restores the tree, so a run never depends on what
-// somebody has edited there. It returns an error if no task could run. The caller holds the turn.
+// somebody has edited there. It returns an error if no task could run. The caller holds the slot.
 func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error) {
 	if err := c.syncTree(w); err != nil {
 		return outcome{}, fmt.Errorf("copy the tree to %s: %w", w.Directory, err)

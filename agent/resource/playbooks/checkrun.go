@@ -184,7 +184,7 @@ func (c *Collection) recordCheck(ctx context.Context, r *record, w *wanted, resu
 // hasCheckResults reports whether the last check has found drift or has failed.
 func (r *record) hasCheckResults() bool { return len(r.Findings) > 0 || r.Failure != "" }
 
-// recheck runs a check of a playbook in the background, and stores its result. The caller holds the turn.
+// recheck runs a check of a playbook in the background, and stores its result. The caller holds the slot.
 func (c *Collection) recheck(ctx context.Context, old *record, w *wanted) error {
 	// The fingerprints are taken first, so that an edit during the check starts another one.
 	r := *old

@@ -37,7 +37,7 @@ type Options struct {
 type Collection struct {
 	machine *sys.Machine
 	options Options
-	turn    chan struct{}              // held while a playbook runs, is checked or is removed
+	slot    chan struct{}              // held while a playbook runs, is checked or is removed
 	watched map[string]*resource.Paths // the names of the subjects, by kind
 
 	mu    sync.Mutex
@@ -62,7 +62,7 @@ func New(m *sys.Machine, o Options) *Collection {
 	return &Collection{
 		machine: m,
 		options: o,
-		turn:    make(chan struct{}, 1),
+		slot:    make(chan struct{}, 1),
 		watched: map[string]*resource.Paths{kindPath: {}, kindPackage: {}, kindService: {}},
 		known:   map[string]*playbook{},
 		wake:    make(chan struct{}),
@@ -129,11 +129,11 @@ func wrapError(id string, err error) error {
 	return fmt.Errorf("playbook %s: %w", id, err)
 }
 
-// takeTurn waits until no other playbook is running or being checked.
-func (c *Collection) takeTurn(ctx context.Context) (release func(), err error) {
+// takeSlot waits until no other playbook is running or being checked.
+func (c *Collection) takeSlot(ctx context.Context) (release func(), err error) {
 	select {
-	case c.turn <- struct{}{}:
-		return func() { <-c.turn }, nil
+	case c.slot <- struct{}{}:
+		return func() { <-c.slot }, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for the check of a playbook: %w", ctx.Err())
 	}
@@ -194,7 +194,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 		return resource.Diff{}, wrapError(id, err)
 	}
 
-	release, err := c.takeTurn(ctx)
+	release, err := c.takeSlot(ctx)
 	if err != nil {
 		return resource.Diff{}, wrapError(id, err)
 	}
@@ -205,7 +205,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return d, wrapError(id, err)
 }
 
-// apply implements Apply. The caller holds the turn.
+// apply implements Apply. The caller holds the slot.
 func (c *Collection) apply(ctx context.Context, id string, w *wanted) (d resource.Diff, err error) {
 	// Note the directory first, so that uninstalling removes it even if no run ever succeeds.
 	old := *c.load(id)
@@ -356,7 +356,7 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	}
 
 	remove := func(ctx context.Context) error {
-		release, err := c.takeTurn(ctx)
+		release, err := c.takeSlot(ctx)
 		if err != nil {
 			return err
 		}

@@ -146,7 +146,7 @@ func (c *Collection) load(id string) *record {
 	return &stored
 }
 
-// save stores a record, and starts watching its subjects. The caller holds the turn.
+// save stores a record, and starts watching its subjects. The caller holds the slot.
 func (c *Collection) save(r *record) error {
 	if err := c.writeJSON(c.stateFile(r.ID, recordExtension), r); err != nil {
 		return fmt.Errorf("store what to watch: %w", err)
@@ -171,7 +171,7 @@ func (c *Collection) publish(r *record) {
 	c.wakeScheduler()
 }
 
-// forget deletes everything about a playbook. The caller holds the turn.
+// forget deletes everything about a playbook. The caller holds the slot.
 func (c *Collection) forget(id string) error {
 	for _, extension := range []string{notificationsExtension, copiesExtension, recordExtension} {
 		if err := os.RemoveAll(c.stateFile(id, extension)); err != nil {

@@ -191,9 +191,9 @@ func (c *Collection) timeToCheck(p *playbook) time.Duration {
 	return wait
 }
 
-// checkIfDue waits for the turn, and then checks a playbook unless a run or another Watch has done so meanwhile.
+// checkIfDue waits for the slot, and then checks a playbook unless a run or another Watch has done so meanwhile.
 func (c *Collection) checkIfDue(ctx context.Context, id string) {
-	release, err := c.takeTurn(ctx)
+	release, err := c.takeSlot(ctx)
 	if err != nil {
 		return
 	}

@@ -203,7 +203,7 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 		return nil, slices.Clone(re.errSources), re.err
 	}
 
-	// Other organizations may be waiting for the request's turn.
+	// Other organizations may be waiting for the request's CPU slot.
 	state.Admit(re.r, re.orgID)
 	if err := re.budget.Err(); err != nil {
 		return nil, nil, err

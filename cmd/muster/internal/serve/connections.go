@@ -33,7 +33,7 @@ func (c connectionLimits) hubLimits(openFiles int, log *slog.Logger) limits.Limi
 	l := limits.Default()
 	l.LoginsPerSecond = float64(c.Logins)
 	l.Connections = min(c.Agents, openFiles/2)
-	l.SilentConnections = min(l.SilentConnections, openFiles/16) // and as many wait for their turn
+	l.SilentConnections = min(l.SilentConnections, openFiles/16) // and as many wait for a login slot
 	if l.Connections < c.Agents {
 		log.Info("the limit of open files allows fewer connections than --agent-connections",
 			"connections", l.Connections, "open_files", openFiles)
