@@ -89,7 +89,7 @@ func (c caller) checkKeyStillValid(r state.Reader) error {
 
 	isChanged := key.TokenHash != c.key.TokenHash || key.SecretHash != c.key.SecretHash || key.Group != c.key.Group
 	isInactive := account.InactiveReason(r, c.asActor(), key.OrgID) != ""
-	if isChanged || isInactive || !lookup.IsOrganizationReady(r, key.OrgID) {
+	if isChanged || isInactive || !lookup.OrganizationExists(r, key.OrgID) {
 		return errUnauthenticated()
 	}
 

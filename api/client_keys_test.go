@@ -27,8 +27,7 @@ func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
 	}
 
 	for _, r := range spec.Routes() {
-		// streams
-		if !r.Built() || r.Method == spec.GET || r.Name == "organizations.export" || r.Name == "organizations.import" {
+		if !r.Built() || r.Method == spec.GET {
 			continue
 		}
 

@@ -109,7 +109,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	seeded["member"] = "leaver"
 	s.user("leaver", "users", "acme")
 	for _, r := range spec.Routes() {
-		if !r.Built() || slices.Contains([]string{"host.preview", "applications.convert", "organizations.export"}, r.Name) ||
+		if !r.Built() || slices.Contains([]string{"host.preview", "applications.convert"}, r.Name) ||
 			(r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}

@@ -216,7 +216,7 @@ func endpoints() map[string]endpoint {
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
 		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
 		orchestrationEndpoints(), orchestrationHandlerEndpoints(), workflowEndpoints(),
-		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
+		definitionEndpoints(), webhookEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
 		maps.Copy(all, group)
 	}

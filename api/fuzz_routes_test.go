@@ -17,7 +17,7 @@ func FuzzRoutes(f *testing.F) {
 		switch r.Name {
 		case "events.list", "organizations.events.list", "cluster.snapshot.save", "cluster.snapshot.restore":
 			continue // these are streams
-		case "host.preview", "account.sessions.create", "account.register", "organizations.export", "webhooks.run",
+		case "host.preview", "account.sessions.create", "account.register", "webhooks.run",
 			"applications.convert":
 			continue // these have no dry run; templates have their own fuzz targets
 		}
@@ -70,7 +70,7 @@ func FuzzRoutes(f *testing.F) {
 		switch {
 		case strings.Contains(query, "wait"):
 			query = "wait=1ms&index=0"
-		case r.Name == "organizations.import", r.Method == spec.GET && !strings.Contains(r.Name, ".link."):
+		case r.Method == spec.GET && !strings.Contains(r.Name, ".link."):
 		default:
 			query = "dry_run=true&" + query
 		}

@@ -377,7 +377,7 @@ func (w *hostileSite) texts(t *testing.T) {
 		}
 
 		switch r.Name {
-		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password",
+		case "account.sessions.create", "host.preview", "quotas.update", "users.password",
 			"users.update", "account.register", "account.identities.link", "enrolltokens.create",
 			"purchased.update", "suspensions.set", "applications.convert":
 			continue // they have none of these fields, or check the account first

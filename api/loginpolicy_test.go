@@ -183,7 +183,6 @@ func TestSensitiveRequestsNeedARecentLogin(t *testing.T) {
 		{"POST", inAcme + "/_share", `{"setting": "settings/token", "with": "Dev"}`, 0, ""},
 		{"PUT", inAcme + "/environments/Dev/_isolate", "", 0, ""},
 		{"PUT", inAcme + "/settings/token?obfuscate=true", `{"value": "x", "schema": {"secret": false}}`, 409, "approve"},
-		{"POST", inAcme + "/_export", `{}`, 0, ""},
 		{"PUT", inAcme + "/groups/users", `{"users": [{"username": "oidc:all"}]}`, 0, ""},
 		{"POST", inAcme + "/applicationkeys/", `{"name": "ci", "group": "users"}`, 0, ""},
 		{"PUT", inAcme + "/login-policy", `{"login": "any"}`, 0, ""},

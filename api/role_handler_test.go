@@ -186,7 +186,7 @@ func (w *hostileSite) addMembers() (members []member) {
 func (w *hostileSite) tryWithoutEffect(t *testing.T, m member, r spec.Route) []*httptest.ResponseRecorder {
 	index := w.db.Local().Index()
 	answers := w.tryAs(m.testCaller, r)
-	if r.Method == spec.GET || r.Name == "host.preview" || r.Name == "organizations.export" { // these are audited
+	if r.Method == spec.GET || r.Name == "host.preview" { // these are audited
 		return answers
 	}
 
@@ -389,8 +389,6 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 			out = append(out, w.ask(p, r.Method, path, ""))
 		case takes(r) == "form":
 			out = append(out, w.askRoute(p, r, path+"?dry_run=true"))
-		case r.Name == "organizations.export": // has no dry run, but changes nothing
-			out = append(out, w.ask(p, r.Method, path, "{}"))
 		default:
 			out = append(out, w.ask(p, r.Method, path+query, body))
 		}

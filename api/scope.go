@@ -35,7 +35,7 @@ func (c caller) organizations(r state.Reader) (all []*model.OrganizationRow) {
 	}
 
 	for id := range ids {
-		if o, err := lookup.OrganizationByID(r, id); err == nil && o.Importing == nil && c.checkLogin(r, id) == nil {
+		if o, err := lookup.OrganizationByID(r, id); err == nil && c.checkLogin(r, id) == nil {
 			all = append(all, o)
 		}
 	}

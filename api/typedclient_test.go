@@ -172,7 +172,7 @@ func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 			continue
 		}
 
-		cfg.DryRun = r.Method != spec.GET && r.Func != "ExportOrganization"
+		cfg.DryRun = r.Method != spec.GET
 		method := reflect.ValueOf(must(client.New(cfg))(t)).MethodByName(r.Func)
 		results := method.Call(w.arguments(t, r, method.Type()))
 		if want := "/api" + w.existingPath(r); sent.Method != r.Method || sent.URL.EscapedPath() != want {
@@ -287,15 +287,8 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 		t.Errorf("a deletion with an option that it does not have: %v", err)
 	}
 
-	var file bytes.Buffer
-	if err := c.ExportOrganization(ctx, "acme", spec.ExportRequest{Passphrase: "a long passphrase"}, &file); err != nil {
-		t.Fatal(err)
-	}
-
-	imported := must(c.ImportOrganization(ctx, &file, int64(file.Len()),
-		client.WithName("copy"), client.Unseal("a long passphrase")))(t)
-	if clone := must(c.CloneEnvironment(ctx, imported.Organization, "Live", "Test"))(t); fmt.Sprint(clone.Organization,
-		clone.Name, clone.Hosts) != "copyTest[db1 web1 web2]" {
+	if clone := must(c.CloneEnvironment(ctx, "acme", "Live", "Test"))(t); fmt.Sprint(clone.Organization,
+		clone.Name, clone.Hosts) != "acmeTest[db1 web1 web2]" {
 		t.Errorf("the clone is %+v", clone)
 	}
 }

@@ -108,7 +108,7 @@ func rules() []rule {
 		}, "enrollment is a function over a Tx"},
 		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
 			"rules are tested without API, cluster or bus"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth"}, []string{
 			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
 			"fsm/rules/notify",
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
@@ -118,7 +118,7 @@ func rules() []rule {
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
-			"server and client read the same archives"},
+			"the command line and the agent read the same directories"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{
 			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",

@@ -1,12 +1,9 @@
 package archive
 
 import (
-	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
@@ -74,56 +71,18 @@ func WithoutMasks(v any) any {
 	return v
 }
 
-// RenameOrganization changes the organization's name in links of settings and in the input of a job.
-func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
-	follow := func(o *ordered.Object, key string) {
-		if text, ok := o.Get(key).(string); ok {
-			if rest, ok := strings.CutPrefix(strings.TrimPrefix(text, "/"), "organizations/"+from+"/"); ok {
-				o.SetValueForKey(key, "organizations/"+to+"/"+rest)
-			}
-		}
-	}
-
-	if t.Name == "job" {
-		follow(doc, "input")
-	}
-
+// RenameOrganization changes the organization's name in the links of a document's settings.
+func RenameOrganization(doc *ordered.Object, from, to string) {
 	settings, _ := doc.Get("settings").([]any)
-	for _, s := range settings {
-		if s, ok := s.(*ordered.Object); ok {
-			follow(s, "link")
+	for _, item := range settings {
+		setting, ok := item.(*ordered.Object)
+		if !ok {
+			continue
+		}
+
+		link, _ := setting.Get("link").(string)
+		if rest, ok := strings.CutPrefix(strings.TrimPrefix(link, "/"), "organizations/"+from+"/"); ok {
+			setting.SetValueForKey("link", "organizations/"+to+"/"+rest)
 		}
 	}
-}
-
-// Pause modifies the document of a job, webhook or notification channel so that it is created inactive. This keeps a
-// copy of an organization from acting alongside the original. Pause reports whether it changed doc, which it only does
-// if the object would have been active.
-func Pause(t model.Type, doc *ordered.Object) bool {
-	pauseField := "paused"
-	pausedValue := any(true)
-	events, _ := doc.Get("events").([]any)
-	views, _ := doc.Get("notifiableViews").([]any)
-	isActive := func(v any) bool {
-		o, ok := v.(*ordered.Object)
-		return ok && o.Get("active") == true
-	}
-
-	switch {
-	case t.Name == "job":
-		pauseField = "enabled"
-		pausedValue = false
-	// These are only active if they subscribe to something. They use the default field.
-	case t.Name == "webhook" && len(events) > 0, t.Name == "notification" && slices.ContainsFunc(views, isActive):
-	default:
-		return false
-	}
-
-	// Compare as text, so that the string "true" counts like the boolean.
-	if fmt.Sprint(doc.Get(pauseField)) == fmt.Sprint(pausedValue) {
-		return false
-	}
-
-	doc.SetValueForKey(pauseField, pausedValue)
-	return true
 }

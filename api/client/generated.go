@@ -3429,23 +3429,6 @@ func (c *Client) GetScreenshot(ctx context.Context, org string, env string, host
 	return result[[]byte](ctx, c.request("host.machine.screen.show", "", opts, org, env, host))
 }
 
-// ExportOrganization returns an organization as one file. A truncated file cannot be imported.
-//
-//	POST /organizations/{org}/_export
-func (c *Client) ExportOrganization(ctx context.Context, org string, body spec.ExportRequest, w io.Writer, opts ...Option) error {
-	return c.request("organizations.export", "", opts, org).json(body).copyTo(ctx, w)
-}
-
-// ImportOrganization creates an organization from an exported file. The header X-Muster-Unseal has the key for its secrets.
-//
-//	POST /organizations/_import
-//
-// Options:
-//   - [WithName]: Name of the new organization; by default the name in the file.
-func (c *Client) ImportOrganization(ctx context.Context, body io.Reader, size int64, opts ...Option) (spec.ImportResult, error) {
-	return result[spec.ImportResult](ctx, c.request("organizations.import", "", opts).stream(body, size))
-}
-
 // DownloadTree returns the files of a tree as a tar.gz archive.
 //
 //	GET /organizations/{org}/applications/{app}/trees/{tree}/content

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -35,16 +34,6 @@ func OneTimeCode(code string) Option { return func(r *request) { r.op.Code = cod
 
 // OwnPassword sends the caller's password, which a session needs to change how an account logs in.
 func OwnPassword(password string) Option { return func(r *request) { r.op.Password = password } }
-
-// Unseal gives ImportOrganization the passphrase or age key for the secrets in the file. Without it, or with "", they
-// are left out.
-func Unseal(key string) Option {
-	return func(r *request) {
-		if key != "" {
-			r.op.header.Set(spec.HeaderUnseal, base64.StdEncoding.EncodeToString([]byte(key)))
-		}
-	}
-}
 
 func withQuery(name string, value any) Option {
 	return func(r *request) {

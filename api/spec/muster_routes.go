@@ -337,32 +337,6 @@ func own() []Section {
 				Doc:    "opens a WebSocket that carries the VNC console of a machine.",
 			},
 		}},
-		{Own, "Organizations as files", []Row{
-			{
-				Name:          "organizations.export",
-				Method:        POST,
-				Path:          "{O}/_export",
-				Status:        200,
-				NoTransaction: true,
-				Body:          jsonOf[ExportRequest](),
-				Response:      stream(MediaBytes),
-				Func:          "ExportOrganization",
-				Doc:           "returns an organization as one file. A truncated file cannot be imported.",
-			},
-			{
-				Name:          "organizations.import",
-				Method:        POST,
-				Path:          "/organizations/_import",
-				Status:        200,
-				NoTransaction: true,
-				Body:          stream(MediaBytes),
-				Response:      jsonOf[ImportResult](),
-				Query:         []Param{param[string]("name", "Name of the new organization; by default the name in the file.")},
-				Func:          "ImportOrganization",
-				Doc: "creates an organization from an exported file. The header " +
-					HeaderUnseal + " has the key for its secrets.",
-			},
-		}},
 		{Own, "Trees of applications", []Row{
 			{
 				Name:     "trees.content.show",

@@ -157,27 +157,6 @@ const PreferStrict = "handling=strict"
 // logs in.
 const HeaderPassword = "X-Muster-Password"
 
-// HeaderUnseal has the passphrase or age identity for the secrets in an organization's file, in Base64.
-const HeaderUnseal = "X-Muster-Unseal"
-
-// ExportRequest is the body that exports an organization. Its secrets are encrypted with a passphrase (at least 12
-// characters) or for age public keys. Without either, they are omitted.
-type ExportRequest struct {
-	Passphrase string   `json:"passphrase,omitempty"` // encrypts the secrets
-	Recipients []string `json:"recipients,omitempty"` // age public keys that can decrypt the secrets
-}
-
-// ImportResult says what was imported.
-type ImportResult struct {
-	Organization string         `json:"organization"`
-	UUID         string         `json:"uuid"`
-	Imported     map[string]int `json:"imported"`          // number of objects of each type
-	LeftOut      []string       `json:"leftOut,omitempty"` // secrets, and a quota, that must be set again; the first 1000
-	LeftOutCount int            `json:"leftOutCount"`      // total number of omitted items
-	// Paused lists the jobs, webhooks and notification channels that were paused because the organization is a copy.
-	Paused []string `json:"paused,omitempty"`
-}
-
 // UserAccount is the body that creates a user.
 type UserAccount struct {
 	Username string `json:"username"`

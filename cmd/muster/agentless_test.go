@@ -84,9 +84,11 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "setting set provision.agent none --distribution linux --detach")
 	try(false, "machine provision web1 - --detach", none, "uninstall it")
 	try(false, "host create - --from web1", none)
-	try(true, "org export "+info.Organization+" --file "+dir+
-		"/all.muster --passphrase-file "+write("pass", "a long passphrase"))
-	try(false, "org import "+dir+"/all.muster --name copy --passphrase-file "+dir+"/pass", none)
+	try(true, "export --with-secrets "+dir+"/all")
+	_, errs, code := muster(t, n.as(info.Admin.PasswordFile, "apply", dir+"/all", "--org", "copy", "--yes", "--detach")...)
+	if code == exitDone || !strings.Contains(errs, none) {
+		t.Errorf("applying a copy: status %d, expected %q in:\n%s", code, none, errs)
+	}
 
 	try(true, "distribution create bare --setting image=any --setting provision.agent=none")
 	try(true, "host create bare1 --platform lab --distribution bare -")

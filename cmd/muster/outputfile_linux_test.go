@@ -15,8 +15,7 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 	pw := n.passwordFile()
 	n.do(pw, "org", "create", "acme")
 	for name, line := range map[string]func(path string) []string{
-		"snapshot":     func(path string) []string { return n.as(pw, "backup", "save", path) },
-		"organization": func(path string) []string { return n.as(pw, "org", "export", "acme", "--file", path) },
+		"snapshot": func(path string) []string { return n.as(pw, "backup", "save", path) },
 		"keys": func(path string) []string {
 			return []string{"cluster", "key", "export", path, "--data", n.data, "--clear"}
 		},

@@ -43,7 +43,7 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	if grant == nil {
 		return &drivers.Agent{
 			Problem: "an administrator of the hypervisor's host must set this on the platform, as ENVIRONMENT/HOST; " +
-				"after an import, set it again",
+				"if it is already there, set it again",
 		}
 	}
 

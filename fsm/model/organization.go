@@ -51,8 +51,6 @@ type OrganizationRow struct {
 	// Suspended is set while the organization is suspended, and Resumed is when the last suspension ended.
 	Suspended *Suspension `json:"suspended,omitempty"`
 	Resumed   time.Time   `json:"resumed,omitzero"`
-	// Importing is set during an import, in which the organization has a temporary name and is invisible.
-	Importing *Importing `json:"importing,omitempty"`
 	// Deleting is set while the organization is being deleted. It is invisible then.
 	Deleting *Deletion `json:"deleting,omitempty"`
 }
@@ -68,13 +66,6 @@ const AllDeleting = "deleting"
 
 // DeletingIn returns the range of an organization's environments that are being deleted.
 func DeletingIn(orgID string) string { return "deleting/" + orgID }
-
-// Importing describes an import in progress.
-type Importing struct {
-	Name string    `json:"name"` // final name of the organization
-	By   string    `json:"by"`   // name of the user who imports it
-	Seen time.Time `json:"seen"` // when the import last reported progress
-}
 
 // BeingDeleted reports whether the organization is being deleted.
 func (o *OrganizationRow) BeingDeleted() bool { return o.Deleting != nil }
@@ -92,16 +83,8 @@ func (o *OrganizationRow) Ranges() []string {
 		return []string{AllDeleting}
 	}
 
-	all := []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
-	if o.Importing != nil {
-		return append(all, AllImporting)
-	}
-
-	return all
+	return []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
 }
-
-// AllImporting is the range of the organizations that are being imported.
-const AllImporting = "importing"
 
 // Parent returns none.
 func (*OrganizationRow) Parent() (table, key string) { return "", "" }

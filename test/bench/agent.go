@@ -1,17 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"os"
-	"path"
 	"path/filepath"
 	"time"
 
-	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
@@ -150,34 +147,33 @@ func startHost(
 	return h, err
 }
 
-// upload creates the site's organization, environment and applications. It imports them as one archive, which saves a
-// request for each file.
+// upload creates the site's organization, environment and applications.
 func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int) error {
-	var packed bytes.Buffer
-	w, err := archive.NewWriter(&packed, archive.Manifest{Organization: s.Org}, time.Now())
-	if err != nil {
+	if _, err := h.client.CreateOrganization(ctx, model.Organization{Name: s.Org}); err != nil {
 		return err
 	}
 
-	err = w.JSON(archive.Definition, map[string]string{"name": s.Org})
+	if _, err := h.client.CreateEnvironment(ctx, s.Org, model.Environment{Name: s.Env}); err != nil {
+		return err
+	}
+
 	for a := range applications {
 		name := fmt.Sprint(s.Org, a)
 		from := a * h.files.count / applications
 		to := (a + 1) * h.files.count / applications
-		err = errors.Join(err,
-			w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
-		for i := from; i < to && err == nil; i++ {
-			err = w.File(path.Join("applications", name, archive.FilesDir, fileName(i)), []byte(content(i)))
+		create := client.Op{Name: "applications.create", Params: h.params, Body: h.files.application(name, from, to)}
+		if err := h.client.Call(ctx, create, nil); err != nil {
+			return err
+		}
+
+		for i := from; i < to; i++ {
+			if err := h.client.UploadApplicationFile(ctx, s.Org, name, fileName(i), []byte(content(i))); err != nil {
+				return err
+			}
 		}
 	}
 
-	err = errors.Join(err,
-		w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
-	if err == nil {
-		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
-	}
-
-	return err
+	return nil
 }
 
 // change sends a request that causes one change, and waits until its success is recorded.

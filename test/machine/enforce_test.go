@@ -62,14 +62,14 @@ func TestEnforcementFollowsRestoredSnapshot(t *testing.T) {
 	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 }
 
-func TestDriftModesSurviveExportAndImport(t *testing.T) {
+func TestDriftModesSurviveExportAndApply(t *testing.T) {
 	r := startNode(t)
 	r.muster("host", "create", host, "--drift", "report-only")
 	r.muster("drift", "mode", "--attempts", "77")
 	r.muster("drift", "mode", "--backoff", "88s")
 	r.contains(r.musterFails("drift", "mode", "enforce", "--host", ""), "--host is empty")
 	r.contains(r.musterFails("drift", "mode", host), "is not a drift mode")
-	r.muster("org", "export", r.site.Org, "--file", "all.muster")
-	r.muster("org", "import", "all.muster", "--name", "copy")
+	r.muster("export", "all")
+	r.muster("apply", "all", "--org", "copy", "--yes", "--detach")
 	r.contains(r.muster("drift", "mode", "--host", host, "--org", "copy", "--env", r.site.Env), "report-only", "77", "88")
 }

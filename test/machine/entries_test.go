@@ -128,8 +128,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 
 	r.muster("app", "uninstall", "rival", host)
 
-	r.muster("comodit", "export", "folder")
-	r.muster("comodit", "import", "folder", "--dry-run") // a difference would be a conflict
+	r.muster("export", "folder")
+	r.muster("plan", "folder", "--detailed-exitcode")
 
 	shown += r.muster("app", "uninstall", "shop", host, "--dry-run")
 	shown += r.muster("app", "uninstall", "shop", host)

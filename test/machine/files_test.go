@@ -23,8 +23,9 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 		r.local(fmt.Sprint("org/applications/many/files/f", i), fmt.Sprint(i, " on ${_host.name}\n"))
 	}
 
-	r.local("org/applications/many/definition.json", `{"name":"many","files":[`+strings.Join(files, ",")+`]}`)
-	r.muster("comodit", "import", "org") // uploads them one by one
+	r.local("org/applications/many/application.yaml", `{"format":1,"files":[`+strings.Join(files, ",")+`]}`)
+	r.local("org/muster.yaml", "site: many")
+	r.muster("apply", "org", "--yes")
 	r.muster("app", "install", "many", host)
 	r.expect("ls /srv/many | wc -l; cat /srv/many/* | sort -u | grep -c 'on web1'", "1100\n140")
 

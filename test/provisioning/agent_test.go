@@ -309,8 +309,6 @@ func (s *siteRig) checkRightsOnHypervisor() {
 
 	s.sh("muster group add admin eve --host Dev/hv1; "+asEve+strings.Join(writes, "; ")+"; muster platform machines copy",
 		"Dev/web1")
-	s.sh("muster org export acme --file acme.muster; muster org import acme.muster --name copied")
-	s.refused("muster platform machines hv1 --org copied", "after an import")
 }
 
 // checkOrderDuringSlowCopy copies an image to the hypervisor at 4 Mbit/s, and changes a file there meanwhile. The best

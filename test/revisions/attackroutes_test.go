@@ -394,7 +394,7 @@ func fixedBodies() map[string]any {
 		"UserAccount":         object{"username": "accomplice", "password": password},
 		"Password":            object{"password": password},
 
-		"AcceptRequest": object{}, "RejectRequest": object{}, "ExportRequest": object{}, "User": object{},
+		"AcceptRequest": object{}, "RejectRequest": object{}, "User": object{},
 		"Quota": object{}, "Suspension": object{}, "JoinTokenRequest": object{}, "LeaderRequest": object{},
 		"JoinRequest": object{}, "LogLevelRequest": object{}, "SessionRequest": object{}, "TOTPCode": object{},
 		"Confirmation": object{}, "IdentityLink": object{}, "SignIn": object{}, "Identity": object{},

@@ -1,7 +1,6 @@
 package revisions
 
 import (
-	"encoding/base64"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -9,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -364,23 +362,6 @@ func TestObjectIsNotClonedWhileAnOpenRolloutChangesIt(t *testing.T) {
 			s.do(clone)
 		})
 	}
-}
-
-func TestExportHasTheReleasedStateAndWarnsAboutOpenRollouts(t *testing.T) {
-	s := newShop(t)
-	s.hold(set(org, "v", "held"))
-	export := s.send("POST", org+"/_export", object{"passphrase": "correct horse battery"})
-	if warning := export.header.Get(spec.HeaderWarning); !export.isSuccess() || !strings.Contains(warning, "rollout") {
-		t.Errorf("the export has status %d and the warning %q, want a warning about the rollout", export.status, warning)
-	}
-
-	key := base64.StdEncoding.EncodeToString([]byte("correct horse battery"))
-	if got := s.send("POST", "/organizations/_import?name=copy", []byte(export.body),
-		spec.HeaderUnseal, key); !got.isSuccess() {
-		t.Fatalf("import: %d %s", got.status, got.body)
-	}
-
-	s.expectSetting("/organizations/copy", "v", "v1")
 }
 
 func TestFullQuotaRefusesNoDeletionCancelOrRevert(t *testing.T) {

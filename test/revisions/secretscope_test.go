@@ -301,7 +301,7 @@ func TestOnlyAnOrganizationAdministratorEndsIsolation(t *testing.T) {
 	s.expectIsolated(staging, true)
 }
 
-func TestClonesAndImportsKeepIsolationAndShares(t *testing.T) {
+func TestClonesKeepIsolationAndShares(t *testing.T) {
 	s := newBillingShop(t)
 	s.do(request{"PUT", staging + "/_isolate", nil})
 	s.do(shareSetting("settings/stripe_key", "Staging"))
@@ -315,14 +315,6 @@ func TestClonesAndImportsKeepIsolationAndShares(t *testing.T) {
 	}
 	s.expectShares(want...)
 	s.expectIsolated(org+"/environments/Test", true)
-
-	export := s.send("POST", org+"/_export", object{})
-	other := &shop{cluster: newServer(t).newCluster(t)}
-	other.write("DELETE", org, nil)
-	other.write("POST", "/organizations/_import", []byte(export.body))
-	other.expectShares(want...)
-	other.expectIsolated(staging, true)
-	other.expectIsolated(prod, false)
 }
 
 func TestLinkSharesASecretOnlyIfItsAuthorMay(t *testing.T) {

@@ -213,7 +213,7 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.See("second@example.org")
 
 	deliverTests(p)
-	copyOrganization(p)
+	listOrganizations(p)
 
 	p.Visit("/cluster")
 	p.See("1 of 3 voters", "between nodes")
@@ -310,24 +310,10 @@ func deliverTests(p *Page) {
 	p.server.WaitFor("{O}/notifications/mailed", "ops@example.org")
 }
 
-// copyOrganization imports the file that the page has exported.
-func copyOrganization(p *Page) {
-	p.Eval(`(URL.createObjectURL = (blob) => ((window.saved = blob), "#"), HTMLAnchorElement.prototype.click = () => {}, true)`)
-	p.Visit("{O}/quota")
-	p.Click("Export")
-	submit(p)
-	p.Eval("delete HTMLAnchorElement.prototype.click")
-	p.Click("Import")
-	p.Fill("Name", "copy")
-	p.Eval(`((files) => {
-		files.items.add(new File([saved], "acme.muster"));
-		document.querySelector("[type=file]").files = files.files;
-	})(new DataTransfer())`)
-
-	submit(p)
-	p.See("Imported copy", "deploys")
+// listOrganizations visits the list of all organizations.
+func listOrganizations(p *Page) {
 	p.Go("/organizations")
-	p.See("copy", "Storage")
+	p.See("Storage")
 	inspect(p, "organizations")
 }
 

@@ -14,42 +14,21 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// CreateAll creates objects in the organization org, in order, and returns how many it created. all holds differences
-// from Compare whose action is Create. starting is called before each object.
-//
-// CreateAll is not a transaction. It stops at the first error, which names the object.
-func CreateAll(
-	ctx context.Context, c *client.Client, org string, all []Difference, starting func(d *Difference),
-) (done int, err error) {
-	for i := range all {
-		d := &all[i]
-		starting(d)
-
-		a := applier{c: c, org: org, d: d}
-		if err := a.create(ctx, d.local); err != nil {
-			return i, fmt.Errorf("%s: %w", d.Title(), err)
-		}
-	}
-
-	return len(all), nil
-}
-
-// applier applies one difference.
+// applier records the requests that apply one difference.
 type applier struct {
-	c     *client.Client
-	org   string
-	prune bool // delete the items that only the server has
-	d     *Difference
+	c   *client.Client
+	org string
+	d   *Difference
 	// tag is the ETag that checkUnchanged read. The first request makes it stale, so it is then cleared.
 	tag string
 
-	// writes, if not nil, collects the requests instead of sending them.
+	// writes collects the requests.
 	writes *[]model.SiteWrite
 }
 
 func (a *applier) apply(ctx context.Context) error {
 	if machine := a.d.machine(); machine != nil {
-		return a.applyMachine(ctx, machine)
+		return a.applyMachine(machine)
 	}
 
 	if err := a.checkUnchanged(ctx); err != nil {
@@ -63,14 +42,14 @@ func (a *applier) apply(ctx context.Context) error {
 
 	switch a.d.Action {
 	case Create:
-		return a.create(ctx, a.d.local)
+		return a.create(a.d.local)
 	case Update:
-		return a.update(ctx)
+		return a.update()
 	}
 
 	op := a.d.server.op(a.d.server.Type.Route+".delete", a.org)
 	op.IfMatch = a.tag
-	return a.call(ctx, op, nil)
+	return a.call(op, nil)
 }
 
 // checkUnchanged reads the object again and returns a Conflict error if someone changed or deleted it after the
@@ -82,8 +61,8 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 		return nil
 	}
 
-	// The documents of these types list other objects, which earlier steps may have changed or deleted.
-	if a.d.Action == Delete && (compared.Type.Name == "hostgroup" || compared.Type.Name == "orchestration") {
+	// The document of a host group lists hosts, which earlier steps may have changed or deleted.
+	if a.d.Action == Delete && compared.Type.Name == "hostgroup" {
 		return nil
 	}
 
@@ -125,46 +104,31 @@ func (a *applier) rename(ctx context.Context) error {
 
 	op := a.d.server.beforeRename.op(a.d.server.Type.Route+".update", a.org)
 	op.IfMatch = a.tag
-	return a.call(ctx, op, map[string]string{"name": a.d.server.name})
+	return a.call(op, map[string]string{"name": a.d.server.name})
 }
 
-// call sends or records a request with a JSON body.
-func (a *applier) call(ctx context.Context, op client.Op, body any) error {
+// call records a request with a JSON body.
+func (a *applier) call(op client.Op, body any) error {
 	op.Body = body
-	a.tag = ""
-	if a.writes != nil {
-		return a.record(op, nil)
-	}
-
-	return a.c.Call(ctx, op, nil)
+	return a.record(op, nil)
 }
 
 // upload uploads a file or a picture.
-func (a *applier) upload(ctx context.Context, o *Object, content string) error {
+func (a *applier) upload(o *Object, content string) error {
 	if o.isInline(content) {
 		return nil
 	}
 
-	if err := a.send(ctx, o.contentOp("set", a.org, content), content, o.Contents[content]); err != nil {
+	if err := a.record(o.contentOp("set", a.org, content), o.Contents[content]); err != nil {
 		return fmt.Errorf("%s: %w", content, err)
 	}
 
 	return nil
 }
 
-// send sends or records a request whose body is a file.
-func (a *applier) send(ctx context.Context, op client.Op, name string, content []byte) error {
-	a.tag = ""
-	if a.writes != nil {
-		return a.record(op, content)
-	}
-
-	return a.c.Upload(ctx, op, name, content)
-}
-
 // create creates an object on the server with one request, which includes its settings, parameters and file
 // definitions. It then uploads the file contents, picture and trees that the request did not contain.
-func (a *applier) create(ctx context.Context, o *Object) error {
+func (a *applier) create(o *Object) error {
 	verb := ".create"
 
 	// A host has at most one platform and one distribution, which are set instead of created.
@@ -177,22 +141,17 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 		op.Query = url.Values{"default": {"true"}}
 	}
 
-	if err := a.call(ctx, op, o.withInlineContents(o.newDoc(a.org))); err != nil {
+	if err := a.call(op, o.withInlineContents(o.newDoc(a.org))); err != nil {
 		return err
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
-		// Contents also holds files that have no upload route, such as the members of groups and the quota.
-		if !isContent(name) {
-			continue
-		}
-
-		if err := a.upload(ctx, o, name); err != nil {
+		if err := a.upload(o, name); err != nil {
 			return err
 		}
 	}
 
-	return a.uploadTrees(ctx)
+	return a.uploadTrees()
 }
 
 // newDoc returns the request body that creates the object in the organization org. It omits fields that the server sets
@@ -226,60 +185,48 @@ func (o *Object) newDoc(org string) *ordered.Object {
 	return out
 }
 
-// withOrigin adds the id and version of an exported setting. Without them the server refuses a value beside hosts or
-// sealed.
-func withOrigin(setting, exported *ordered.Object) *ordered.Object {
-	for _, key := range []string{"uuid", "version"} {
-		if exported.Has(key) {
-			setting.SetValueForKey(key, exported.Get(key))
-		}
-	}
-
-	return setting
-}
-
 // update changes an existing object to match its local version.
 //
 // The order matters. Files and parameters come first, because the document may refer to them. The document and the
 // settings follow, then file contents and deletions. Trees come last, because they may reuse the paths of deleted
 // files.
-func (a *applier) update(ctx context.Context) error {
+func (a *applier) update() error {
 	o := a.d.local
 	if o.Type.Single && o.name != a.d.server.name {
 		// The host switches to another platform or distribution. One request replaces it with its settings.
-		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
+		return a.call(o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
 	}
 
 	// An application in a YAML site is described completely, so it is replaced in one request.
 	if o.whole && o.Type.Files {
-		return a.replaceApplication(ctx)
+		return a.replaceApplication()
 	}
 
-	if err := a.putFilesAndParameters(ctx); err != nil {
+	if err := a.putFilesAndParameters(); err != nil {
 		return err
 	}
 
 	// A difference that belongs to no list, such as settings or files, is in a field of the document itself.
 	documentDiffers := slices.ContainsFunc(a.d.Fields, func(f Field) bool { return f.list == "" })
 	if documentDiffers {
-		if err := a.putDocument(ctx); err != nil {
+		if err := a.putDocument(); err != nil {
 			return err
 		}
 	}
 
-	if err := a.putSettings(ctx); err != nil {
+	if err := a.putSettings(); err != nil {
 		return err
 	}
 
-	if err := a.uploadAndPrune(ctx); err != nil {
+	if err := a.uploadAndPrune(); err != nil {
 		return err
 	}
 
-	return a.uploadTrees(ctx)
+	return a.uploadTrees()
 }
 
 // putFilesAndParameters creates or updates each file and parameter that differs. It does not upload file contents.
-func (a *applier) putFilesAndParameters(ctx context.Context) error {
+func (a *applier) putFilesAndParameters() error {
 	o := a.d.local
 	for _, f := range a.d.Fields {
 		if f.extra || (f.list != "files" && f.list != "parameters") {
@@ -289,10 +236,10 @@ func (a *applier) putFilesAndParameters(ctx context.Context) error {
 		item := withoutServerFields(items(o.Doc, f.list)[f.item])
 		var err error
 		if items(a.d.server.Doc, f.list)[f.item] == nil {
-			err = a.call(ctx, o.op(f.list+".create", a.org), archive.WithoutMasks(item))
+			err = a.call(o.op(f.list+".create", a.org), archive.WithoutMasks(item))
 		} else {
 			// Masks can stay in an update, where they keep the stored secret.
-			err = a.call(ctx, o.op(f.list+".update", a.org, itemParam(f.list), f.item), item)
+			err = a.call(o.op(f.list+".update", a.org, itemParam(f.list), f.item), item)
 		}
 
 		if err != nil {
@@ -304,7 +251,7 @@ func (a *applier) putFilesAndParameters(ctx context.Context) error {
 }
 
 // putSettings creates or updates all settings that differ, in one request. It deletes none.
-func (a *applier) putSettings(ctx context.Context) error {
+func (a *applier) putSettings() error {
 	var settings []any
 	for _, f := range a.d.Fields {
 		if f.list == "settings" && !f.extra {
@@ -318,7 +265,7 @@ func (a *applier) putSettings(ctx context.Context) error {
 
 	op := a.d.local.settingsOp("bulk", a.org)
 	op.Query = map[string][]string{"no_delete": {"true"}}
-	return a.call(ctx, op, map[string]any{"newOrUpdatedSettings": settings})
+	return a.call(op, map[string]any{"newOrUpdatedSettings": settings})
 }
 
 // settingBody returns the local setting with the given key, in the form that is sent to the server.
@@ -330,27 +277,22 @@ func (a *applier) settingBody(key string) *ordered.Object {
 		body.SetValueForKey("value", old.Get("value"))
 	}
 
-	if !isEmpty(body.Get("hosts")) || !isEmpty(body.Get("sealed")) {
-		return withOrigin(body, local)
-	}
-
 	return body
 }
 
-// uploadAndPrune uploads the file contents that differ. If pruning is enabled, it also deletes the settings, files and
-// parameters that only the server has.
-func (a *applier) uploadAndPrune(ctx context.Context) error {
+// uploadAndPrune uploads the file contents that differ. It also deletes the settings, files and parameters that
+// only the server has.
+func (a *applier) uploadAndPrune() error {
 	o := a.d.local
 	for _, f := range a.d.Fields {
-		prune := f.extra && a.prune
 		var err error
 		switch {
 		case f.list == contentPart:
-			err = a.upload(ctx, o, f.item)
-		case prune && f.list == "settings":
-			err = a.call(ctx, o.settingsOp("delete", a.org, "key", f.item), nil)
-		case prune:
-			err = a.call(ctx, o.op(f.list+".delete", a.org, itemParam(f.list), f.item), nil)
+			err = a.upload(o, f.item)
+		case f.extra && f.list == "settings":
+			err = a.call(o.settingsOp("delete", a.org, "key", f.item), nil)
+		case f.extra:
+			err = a.call(o.op(f.list+".delete", a.org, itemParam(f.list), f.item), nil)
 		}
 
 		if err != nil {
@@ -381,7 +323,7 @@ func withoutServerFields(item *ordered.Object) *ordered.Object {
 }
 
 // putDocument sends the object's own fields.
-func (a *applier) putDocument(ctx context.Context) error {
+func (a *applier) putDocument() error {
 	o := a.d.local
 	doc := ordered.New()
 	for _, key := range o.Doc.Keys() {
@@ -392,5 +334,5 @@ func (a *applier) putDocument(ctx context.Context) error {
 
 	op := o.op(o.Type.Route+".update", a.org)
 	op.IfMatch = a.tag
-	return a.call(ctx, op, doc)
+	return a.call(op, doc)
 }

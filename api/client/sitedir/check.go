@@ -11,109 +11,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Check returns a warning for each part of the local directory that Apply would ignore. server is nil if the
-// organization does not exist. Check returns an Invalid error if the directory contradicts itself.
-func Check(local, server *Tree) (warnings []string, err error) {
-	warnings = local.ignoredFiles()
-	onServer := server.objectsByPath()
-	childNames := map[string][]string{} // object names by collection path
-	for _, o := range local.all().Objects {
-		if o.owner != nil {
-			childNames[collection(o.owner, o.Type)] = append(childNames[collection(o.owner, o.Type)], o.name)
-		}
-	}
-
-	for _, o := range local.Objects {
-		exists := onServer[o.home] != nil
-		serverDoc := ordered.New()
-		if exists {
-			serverDoc = onServer[o.home].Doc
-		}
-
-		if err := o.checkMode(serverDoc); err != nil {
-			if exists {
-				return nil, err
-			}
-
-			warnings = append(warnings, err.Error()) // a new host has no agent yet
-		}
-
-		warnings = append(warnings, o.ignoredParts(serverDoc)...)
-		mismatches, err := o.checkChildLists(childNames, serverDoc, exists)
-		if err != nil {
-			return nil, err
-		}
-
-		warnings = append(warnings, mismatches...)
-	}
-
-	return warnings, nil
-}
-
-// checkMode returns an Invalid error if a host's document says that it is observed, but the server manages it. Apply
-// doesn't set the mode, so it would change a machine that the author believes to be safe.
-func (o *Object) checkMode(serverDoc *ordered.Object) error {
-	if o.Type.Name != "host" || o.Doc.Get("observed") != true || serverDoc.Get("observed") == true {
-		return nil
-	}
-
-	return model.Errorf(model.Invalid,
-		`%s: "observed" is true, but the host is managed: run muster host observe %s, or remove the field`, o.file, o.name)
-}
-
-// checkChildLists compares the lists of child names in the object's document, such as a host's applications, with the
-// files that describe those children. members holds the names in the files, by collection path. exists reports whether
-// the server has the object.
-//
-// The server computes these lists, so editing one has no effect, and a mismatch is worth a warning. For an edited list
-// of a host it is an Invalid error.
-func (o *Object) checkChildLists(
-	members map[string][]string, serverDoc *ordered.Object, exists bool,
-) ([]string, error) {
-	var warnings []string
-	for _, t := range model.TypesOf(o.Type.Name) {
-		if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
-			continue
-		}
-
-		listed := names(o.Doc.Get(t.Path))
-		described := slices.Sorted(slices.Values(members[collection(o, t)]))
-		if slices.Equal(listed, described) {
-			continue
-		}
-
-		// A list that still equals the server's is merely out of date.
-		edited := !slices.Equal(listed, names(serverDoc.Get(t.Path)))
-		text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, described)
-		switch {
-		case o.Type.Name == "host" && edited:
-			return nil, model.Errorf(model.Invalid, "%s: make them agree, or remove the field; nothing was done", text)
-		case o.Type.Name == "host", edited && exists:
-			warnings = append(warnings, text+": the files count, so correct or remove the field")
-		}
-	}
-
-	return warnings, nil
-}
-
-func (t *Tree) ignoredFiles() (warnings []string) {
+// IgnoredFiles returns a warning for each file in a site that has no effect.
+func (t *Tree) IgnoredFiles() (warnings []string) {
 	for _, file := range t.ignored {
 		warnings = append(warnings, file+" is ignored: the layout has no such file or directory")
 	}
 
 	return warnings
-}
-
-// UnusedParts returns a message for each file and each part of a document that has no effect.
-func (t *Tree) UnusedParts() []string {
-	all := t.ignoredFiles()
-	for _, o := range t.Objects {
-		for _, text := range o.UnusedParts() {
-			all = append(all, o.file+": "+text)
-		}
-	}
-
-	return all
 }
 
 // objectsByPath is byPath for a tree that may be nil.
@@ -138,31 +42,6 @@ func names(v any) (all []string) {
 
 	slices.Sort(all)
 	return all
-}
-
-// ignoredParts returns a warning for each field and file of the object that Apply ignores. server is the object's
-// document on the server.
-func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
-	for at := o.owner; at != nil; at = at.owner {
-		if v := o.Doc.Get(at.Type.Name); at.owner != nil && !isEmpty(v) && v != at.name &&
-			slices.Contains(o.Type.Computed, at.Type.Name) {
-			warnings = append(warnings,
-				fmt.Sprintf("%s: %q is ignored: its directory says that it is %q", o.file, at.Type.Name, at.name))
-		}
-	}
-
-	if o.Doc.Has("locked") && !matches(server.Get("locked"), o.Doc.Get("locked")) {
-		warnings = append(warnings, fmt.Sprintf(`%s: "locked" is ignored: use muster %s lock or unlock`, o.file, o.Type.Name))
-	}
-
-	for _, name := range []string{archive.GroupsFile, archive.QuotaFile, archive.SharesFile} {
-		if o.Contents[name] != nil {
-			warnings = append(warnings,
-				strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster org import reads it")
-		}
-	}
-
-	return warnings
 }
 
 // flatten flattens a document into a map from paths, such as "settings/port/value", to values. Nested objects and lists

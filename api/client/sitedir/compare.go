@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/big"
-	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -177,7 +176,7 @@ func diffObject(local, server *Object) []Field {
 	for _, name := range slices.Sorted(maps.Keys(local.Contents)) {
 		current := server.Contents[name]
 		desired := local.Contents[name]
-		if !isContent(name) || string(current) == string(desired) {
+		if string(current) == string(desired) {
 			continue
 		}
 
@@ -194,7 +193,7 @@ func diffObject(local, server *Object) []Field {
 // diffKey returns the differences in one top-level key of an object's document. A list of settings, files or parameters
 // yields one difference per item.
 func diffKey(local, server *Object, key string) []Field {
-	// plain strips details that the server adds, for example by reducing host groups to their names.
+	// plain strips details that the server adds, for example by reducing a driver to its class.
 	current := server.plain(key)
 	desired := local.plain(key)
 
@@ -273,11 +272,6 @@ func contentField(f Field, server, local []byte) Field {
 	return newField(f, len(server), len(local))
 }
 
-// isContent reports whether a file of an object can be uploaded separately.
-func isContent(name string) bool {
-	return name == archive.PictureFile || path.Dir(name) == archive.FilesDir
-}
-
 // newField adds the values to a difference.
 func newField(f Field, server, local any) Field {
 	a, okA := server.(string)
@@ -292,15 +286,11 @@ func newField(f Field, server, local any) Field {
 	return f
 }
 
-// plain returns a field without what the server adds: the host groups of an orchestration or a pipeline are reduced to
-// names, and a driver to its class.
+// plain returns a field without what the server adds: a platform's driver is reduced to its class.
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
-	switch {
-	case o.Type.Name == "platform" && key == "driver":
+	if o.Type.Name == "platform" && key == "driver" {
 		return field(v, "className")
-	case isProcedure(o.Type):
-		return rewrite(key, v, groupsAsNames)
 	}
 
 	return v

@@ -109,18 +109,6 @@ func TestFieldsThatDiffer(t *testing.T) {
 		"lists are ordered": {
 			"application", `{"packages":[{"name":"a"},{"name":"b"}]}`, `{"packages":[{"name":"b"},{"name":"a"}]}`, "packages",
 		},
-		"only the group's name": {
-			"orchestration",
-			`{"orderedHostGroup":[{"hostGroup":{"name":"G","hosts":[1]}}]}`,
-			`{"orderedHostGroup":[{"hostGroup":{"name":"G"}}]}`,
-			"",
-		},
-		"another group": {
-			"orchestration",
-			`{"orderedHostGroup":[{"hostGroup":{"name":"G"}}]}`,
-			`{"orderedHostGroup":[{"hostGroup":{"name":"H"}}]}`,
-			"orderedHostGroup",
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string

@@ -26,12 +26,9 @@ func put(t testing.TB, dir, file, content string) {
 func small(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
-	put(t, dir, "definition.json", `{"name": "acme", "settings": [{"key": "a", "value": 1}]}`)
-	put(t, dir, "applications/web/definition.json", `{"name": "web", "files": [{"name": "motd"}]}`)
+	put(t, dir, SiteFile, "{site: s, organization: acme, environments: {Dev: {}}, hosts: {Dev/h: {applications: [web]}}}")
+	put(t, dir, "applications/web/application.yaml", "files: [{name: motd, path: /etc/motd}]")
 	put(t, dir, "applications/web/files/motd", "hello")
-	put(t, dir, "environments/Dev/definition.json", `{"name": "Dev"}`)
-	put(t, dir, "environments/Dev/hosts/h/definition.json", `{"name": "h", "platform": null}`)
-	put(t, dir, "environments/Dev/hosts/h/applications/web.json", `{"application": "web"}`)
 	return dir
 }
 
@@ -43,7 +40,7 @@ func TestReadFolder(t *testing.T) {
 		put(t, dir, left, "of others")
 	}
 
-	tree, err := Read(dir)
+	tree, err := ReadSite(dir, SiteOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,10 +92,10 @@ func TestHostileFolders(t *testing.T) {
 			link("/etc/passwd", "applications/web/files/motd"),
 			"applications/web/files/motd: this must be a plain file, not a symbolic link",
 		},
-		"a link within the directory": {link("definition.json", "applications/web/definition.json"), "symbolic link"},
+		"a link within the directory": {link("files/motd", "applications/web/application.yaml"), "symbolic link"},
 		"an object that is a link": {
 			link("../applications/web", "applications/two"),
-			"applications/two: this must be a directory with definition.json, not a symbolic link",
+			"applications/two:1: each application is a file NAME.yaml, or a directory",
 		},
 		"a collection that is a link": {
 			link("applications", "distributions"),
@@ -106,56 +103,19 @@ func TestHostileFolders(t *testing.T) {
 		},
 		"a directory that leads outside": {link("/etc", "platforms"), "symbolic link"},
 		"a picture that is a link":       {link("/etc/passwd", "applications/web/thumb"), "symbolic link"},
-		"wrong JSON": {
-			with("applications/web/definition.json", "{\n  \"name\": \"web\",\n  oops\n}"),
-			"applications/web/definition.json: the document is not JSON: line 3, column 3",
-		},
-		"a key twice": {
-			with("environments/Dev/definition.json", "{\"name\": \"Dev\",\n\"name\": \"Prod\"}"),
-			"the document has the key \"name\" twice (line 2, column 1)",
-		},
-		"not UTF-8": {with("definition.json", "{\"name\": \"\xff\"}"), "invalid UTF-8"},
-		"no object": {with("definition.json", "[]"), "begin with {"},
-		"deep JSON": {
-			with("definition.json", `{"name": "x", "a": `+strings.Repeat("[", 100_000)),
-			"deeper than",
-		},
-		"no name": {with("applications/web/definition.json", `{"files": []}`), `"name" is missing`},
-		"a name that climbs": {
-			with("applications/web/definition.json", `{"name": ".."}`),
-			"cannot be part of a URL",
-		},
-		"a name with a slash": {with("applications/web/definition.json", `{"name": "../../etc"}`), "contains /"},
-		"a name with a NUL": {
-			with("applications/web/definition.json", `{"name": "a\u0000b"}`),
-			"control character",
-		},
+		"a name that climbs":             {with("roles.yaml", `"..": {hosts: "*"}`), "cannot be part of a URL"},
+		"a name with a slash":            {with("roles.yaml", `"../../etc": {hosts: "*"}`), "contains /"},
+		"a name with a NUL":              {with("roles.yaml", `"a\0b": {hosts: "*"}`), "control character"},
 		"a file without an entry": {
 			with("applications/web/files/more", "x"),
 			`application web has no file of this name`,
 		},
-		"no document": {with("applications/two/files/x", "x"), "applications/two/definition.json"},
-		"the same object twice": {
-			with("applications/two/definition.json", `{"name": "web"}`),
-			"another file describes application web",
-		},
-		"the same setting twice": {
-			with("definition.json", `{"name": "acme", "settings": [{"key": "a"}, {"key": "a"}]}`),
-			`item 2 of "settings"`,
-		},
-		"a setting without a key": {
-			with("definition.json", `{"name": "acme", "settings": [1]}`),
-			`item 1 of "settings"`,
-		},
-		"settings that are not a list": {
-			with("definition.json", `{"name": "acme", "settings": {}}`),
-			`"settings" must be a list`,
-		},
-		"an unknown file among contexts": {with("environments/Dev/hosts/h/applications/x.yaml", ""), "only files NAME.json"},
-		"a plain file for a directory":   {with("platforms", "x"), "platforms: this must be a directory, not a plain file"},
+		"no document":                  {with("applications/two/files/x", "x"), "a directory with application.yaml"},
+		"the same object twice":        {with("applications/web.yaml", "{}"), `"web" is also described in`},
+		"a plain file for a directory": {with("platforms", "x"), "platforms: this must be a directory, not a plain file"},
 		"a huge document": {func(t *testing.T, dir string) {
 			t.Helper()
-			huge(t, filepath.Join(dir, "definition.json"), maxDocument+1)
+			huge(t, filepath.Join(dir, SiteFile), maxDocument+1)
 		}, "more than"},
 		"a huge content": {func(t *testing.T, dir string) {
 			t.Helper()
@@ -163,26 +123,19 @@ func TestHostileFolders(t *testing.T) {
 		}, "more than"},
 		"a directory of one's own name": {func(t *testing.T, dir string) {
 			t.Helper()
-			must(t, os.RemoveAll(filepath.Join(dir, "definition.json")),
-				os.MkdirAll(filepath.Join(dir, "definition.json"), 0o700))
+			must(t, os.RemoveAll(filepath.Join(dir, SiteFile)),
+				os.MkdirAll(filepath.Join(dir, SiteFile), 0o700))
 		}, "not a directory"},
 		"nothing that we know": {func(t *testing.T, dir string) {
 			t.Helper()
-			for _, n := range []string{"definition.json", "applications", "environments"} {
-				must(t, os.RemoveAll(filepath.Join(dir, n)))
-			}
-		}, "not an export of an organization"},
+			must(t, os.Remove(filepath.Join(dir, SiteFile)))
+		}, "is not a site"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := small(t)
 			c.make(t, dir)
-			_, err := Read(dir)
+			_, err := ReadSite(dir, SiteOptions{})
 			if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.want) {
-				if name == "no document" && err != nil && strings.Contains(err.Error(), c.want) &&
-					strings.Contains(err.Error(), "is missing") {
-					return
-				}
-
 				t.Errorf("%v, want %s", err, c.want)
 			}
 		})

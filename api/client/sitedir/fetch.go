@@ -23,8 +23,6 @@ type FetchOptions struct {
 	Progress func(int) // called with the number of objects read so far, not concurrently; may be nil
 	// SealedDigests includes the sealed settings that the caller may not read. They can be compared, but not exported.
 	SealedDigests bool
-	// Site reads the objects that a site declares: workflows instead of orchestrations, pipelines and jobs.
-	Site bool
 }
 
 // maxRequests is the number of concurrent requests.
@@ -33,11 +31,7 @@ const maxRequests = 8
 // Fetch reads an organization from a server, using several concurrent requests. The result is not a snapshot, so it may
 // or may not include concurrent changes. If the organization does not exist, the error has the code model.NotFound.
 func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) (*Tree, error) {
-	f := &fetcher{c: c, org: org, how: how, slots: make(chan struct{}, maxRequests), layout: archive.NewLayout()}
-	if how.Site {
-		f.layout = archive.NewSiteLayout()
-	}
-
+	f := &fetcher{c: c, org: org, how: how, slots: make(chan struct{}, maxRequests), layout: archive.NewSiteLayout()}
 	top := newObject(f.layout.Organization(), nil, org)
 	if err := f.show(ctx, top); err != nil {
 		return nil, err
@@ -201,15 +195,8 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 
 	err := g.Wait()
 	out := []*Object{o}
-	for i, list := range subtrees {
+	for _, list := range subtrees {
 		out = append(out, list...)
-
-		// An application that was skipped because it comes from a role must also leave the host's list.
-		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil {
-			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool {
-				return name == children[i].name
-			}))
-		}
 	}
 
 	return out, err

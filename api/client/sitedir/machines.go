@@ -1,7 +1,6 @@
 package sitedir
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -158,13 +157,13 @@ func (d *Difference) AwaitsPlatform() bool {
 }
 
 // applyMachine sends or records the request that creates or destroys a machine.
-func (a *applier) applyMachine(ctx context.Context, machine *Object) error {
+func (a *applier) applyMachine(machine *Object) error {
 	verb := ".set"
 	if a.d.Action == Delete {
 		verb = ".delete"
 	}
 
-	return a.call(ctx, machine.op(machine.Type.Route+verb, a.org), nil)
+	return a.call(machine.op(machine.Type.Route+verb, a.org), nil)
 }
 
 // unwantedMachines returns the hosts on the server whose machines the site owns and no longer declares. inSite has the

@@ -23,7 +23,7 @@ type Object struct {
 
 	trees      map[string]*filetree.Tree // of an application, by name
 	name       string
-	file, home string // paths in the layout, from archive.Paths
+	home       string // path in the layout, from archive.Path
 	owner      *Object
 	tag        string // ETag of the server's response
 	hasSecrets bool   // the document has the secrets, not masks
@@ -53,12 +53,12 @@ func newObject(t model.Type, owner *Object, name string) *Object {
 		above = owner.home
 	}
 
-	o.file, o.home = archive.Paths(t, above, name)
+	o.home = archive.Path(t, above, name)
 	return o
 }
 
-// UnusedParts returns a message for each part of the document that would have no effect.
-func (o *Object) UnusedParts() []string {
+// unusedParts returns a message for each part of the document that would have no effect.
+func (o *Object) unusedParts() []string {
 	return model.UnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(o.Doc))
 }
 
@@ -129,7 +129,6 @@ type Tree struct {
 	Organization string
 	Site         string          // name of the site that it is from, or ""
 	Dir          string          // directory of that site
-	Renamed      bool            // Rename replaced the organization's original name
 	Objects      []*Object       // in the order of creation
 	Declarations []Declaration   // of a site, with each owner before its objects
 	ignored      []string        // files in the directory that describe nothing
@@ -167,7 +166,6 @@ func (t *Tree) Only(paths ...string) *Tree {
 		Organization: t.Organization,
 		Site:         t.Site,
 		Dir:          t.Dir,
-		Renamed:      t.Renamed,
 		whole:        t.all(),
 		complete:     maps.Clone(t.complete),
 	}
@@ -193,27 +191,15 @@ func (t *Tree) HasCollection() bool {
 	return slices.Contains(slices.Collect(maps.Values(t.complete)), true)
 }
 
-// Pause pauses the jobs, webhooks and notification channels, for a copy of the organization. It returns their paths.
-func (t *Tree) Pause() (paths []string) {
-	for _, o := range t.Objects {
-		if archive.Pause(o.Type, o.Doc) {
-			paths = append(paths, o.home)
-		}
-	}
-
-	return paths
-}
-
-// Rename changes the organization's name, also in links and in inputs of jobs.
+// Rename changes the organization's name, also in links.
 func (t *Tree) Rename(org string) {
 	for _, o := range t.Objects {
-		archive.RenameOrganization(o.Type, o.Doc, t.Organization, org)
+		archive.RenameOrganization(o.Doc, t.Organization, org)
 		if o.owner == nil {
 			o.Doc.SetValueForKey("name", org)
 		}
 	}
 
-	t.Renamed = t.Organization != ""
 	t.Organization = org
 }
 

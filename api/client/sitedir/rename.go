@@ -161,7 +161,7 @@ func (o *Object) movedTo(owner *Object, name string) *Object {
 		out.Doc.SetValueForKey(o.Type.NameField, name)
 	}
 
-	out.file, out.home = archive.Paths(o.Type, out.owner.home, out.name)
+	out.home = archive.Path(o.Type, out.owner.home, out.name)
 	return &out
 }
 

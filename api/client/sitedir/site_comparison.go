@@ -532,7 +532,7 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 
 	slices.SortStableFunc(all, func(a, b Difference) int { return rank(a) - rank(b) })
 	for i := range all {
-		a := applier{c: cl, org: org, prune: true, d: &all[i], writes: &out.Writes}
+		a := applier{c: cl, org: org, d: &all[i], writes: &out.Writes}
 		if err := a.apply(ctx); err != nil {
 			return out, fmt.Errorf("%s: %w", a.d.Title(), err)
 		}
@@ -541,8 +541,9 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 	return out, nil
 }
 
-// record appends a request to a.writes instead of sending it.
+// record appends a request to a.writes.
 func (a *applier) record(op client.Op, content []byte) (err error) {
+	a.tag = ""
 	w := model.SiteWrite{Title: a.d.Title(), IfMatch: op.IfMatch, Content: content}
 	if o := cmp.Or(a.d.local, a.d.server); o.source != "" {
 		w.Title = o.source + ": " + w.Title
@@ -558,12 +559,12 @@ func (a *applier) record(op client.Op, content []byte) (err error) {
 }
 
 // replaceApplication writes the whole document of an application, and then the contents that are not in it.
-func (a *applier) replaceApplication(ctx context.Context) error {
+func (a *applier) replaceApplication() error {
 	o := a.d.local
 	op := o.op(o.Type.Route+".update", a.org)
 	op.IfMatch = a.tag
 	op.Query = url.Values{"parts": {"true"}}
-	if err := a.call(ctx, op, o.withInlineContents(o.Doc)); err != nil {
+	if err := a.call(op, o.withInlineContents(o.Doc)); err != nil {
 		return err
 	}
 
@@ -572,10 +573,10 @@ func (a *applier) replaceApplication(ctx context.Context) error {
 			continue
 		}
 
-		if err := a.upload(ctx, o, f.item); err != nil {
+		if err := a.upload(o, f.item); err != nil {
 			return err
 		}
 	}
 
-	return a.uploadTrees(ctx)
+	return a.uploadTrees()
 }

@@ -3,6 +3,7 @@ package sitedir
 import (
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"slices"
 
@@ -21,6 +22,27 @@ import (
 // A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
 // is safe to write.
 func (t *Tree) WriteSite(dir, site string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("create the directory: %w", err)
+	}
+
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return fmt.Errorf("open the directory: %w", err)
+	}
+
+	defer func() { _ = root.Close() }()
+
+	w := siteWriter{root}
+	if err := w.checkEmpty(); err != nil {
+		return err
+	}
+
+	return t.writeDocuments(w, site)
+}
+
+// writeDocuments writes muster.yaml, and the objects that have files of their own.
+func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	top := ordered.New()
 	top.SetValueForKey("site", site)
 	top.SetValueForKey("organization", t.Organization)
@@ -43,18 +65,13 @@ func (t *Tree) WriteSite(dir, site string) error {
 		top.SetValueForKey("hosts", hosts)
 	}
 
-	// The two false arguments mean that nothing is replaced, and that the files need not be private.
-	return writeDir(dir, false, false, func(
-		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
-	) error {
-		for _, o := range separate {
-			if err := o.writeSeparately(docs[o], file, tree); err != nil {
-				return err
-			}
+	for _, o := range separate {
+		if err := o.writeSeparately(docs[o], w.file, w.tree); err != nil {
+			return err
 		}
+	}
 
-		return writeYAML(SiteFile, top, file)
-	})
+	return writeYAML(SiteFile, top, w.file)
 }
 
 // DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.

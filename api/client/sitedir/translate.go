@@ -469,7 +469,7 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	// Parts of the document that would have no effect are mistakes too.
-	if unused := o.UnusedParts(); unused != nil {
+	if unused := o.unusedParts(); unused != nil {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
 

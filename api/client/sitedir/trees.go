@@ -85,7 +85,7 @@ func (f *fetcher) trees(ctx context.Context, o *Object) error {
 }
 
 // uploadTrees uploads the trees of a new application, or those that differ.
-func (a *applier) uploadTrees(ctx context.Context) error {
+func (a *applier) uploadTrees() error {
 	o := a.d.local
 	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
 		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool {
@@ -96,7 +96,7 @@ func (a *applier) uploadTrees(ctx context.Context) error {
 
 		packed, err := o.trees[name].Pack()
 		if err == nil {
-			err = a.send(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed)
+			err = a.record(o.op("trees.content.set", a.org, "tree", name), packed)
 		}
 
 		if err != nil {

@@ -11,51 +11,6 @@ import (
 
 func isWorkflow(t model.Type) bool { return t.Name == model.WorkflowType().Name }
 
-// isProcedure reports whether t is the orchestration or pipeline type, which only exports have.
-func isProcedure(t model.Type) bool { return t.Name == "orchestration" || t.Name == "pipeline" }
-
-func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "orderedHostGroups" }
-
-// rewrite returns a deep copy of v, the value of key, in which change has replaced each value from the top down. List
-// items are passed with an empty key. If change returns nil for a key, the key is removed.
-func rewrite(key string, v any, change func(key string, v any) any) any {
-	switch v := change(key, v).(type) {
-	case []any:
-		out := make([]any, len(v))
-		for i := range v {
-			out[i] = rewrite("", v[i], change)
-		}
-
-		return out
-	case *ordered.Object:
-		out := ordered.New()
-		for _, key := range v.Keys() {
-			if value := rewrite(key, v.Get(key), change); value != nil {
-				out.SetValueForKey(key, value)
-			}
-		}
-
-		return out
-	default:
-		return v
-	}
-}
-
-// groupsAsNames is a change for rewrite that reduces host groups to their names.
-func groupsAsNames(key string, v any) any {
-	list, ok := v.([]any)
-	if !ok || !isGroupList(key) {
-		return v
-	}
-
-	names := make([]any, len(list))
-	for i, item := range list {
-		names[i] = field(field(item, "hostGroup"), "name")
-	}
-
-	return names
-}
-
 // allowShortSteps adds the short forms of steps to the shape of a workflow, such as "reboot" and "reboot: true".
 func allowShortSteps(s *yamldoc.Shape) {
 	s.Synonyms = map[string]string{"cron": "schedule", "selector": "hosts", "tasks": "steps"}

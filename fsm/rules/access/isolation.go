@@ -21,13 +21,13 @@ import (
 func IsolateEnvironments(tx *state.Tx) (isolated []*model.EnvironmentRow, err error) {
 	for _, orgID := range organizationsWithNewAccess(tx) {
 		org, exists := state.Get[model.OrganizationRow](tx.Untracked(), orgID)
-		if !exists || org.Importing != nil || org.BeingDeleted() {
+		if !exists || org.BeingDeleted() {
 			continue
 		}
 
 		// Only new access counts, so that an unrelated change doesn't overrule an administrator who has ended isolation.
 		after := localRoots(tx, orgID)
-		if old, ok := state.Get[model.OrganizationRow](tx.Before(), orgID); ok && old.Importing == nil {
+		if _, ok := state.Get[model.OrganizationRow](tx.Before(), orgID); ok {
 			before := localRoots(tx.Before(), orgID)
 			maps.DeleteFunc(after, func(root localRoot, _ bool) bool { return before[root] })
 		}
@@ -79,12 +79,6 @@ func organizationsWithNewAccess(tx *state.Tx) (ids []string) {
 	for _, c := range state.Changed[model.HostRow](tx) {
 		if c.Old != nil && c.New != nil && c.Old.EnvID() != c.New.EnvID() {
 			ids = append(ids, c.New.OrgID)
-		}
-	}
-
-	for _, c := range state.Changed[model.OrganizationRow](tx) {
-		if c.Old != nil && c.Old.Importing != nil {
-			ids = append(ids, c.Old.ID)
 		}
 	}
 

@@ -96,7 +96,7 @@ func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Grou
 func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 	out := []model.Invitation{}
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
-		if lookup.IsOrganizationReady(r, i.Owner.OrgID) {
+		if lookup.OrganizationExists(r, i.Owner.OrgID) {
 			out = append(out, InvitationDoc(r, i))
 		}
 	}
@@ -168,7 +168,7 @@ func noInvitation() error {
 // otherwise.
 func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID string, err error) {
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
-		if lookup.IsOrganizationReady(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
+		if lookup.OrganizationExists(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
 			return i.Owner.OrgID, nil
 		}
 	}

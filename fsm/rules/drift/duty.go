@@ -60,7 +60,7 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	add := func(res *model.HostResource, at time.Time) {
 		left := at.Sub(view.Now())
 		idle = min(idle, left)
-		if left <= 0 && lookup.IsOrganizationReady(view, res.OrgID) {
+		if left <= 0 && lookup.OrganizationExists(view, res.OrgID) {
 			due[res.OrgID] = append(due[res.OrgID], res.Key())
 		}
 	}

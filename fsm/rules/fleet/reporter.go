@@ -139,7 +139,7 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 	for orgID, progress := range r.active {
 		switch {
 		case progress.result != nil || progress.pausedUntil.After(now):
-		case !lookup.IsOrganizationReady(view, orgID):
+		case !lookup.OrganizationExists(view, orgID):
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
 		default:

@@ -140,7 +140,7 @@ func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, s
 func IsDue(r state.Reader, row *model.StoredRequestRow) bool {
 	now, _ := StateOf(r, row)
 	return now == model.RequestScheduled && !row.At.After(r.Now()) &&
-		lookup.IsOrganizationReady(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
+		lookup.OrganizationExists(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
 }
 
 // Pending returns the open requests that are due to run or have expired, oldest first. idle is the time until the next

@@ -89,20 +89,6 @@ func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 		j.Document.Date)
 }
 
-// Import creates a job in an organization that is being imported. The job does not run before the import ends. A single
-// run whose date has passed is dropped, since it may have happened in the original. It returns the same errors as
-// Create.
-func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) error {
-	j := newJob(orgID, doc)
-	err := putJob(tx, j, actor, "")
-	if err != nil || j.Document.Cron != "" || j.Next.After(tx.Now()) {
-		return err
-	}
-
-	j.Next = time.Time{}
-	return state.Put(tx, j)
-}
-
 // putJob validates j, sets its actor (whose permissions it runs with) and next run, and writes it. oldName is the job's
 // name before this change, or "" for a new job. It returns an Invalid error for a bad job or an input (the path of the
 // job's target) in another organization, and a Conflict error if the name is taken.
@@ -115,12 +101,7 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 		return err
 	}
 
-	// During an import, inputs use the name that the organization will have when the import ends.
 	orgName := lookup.OrganizationName(tx, j.OrgID)
-	if o, ok := state.Get[model.OrganizationRow](tx, j.OrgID); ok && o.Importing != nil {
-		orgName = o.Importing.Name
-	}
-
 	if t, err := model.ParseJobInput(j.Document.Input); err == nil && t.Organization != orgName {
 		return model.Errorf(model.Invalid, "input is %q: a job acts within its own organization, %q",
 			j.Document.Input, orgName)

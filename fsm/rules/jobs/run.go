@@ -36,7 +36,7 @@ type Comparison struct {
 func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	for _, j := range state.List[model.JobRow](r, model.ScheduledJobs) {
 		switch {
-		case !lookup.IsOrganizationReady(r, j.OrgID): // it is being imported
+		case !lookup.OrganizationExists(r, j.OrgID): // it is being deleted
 		case lookup.Suspended(r, j.OrgID):
 		case !j.Next.After(now):
 			due = append(due, j.ID)
@@ -81,7 +81,7 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 // error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
-	if !ok || !isDue(j, tx.Now()) || !lookup.IsOrganizationReady(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
+	if !ok || !isDue(j, tx.Now()) || !lookup.OrganizationExists(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
 

@@ -57,11 +57,10 @@ func SortedByName[T any](rows []*T, name func(*T) string) []*T {
 	return rows
 }
 
-// OrganizationByName finds an organization by name. It returns a NotFound error if there is none or it is still being
-// imported.
+// OrganizationByName finds an organization by name. It returns a NotFound error if there is none.
 func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, error) {
 	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationNamed(name))
-	if !ok || o.Importing != nil {
+	if !ok {
 		return nil, model.Errorf(model.NotFound, "organization %q not found", name)
 	}
 
@@ -84,12 +83,6 @@ func OrganizationExists(r state.Reader, orgID string) bool {
 	return err == nil
 }
 
-// IsOrganizationReady reports whether an organization exists and is neither being imported nor being deleted.
-func IsOrganizationReady(r state.Reader, orgID string) bool {
-	o, ok := state.Get[model.OrganizationRow](r, orgID)
-	return ok && o.Importing == nil && o.Deleting == nil
-}
-
 // OrganizationByAccessKey finds the organization that an access key identifies. It can return a NotFound error.
 func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.OrganizationRow, error) {
 	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationOfAccess(accessKey))
@@ -100,13 +93,9 @@ func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.Organizat
 	return o, nil
 }
 
-// Organizations returns all organizations except unfinished imports, sorted by name. It does not check permissions.
+// Organizations returns all organizations, sorted by name. It does not check permissions.
 func Organizations(r state.Reader) []*model.OrganizationRow {
-	all := slices.DeleteFunc(state.List[model.OrganizationRow](r, model.AllOrganizations),
-		func(o *model.OrganizationRow) bool {
-			return o.Importing != nil
-		})
-
+	all := state.List[model.OrganizationRow](r, model.AllOrganizations)
 	return SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 

@@ -113,7 +113,7 @@ func TestDeletingObjectsAreNotFound(t *testing.T) {
 	w.ExpectError(rulestest.Err(lookup.OrganizationByID(view, w.Org)), model.NotFound, "organization")
 	w.ExpectError(rulestest.Err(lookup.OrganizationByName(view, "Demo")), model.NotFound, `"Demo"`)
 	w.ExpectError(rulestest.Err(lookup.EnvironmentByID(view, w.Org, kept)), model.NotFound, "organization")
-	if lookup.IsOrganizationReady(view, w.Org) || len(lookup.Organizations(view)) > 0 {
+	if lookup.OrganizationExists(view, w.Org) || len(lookup.Organizations(view)) > 0 {
 		t.Error("the organization is still listed")
 	}
 }

@@ -37,7 +37,7 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) &&
-		lookup.IsOrganizationReady(r, i.OrgID) {
+		lookup.OrganizationExists(r, i.OrgID) {
 		if want, err := BootLink(r, i); err == nil && subtle.ConstantTimeCompare([]byte(link), []byte(want)) == 1 {
 			return i, nil
 		}

@@ -22,7 +22,7 @@ type Manages func(envID, hostID string) bool
 // GrantHypervisors authorizes a transaction's writes to platforms that reach their hypervisor through a host's agent.
 // Such a platform's templates amount to root access on that host, so only the host's administrators may change the
 // platform or its settings. Their writes set PlatformRow.Hypervisor. Drivers rely on that field alone, so a write that
-// bypasses this function, such as an import, grants nothing. It can fail with a Forbidden, Invalid or Conflict error.
+// bypasses this function grants nothing. It can fail with a Forbidden, Invalid or Conflict error.
 func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	// repointed has an entry for each platform that was written. It is true if the setting that names the host changed.
 	repointed := map[string]bool{}

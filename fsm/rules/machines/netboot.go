@@ -77,7 +77,7 @@ func AwaitedBoot(r state.Reader, i *model.InstanceRow) (*model.MachineWork, bool
 
 	creating := w.Do == model.ActionCreate && w.Step == model.StepCall && !w.Failed
 	installerEnded := w.Installer == "done" || w.Installer == "failed"
-	return w, creating && !installerEnded && lookup.IsOrganizationReady(r, i.OrgID) && !lookup.Suspended(r, i.OrgID)
+	return w, creating && !installerEnded && lookup.OrganizationExists(r, i.OrgID) && !lookup.Suspended(r, i.OrgID)
 }
 
 // NetworkBoot is a request of a machine that boots from the network.

@@ -18,10 +18,7 @@ func (p *settingWriter) forKey(r state.Reader, key string) (*settingWriter, erro
 	}
 
 	app, err := lookup.ByName[model.ApplicationRow](r, p.owner.OrgID, name)
-	switch {
-	case err != nil && isImporting(r, p.owner.OrgID): // the setting may have outlived its application
-		return p, nil
-	case err != nil || base == "":
+	if err != nil || base == "" {
 		return nil, model.Errorf(model.Invalid, "setting %q: a role's key with a colon means APPLICATION:KEY, "+
 			"so specify an existing application and a key", key)
 	}
@@ -32,7 +29,7 @@ func (p *settingWriter) forKey(r state.Reader, key string) (*settingWriter, erro
 }
 
 // generatedFor returns the ID of the application that a host's generated secret belongs to, or "". old is the row that
-// doc replaces, or nil. A user can also supply the secret before Muster generates it, and an import has only the
+// doc replaces, or nil. A user can also supply the secret before Muster generates it, and an export has only the
 // application's name.
 func (p *settingWriter) generatedFor(r state.Reader, doc *model.Setting, old *model.SettingRow) string {
 	if old != nil && old.AppID != "" {

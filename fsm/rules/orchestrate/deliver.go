@@ -225,11 +225,11 @@ func takeWrite(tx *state.Tx, orgID string) *write {
 	return w
 }
 
-// diff returns the versioned part of the write. It is empty while the organization is being created or imported,
-// because its history starts afterward.
+// diff returns the versioned part of the write. It is empty while the organization is being created, because its
+// history starts afterward.
 func (w *write) diff(tx *state.Tx) revision.Diff {
 	r := tx.Untracked()
-	if org, ok := state.Get[model.OrganizationRow](tx.Before(), w.orgID); !ok || org.Importing != nil {
+	if _, ok := state.Get[model.OrganizationRow](tx.Before(), w.orgID); !ok {
 		return revision.DiffOf(w.earlier, r, w.orgID, nil)
 	}
 

@@ -23,7 +23,7 @@ func generateSecrets(tx *state.Tx, view revision.View, earlier *state.RowSet) er
 			secret := newGeneratedSetting(tx, owner, plan.GeneratedKey(view, installed, param.Key), param.Generate)
 			secret.AppID = installed.AppID
 			name := state.NameOf(secret)
-			if earlier.Has(name) || isImporting(tx, owner.OrgID) {
+			if earlier.Has(name) {
 				continue
 			}
 
@@ -62,13 +62,6 @@ func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
 	// Use only letters and digits, like a real secret.
 	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:]))
 	return model.ToJSON(strings.Repeat(sample, n/len(sample)+1)[:n])
-}
-
-// isImporting reports whether an organization is being imported. Its settings are not complete then, and no host has a
-// machine.
-func isImporting(r state.Reader, orgID string) bool {
-	org, ok := state.Get[model.OrganizationRow](r, orgID)
-	return ok && org.Importing != nil
 }
 
 // copiedSettings returns the settings of a host for its copy, without the secrets that were generated for it alone.

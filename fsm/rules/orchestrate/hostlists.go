@@ -47,7 +47,7 @@ func listHosts(r state.Reader, orgID string, list *hostList) (json.RawMessage, e
 	return model.ToJSON(NewRoster(r, orgID).members(list, hosts)), nil
 }
 
-// fillHostList sets the value of a host list. During a site or an import, the selector may refer to objects that do not
+// fillHostList sets the value of a host list. While a site is applied, the selector may refer to objects that do not
 // exist yet, so the value is computed later. It can fail with an Invalid error, or a Conflict error if the organization
 // has too many host lists.
 func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (err error) {
@@ -59,7 +59,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 	}
 
 	switch {
-	case !isApplyingSite(tx) && !isImporting(tx.Untracked(), orgID):
+	case !isApplyingSite(tx):
 		doc.Value, err = listHosts(tx.Untracked(), orgID, listOfSetting(p.owner, doc.Key, doc.Hosts, old))
 	case wasList:
 		doc.Value = old.Value
@@ -341,7 +341,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	orgState.settled.Store(nil)
 
 	// orgState.next is the end of the pause that the previous check set below.
-	if now.Before(orgState.next) || !lookup.OrganizationExists(view, orgID) || isImporting(view, orgID) {
+	if now.Before(orgState.next) || !lookup.OrganizationExists(view, orgID) {
 		return nil
 	}
 

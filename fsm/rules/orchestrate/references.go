@@ -121,7 +121,7 @@ func writtenReferences(tx *state.Tx) (rows []*model.SettingRow) {
 	r := tx.Untracked()
 	for _, key := range state.Notes[writtenReference](tx) {
 		row, ok := state.Get[model.SettingRow](r, string(key))
-		if ok && len(row.References) > 0 && !isImporting(r, row.Owner.OrgID) {
+		if ok && len(row.References) > 0 {
 			rows = append(rows, row)
 		}
 	}

@@ -87,8 +87,7 @@ func checkRoles(tx *state.Tx, orgID string) error {
 		return nil // ApplySite checks the final state
 	}
 
-	// An import creates its roles in any order, so FinishImport checks this.
-	if len(state.Changed[model.RoleRow](tx)) > 0 && !isImporting(tx.Untracked(), orgID) {
+	if len(state.Changed[model.RoleRow](tx)) > 0 {
 		if err := checkRoleOrder(tx, orgID); err != nil {
 			return err
 		}

@@ -145,7 +145,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 // secrets from old. It reports whether the value must not be checked against a schema, because the client may not know
 // the value or because it will change later.
 func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
-	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
+	if err := checkValueBesideSource(doc, old); err != nil {
 		return false, err
 	}
 
@@ -180,7 +180,7 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 // checkValueBesideSource returns Invalid if a client sends a value together with hosts or sealed, because one of them
 // would be lost. API responses contain both, however, and clients send those back. So it accepts a document in which
 // one of the two is unchanged, and a copy of another setting or version.
-func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting, old *model.SettingRow) error {
+func checkValueBesideSource(doc *model.Setting, old *model.SettingRow) error {
 	if old == nil {
 		old = &model.SettingRow{}
 	}
@@ -189,7 +189,7 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 	switch {
 	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
 		return nil
-	case isCopy, isImporting(tx.Untracked(), p.owner.OrgID):
+	case isCopy:
 		return nil
 	case doc.Sealed != "" && doc.Sealed != old.Sealed:
 		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)

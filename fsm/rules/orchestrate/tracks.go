@@ -88,10 +88,8 @@ func (w *write) followEnvironments(tx *state.Tx) error {
 		return nil
 	}
 
-	if !isImporting(tx.Untracked(), w.orgID) {
-		if err := checkSources(tx, w.orgID); err != nil {
-			return err
-		}
+	if err := checkSources(tx, w.orgID); err != nil {
+		return err
 	}
 
 	for _, name := range w.names {

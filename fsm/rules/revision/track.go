@@ -74,7 +74,7 @@ func SourceOf(r state.Reader, track model.TrackID) model.TrackID {
 
 // chainOf returns a track followed by the tracks that a change passes on its way there, without the main track.
 func chainOf(r state.Reader, track model.TrackID) (chain []model.TrackID) {
-	// An import may contain a cycle until its last commit refuses it.
+	// A transaction may contain a cycle until its final state is validated.
 	for ; track != model.MainTrack && !slices.Contains(chain, track); track = SourceOf(r, track) {
 		chain = append(chain, track)
 	}
@@ -114,11 +114,6 @@ func Head(r state.Reader, track model.TrackID) state.Reader {
 // Difference returns the diff from a track's head to the latest state.
 func Difference(r state.Reader, orgID string, track model.TrackID) Diff {
 	return DiffOf(Head(r, track), r, orgID, HeldNames(r, track))
-}
-
-// ReleasedDifference returns the diff from the released state of the main track to the released state of another one.
-func ReleasedDifference(r state.Reader, orgID string, track model.TrackID) Diff {
-	return DiffOf(At(r, orgID, model.MainTrack), At(r, orgID, track), orgID, namesIn(r, orgID, track)).For(r, track)
 }
 
 // environmentOf returns the ID of the environment that a row of the diff belongs to, directly or through its host. It

@@ -55,7 +55,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 	idle = maxIdle
 	orgDone := map[string]bool{}
 	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
-		if orgDone[run.OrgID] || !lookup.IsOrganizationReady(view, run.OrgID) ||
+		if orgDone[run.OrgID] || !lookup.OrganizationExists(view, run.OrgID) ||
 			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
 			continue
 		}

@@ -88,7 +88,7 @@ func (u Retrier) handle(ctx context.Context, changeID string) error {
 
 // autoRetry starts the retry of a change, postpones it if it has to wait, or drops it if it is no longer wanted.
 func autoRetry(tx *state.Tx, old *model.Change) error {
-	if !lookup.IsOrganizationReady(tx, old.OrgID) || lookup.Suspended(tx, old.OrgID) {
+	if !lookup.OrganizationExists(tx, old.OrgID) || lookup.Suspended(tx, old.OrgID) {
 		return postponeRetry(tx, old)
 	}
 

@@ -151,7 +151,7 @@ func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID st
 
 	idle = maxIdle
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRolloutsOf(orgID)))
-	if len(active) == 0 || !lookup.IsOrganizationReady(view, orgID) || lookup.Suspended(view, orgID) {
+	if len(active) == 0 || !lookup.OrganizationExists(view, orgID) || lookup.Suspended(view, orgID) {
 		return idle, err
 	}
 

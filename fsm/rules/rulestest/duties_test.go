@@ -60,7 +60,6 @@ func dutiesOf(s *rulestest.Site) []duty {
 		}},
 		{"deletions", 0, func() error { return rulestest.Err(orchestrate.NewDeleter(db).Step(ctx)) }},
 		{"expired changes", 0, func() error { return rulestest.Err(changes.Expire(ctx)) }},
-		{"lost imports", 0, func() error { return deleted(orchestrate.DeleteAbandonedImports(ctx, db)) }},
 		{"old requests", 0, func() error { return deleted(orchestrate.DeleteOldRequests(ctx, db)) }},
 		{"old timelines", 0, func() error { return deleted(machines.DeleteOldTimelines(ctx, db)) }},
 		{"old keys", 0, func() error { return agents.DeleteOldSealingKeys(ctx, db, db.Local()) }},

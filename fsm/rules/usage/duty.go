@@ -82,7 +82,7 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	// already up to date.
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
 	due = slices.DeleteFunc(due, func(id string) bool {
-		if !lookup.IsOrganizationReady(view, id) {
+		if !lookup.OrganizationExists(view, id) {
 			return true
 		}
 

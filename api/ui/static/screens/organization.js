@@ -5,7 +5,7 @@ import { textField } from "../schema.js";
 import { account, may } from "../session.js";
 import { command, sentence } from "../text.js";
 import { button, Option, OrganizationPage } from "../parts/admin.js";
-import { deletion, download, editDocument, openDirectForm } from "../parts/admin-form.js";
+import { deletion, editDocument } from "../parts/admin-form.js";
 import { editDriftMode } from "../parts/drift-mode.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
@@ -16,7 +16,6 @@ import { Time } from "../parts/time.js";
 import { UsageCard } from "../parts/usage.js";
 import { wavesFields, wavesText } from "../parts/waves.js";
 import { confirmWrite } from "../parts/write.js";
-import { importOrganization } from "./organizations.js";
 
 function edit(org) {
   editDocument({
@@ -30,18 +29,6 @@ function edit(org) {
     toForm: ({ description, waves, maxKeyLifetime }) => ({ description, maxKeyLifetime, ...waves }),
     toDocument: ({ description, maxKeyLifetime = "", ...waves }) => ({ description, maxKeyLifetime, waves }),
     command: () => command("org", "edit", org),
-  });
-}
-
-function exportOrganization(org) {
-  const file = `${org}.muster`;
-  const description = "It encrypts the secrets in the file. Without one, the secrets are omitted.";
-  openDirectForm({
-    title: `Export ${org}`,
-    verb: "Export",
-    fields: { passphrase: textField("Passphrase", { secret: true, minLength: 12, description }) },
-    command: command("org", "export", org, { file }),
-    submit: (body) => download({ method: "POST", path: orgPath(org, "_export"), body }, file),
   });
 }
 
@@ -84,12 +71,10 @@ function Data({ org }) {
     command: command("org", "delete", org),
     onDone: () => location.assign("/"),
   });
-  const importing = { label: "Import", run: importOrganization };
   return html`
     <${Card} title="Data">
       <${EncryptionKey} org=${org} />
-      <${Option} title="Export" action=${{ label: "Export", run: () => exportOrganization(org) }}>The whole configuration as one file.<//>
-      ${account.value.admin && html`<${Option} title="Import" action=${importing}>A new organization from such a file.<//>`}
+      <${Option} title="Export">To write the configuration as a site, run <code>${command("export", "DIR", { org })}</code>.<//>
       <${Option} title="Deletion" action=${remove}>Deletes the organization and everything in it.<//>
     <//>
   `;

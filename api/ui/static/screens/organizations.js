@@ -1,13 +1,12 @@
 import { html } from "../vendor/preact.js";
-import { apiPath, send } from "../api.js";
+import { apiPath } from "../api.js";
 import { useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { textField } from "../schema.js";
 import { loadAccount, organizations } from "../session.js";
-import { command, count } from "../text.js";
+import { command } from "../text.js";
 import { button, menuColumn, textColumn } from "../parts/admin.js";
-import { deletion, openDirectForm, openForm, showOnce } from "../parts/admin-form.js";
-import { Field } from "../parts/field.js";
+import { deletion, openForm } from "../parts/admin-form.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { editQuota, limits, SiteTabs, usageOf } from "../parts/quota.js";
@@ -22,37 +21,6 @@ function addOrganization() {
     request: (body) => ({ method: "POST", path: "/organizations/", query: { populate: true }, body }),
     command: ({ name, description }) => command("org", "create", name, { description, populate: true }),
     onDone: loadAccount,
-  });
-}
-
-async function upload({ name, passphrase }, form) {
-  const headers = { "Content-Type": "application/octet-stream" };
-  if (passphrase) headers["X-Muster-Unseal"] = btoa(String.fromCharCode(...new TextEncoder().encode(passphrase)));
-  const { data } = await send({
-    method: "POST",
-    path: "/organizations/_import",
-    query: { name },
-    body: form.elements.file.files[0],
-    headers,
-  });
-  await loadAccount();
-  const objects = Object.values(data.imported).reduce((sum, n) => sum + n, 0);
-  const remarks = { "Set these again": data.leftOut?.join("\n"), "Paused because this is a copy": data.paused?.join("\n") };
-  showOnce(`Imported ${data.organization}`, remarks, `It has ${count(objects, "object")}.`);
-}
-
-/** importOrganization asks for an exported file, and creates an organization from it. */
-export function importOrganization() {
-  openDirectForm({
-    title: "Import organization",
-    verb: "Import",
-    children: html`<${Field} label="File" name="file" type="file" class="" required help="It becomes a new organization. No machine changes." />`,
-    fields: {
-      name: textField("Name", { description: "By default the name in the file." }),
-      passphrase: textField("Passphrase", { secret: true, description: "Needed if the file has secrets." }),
-    },
-    command: command("org", "import", "FILE"),
-    submit: upload,
   });
 }
 
@@ -80,7 +48,7 @@ export default function Organizations() {
   ];
   return html`
     <${Page} title="Organizations" command=${command("org", "quota", { all: true })}>
-      ${button({ label: "Import", run: importOrganization })}${button({ label: "Add organization", run: addOrganization }, "primary")}
+      ${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />
     <div class="stack"><div><${List} source=${useData("/quotas/", { on: ["organization"] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}

@@ -136,7 +136,7 @@ func (s *session) compareHotfix(latest *client.Client, local *sitedir.Tree, env 
 		return c, err
 	}
 
-	if local.Site == "" || checkout.Source.Commit == "" {
+	if checkout.Source.Commit == "" {
 		return c, usagef("--hotfix needs a site in Git, because it sends the edits since an applied commit")
 	}
 

@@ -22,7 +22,7 @@ func (sh *shell) export(lines ...string) exported {
 	}
 
 	e := exported{sh, filepath.Join(sh.dir, "folder")}
-	sh.ok("comodit export " + e.folder)
+	sh.ok("export " + e.folder)
 	return e
 }
 
@@ -65,31 +65,21 @@ func TestMaskIsNeverStoredAsASecret(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	e := sh.export("setting set word --env Dev" + sh.secretFile() + " --detach")
-	e.expect("comodit import "+e.folder+" --org copy", exitDone, "secret environments/Dev settings/word")
+	e.ok("apply " + e.folder + " --org copy --detach")
+	e.expect("setting show word --env Dev --org copy", exitFailed, "not found")
 	e.expect("setting set copy -f "+sh.file("shown.json", sh.ok("setting show word --env Dev -o json"))+" --detach",
 		exitUsage, "a masked secret")
 }
 
-func TestApplicationsOfAHostInAFolderCount(t *testing.T) {
+func TestApplyNamesWhatHasNoEffect(t *testing.T) {
 	t.Parallel()
 	e := newShell(t).seed().export()
-	e.edit("environments/Dev/hosts/web1/definition.json", `"applications": []`, `"applications": ["web"]`)
-	e.expect("comodit import "+e.folder, exitUsage, `"applications" is ["web"], but the files beside it describe []`)
-	e.remove("environments/Dev/hosts/web1/applications")
-	if got := e.ok("comodit import " + e.folder); !strings.Contains(got, "application on host Dev/web1/web created") {
-		t.Error(got)
-	}
-}
-
-func TestImportNamesWhatHasNoEffect(t *testing.T) {
-	t.Parallel()
-	e := newShell(t).seed().export()
-	e.expect("comodit import "+e.folder+" --only applications/web --only applications/aa", exitUsage,
+	e.expect("apply --detach "+e.folder+" --only applications/web --only applications/aa", exitUsage,
 		"--only applications/aa: the directory declares nothing")
 	e.file("folder/applications/web/definition.yaml", "")
-	e.expect("comodit import "+e.folder, exitDone, "applications/web/definition.yaml is ignored")
-	e.edit("applications/web/definition.json", `"mode"`, `"permissions"`)
-	e.expect("comodit import "+e.folder, exitUsage, `files[0]: there is no field "permissions"`)
+	e.expect("apply --detach "+e.folder, exitDone, "applications/web/definition.yaml is ignored")
+	e.edit("applications/web/application.yaml", "mode:", "permissions:")
+	e.expect("apply --detach "+e.folder, exitUsage, "files[0].permissions: unknown key")
 }
 
 func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {

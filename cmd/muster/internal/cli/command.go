@@ -56,7 +56,6 @@ type command struct {
 	sub     []command
 	aliases []string // other names that work but are not listed
 	plural  string   // an alias that runs the subcommand "list" when it stands alone
-	hidden  bool
 }
 
 // access says how a command authenticates to the API.
@@ -88,7 +87,6 @@ func (c command) build(env func(string) string) *cobra.Command {
 		Long:    c.long,
 		Example: c.example,
 		Aliases: slices.Clone(c.aliases),
-		Hidden:  c.hidden,
 	}
 
 	if c.plural != "" {

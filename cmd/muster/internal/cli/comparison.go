@@ -33,7 +33,8 @@ func (s *session) siteDirectory() (string, error) {
 	}
 
 	if _, err := os.Stat(filepath.Join(dir, "definition.json")); err == nil {
-		return "", usagef("%s has ComodIT's layout, and is not a site: use muster comodit import %[1]s", dir)
+		return "", usagef("%s has ComodIT's layout, and is not a site: import it with ComodIT's client, and then "+
+			"create a site with muster export", dir)
 	}
 
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
@@ -45,19 +46,11 @@ func (s *session) siteDirectory() (string, error) {
 		"muster init", dir, sitedir.SiteFile)
 }
 
-// readDirectory reads an organization's configuration from dir, restricted to the paths in --only. dir is either a site
-// (hand-written YAML with a muster.yaml) or the output of "muster comodit export".
+// readDirectory reads the site in dir, restricted to the paths in --only.
 //
 // The target organization is the one in --org, else the one that the directory names, else the default.
 func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
-	var tree *sitedir.Tree
-	var err error
-	if sitedir.IsSite(dir) {
-		tree, err = s.readSite(dir)
-	} else if tree, err = sitedir.Read(dir); err != nil {
-		err = usageError(err)
-	}
-
+	tree, err := s.readSite(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -76,15 +69,7 @@ func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 		return nil, err
 	}
 
-	tree = tree.Only(s.list("only")...)
-	for _, o := range tree.Objects {
-		// Refuse parts of a document that would silently have no effect, such as misspelled fields.
-		if unused := o.UnusedParts(); unused != nil {
-			return nil, usagef("%s in %s: %s", o.Title(), dir, strings.Join(unused, "; "))
-		}
-	}
-
-	return tree, nil
+	return tree.Only(s.list("only")...), nil
 }
 
 // comparison is a directory compared with the server.
@@ -94,18 +79,14 @@ type comparison struct {
 	all     []sitedir.Difference
 	missing []string // secrets whose values neither has
 
-	site            *siteComparison // nil unless the directory is a site
+	site            *siteComparison
 	newOrganization bool
 }
 
-// compare reads dir, lets each prepare function modify the result in memory, and compares it with the server.
-func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c comparison, err error) {
+// compare reads dir, and compares it with the server.
+func (s *session) compare(dir string) (c comparison, err error) {
 	if c.local, err = s.readDirectory(dir); err != nil {
 		return c, err
-	}
-
-	for _, f := range prepare {
-		f(c.local)
 	}
 
 	return s.compareWithServer(c.local)
@@ -118,11 +99,9 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	c.local = local
 
 	// Read the records before the objects. An apply in between then makes the server refuse this one.
-	var records []model.Site
-	if local.Site != "" {
-		if records, err = s.siteRecords(local.Organization); err != nil {
-			return c, err
-		}
+	records, err := s.siteRecords(local.Organization)
+	if err != nil {
+		return c, err
 	}
 
 	server, err := s.fetchComparable(local, false)
@@ -139,21 +118,10 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 		server = server.Only(s.list("only")...)
 	}
 
-	warnings, err := sitedir.Check(c.local, server)
-	if err != nil {
-		return c, usageError(err)
-	}
-
-	s.noteWarnings(warnings)
+	s.noteWarnings(local.IgnoredFiles())
 	c.missing = sitedir.MissingSecrets(c.local, server)
 	c.server = server
 	c.newOrganization = server == nil
-
-	// Site is set only for a directory with a muster.yaml, which has its own comparison rules.
-	if local.Site == "" {
-		c.all = sitedir.Compare(local, server)
-		return c, nil
-	}
 
 	if c.site, err = s.compareSite(local, server, records); err != nil {
 		return c, err
@@ -165,8 +133,7 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 
 // fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
 func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.Tree, error) {
-	isSite := local.Site != ""
-	how := sitedir.FetchOptions{Secrets: secrets, SealedDigests: isSite, Site: isSite}
+	how := sitedir.FetchOptions{Secrets: secrets, SealedDigests: true}
 	server, err := s.fetchTree(local.Organization, how)
 	if err != nil {
 		return nil, err

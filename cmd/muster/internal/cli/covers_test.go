@@ -63,7 +63,6 @@ func uncovered() map[string]string {
 		"inventory.designs.load":            "needs a directory of views: TestVogelerSession",
 		"advisories.update":                 "needs advisories: TestAdvisoriesAreSavedAndLoadedWithoutANetwork",
 		"openapi.show":                      "for programs and browsers",
-		"organizations.import":              "needs a file that can be read: the test of muster org import",
 		"cluster.snapshot.restore":          "needs a snapshot that can be read: TestSnapshotCommands",
 	}
 }
@@ -377,7 +376,7 @@ func siteLines(lines map[string]string, file string) {
 		"organizations.sealing-key.show": "secret seal x",
 		"organizations.key.show":         "org show o --keys", "organizations.key.rotate": "org rotate-keys o",
 		"cluster.key.rotate":   "cluster key rotate",
-		"organizations.export": "org export o -f " + file + ".org", "site.audit.list": "audit --cluster",
+		"site.audit.list":      "audit --cluster",
 		"site.audit.export":    "audit export --cluster",
 		"reports.patches.list": "report patches", "reports.deletedhosts.list": "host list --deleted",
 	} {
@@ -511,7 +510,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")
 		if !route.Built() || isOnlyForMusterAPI(route) || route.Method == spec.GET || without[route.Name] != "" ||
-			route.Name == "host.preview" || route.Name == "organizations.export" ||
+			route.Name == "host.preview" ||
 			(route.Level != "" && tried[route.Name]) { // the levels have the same command
 			continue
 		}

@@ -36,7 +36,7 @@ func (s *session) exportSite(dir, org string) error {
 		return err
 	}
 
-	tree, err := s.fetchTree(org, sitedir.FetchOptions{Site: true})
+	tree, err := s.fetchTree(org, sitedir.FetchOptions{})
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func (sh *shell) treeEquals(application, dir string) {
 	}
 }
 
-func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
+func TestTreeSurvivesCloneExportAndApply(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("app create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
@@ -51,13 +51,10 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	}
 
 	dir := filepath.Join(sh.dir, "export")
-	file := filepath.Join(sh.dir, "acme.tar.zst")
 	sh.ok("app create twin --from site")
-	sh.ok("comodit export " + dir)
-	sh.ok("comodit import " + dir + " --org directory")
-	sh.ok("org export acme -f " + file)
-	sh.ok("org import " + file + " --name file")
-	for _, application := range []string{"site", "twin", "site --org directory", "site --org file"} {
+	sh.ok("export " + dir)
+	sh.ok("apply --detach " + dir + " --org directory")
+	for _, application := range []string{"site", "twin", "site --org directory"} {
 		sh.treeEquals(application, source)
 	}
 
@@ -71,31 +68,32 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	sh.treeEquals("twin", source)
 }
 
-func TestManyFilesAreImportedAndExported(t *testing.T) {
+func TestManyFilesAreAppliedAndExported(t *testing.T) {
 	t.Parallel()
-	importAndExportFiles(t, 200)
+	applyAndExportFiles(t, 200)
 }
 
-func importAndExportFiles(t *testing.T, n int) {
+func applyAndExportFiles(t *testing.T, n int) {
 	sh := newShell(t)
-	doc := model.Application{Name: "many"}
-	files := fstest.MapFS{"definition.json": {Data: []byte(`{"name":"big"}`)}}
+	var declared []map[string]string
+	files := fstest.MapFS{"muster.yaml": {Data: []byte("{site: big, organization: big}")}}
 	for i := range n {
 		name := fmt.Sprint("f", i)
-		doc.Files = append(doc.Files, model.File{Name: name, Path: "/srv/" + name})
+		declared = append(declared, map[string]string{"name": name, "path": "/srv/" + name})
 		files["applications/many/files/"+name] = &fstest.MapFile{Data: []byte(name)}
 	}
 
-	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
+	doc := map[string]any{"format": 1, "files": declared}
+	files["applications/many/application.yaml"] = &fstest.MapFile{Data: model.ToJSON(doc)}
 	dir := sh.directory("big", files)
-	file := filepath.Join(sh.dir, "big.tar.zst")
-	sh.ok("org import " + dir)
-	sh.ok("org export big -f " + file)
-	sh.ok("org import " + file + " --name copy")
+	copied := filepath.Join(sh.dir, "copied")
+	sh.ok("apply --detach " + dir)
+	sh.ok("export --org big " + copied)
+	sh.ok("apply --detach " + copied + " --org copy")
 	sh.prints("app show many --org copy --download f77", exitDone, "f77")
 	sh.ok("api PUT organizations/{org}/applications/many/files/f77 --org copy -f " + sh.file("mode.json",
 		`{"mode":"600"}`))
-	if got := sh.ok("audit list --org copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||
+	if got := sh.ok("audit list --limit 1 --org copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||
 		strings.Contains(got, "f78") {
 		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
 	}

@@ -26,7 +26,7 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 		"host create h --env Dev --platform=":              "--platform is empty",
 		"setting set k v --canary h2 --canary h3 --detach": "--canary was passed more than once",
 		"env edit": "needs ENVIRONMENT",
-		"comodit export --dry-run " + sh.dir + "/exported": "unknown flag",
+		"export --dry-run " + sh.dir + "/exported": "unknown flag",
 	} {
 		sh.expect(line, exitUsage, says)
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLabelsAreEditedClonedAndImported(t *testing.T) {
+func TestLabelsAreEditedClonedAndExported(t *testing.T) {
 	sh := newShell(t).seed()
 	expect := func(host, want string) {
 		t.Helper()
@@ -20,9 +20,9 @@ func TestLabelsAreEditedClonedAndImported(t *testing.T) {
 	sh.ok("host create --from web1 --env Dev")
 	expect("web1-clone", "role=web,version=1")
 	dir := t.TempDir()
-	sh.ok("comodit export " + dir)
+	sh.ok("export --with-secrets " + dir)
 	sh.ok("host label web1 version=2,more= --env Dev --detach")
 	expect("web1", "more=,role=web,version=2")
-	sh.ok("comodit import " + dir + " --org copy")
+	sh.ok("apply --detach " + dir + " --org copy")
 	expect("web1 --org copy", "role=web,version=1")
 }

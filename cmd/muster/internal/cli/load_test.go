@@ -6,4 +6,4 @@ import (
 	"testing"
 )
 
-func TestThousandsOfFilesAreImportedAndExported(t *testing.T) { importAndExportFiles(t, 5000) }
+func TestThousandsOfFilesAreAppliedAndExported(t *testing.T) { applyAndExportFiles(t, 5000) }

@@ -18,8 +18,8 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 	}
 
 	for name, text := range map[string]string{
-		"definition.json":                   `{"name": "acme"}`,
-		"applications/slip/definition.json": `{"name": "slip", "packges": [{"name": "nginx"}]}`,
+		"muster.yaml":                        "site: s",
+		"applications/slip/application.yaml": `{"name": "slip", "packges": [{"name": "nginx"}]}`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -33,7 +33,7 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `did you mean "template"?`,
 		"app edit web -f " +
 			sh.file("more.yaml", "handlres: []") + " --detach": `did you mean "handlers"?`,
-		"comodit import " + dir: `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
+		"apply --detach " + dir: `applications.slip.packges: unknown key: did you mean "packages"?`,
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: exit %d, %q, want %q", line, code, errs, want)

@@ -81,8 +81,6 @@ func orgCommand() command {
 			quotaCommand(),
 			rotateKeysCommand(),
 			organizationLoginPolicyCommand(),
-			organizationExport(),
-			organizationImport(),
 		},
 	}
 }

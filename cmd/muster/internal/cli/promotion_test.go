@@ -249,8 +249,8 @@ func TestPromoteFromIsExportedAndCanBeRemoved(t *testing.T) {
 	site.edit("muster.yaml", "promoteFrom: Dev", "description: direct")
 	e.expect("plan --detailed-exitcode "+site.folder, exitDifferences, "")
 
-	e.ok("comodit export " + e.dir + "/layout")
-	e.ok("comodit import --org copy " + e.dir + "/layout")
+	e.ok("export " + e.dir + "/layout")
+	e.ok("apply --detach --org copy " + e.dir + "/layout")
 	expectPrinted(e.shell, "promote --org copy", "Alpha")
 
 	if _, stderr, code := e.runArgs("env", "edit", "Alpha", "--promote-from", ""); code != exitDone {

@@ -34,7 +34,7 @@ func tree() []section {
 		{"Get started", []command{loginCommand(), initCommand(), statusCommand(), webCommand()}},
 		{"Configure", []command{
 			validateCommand(), planCommand(), applyCommand(), exportCommand(), roleCommand(), appCommand(), libraryCommand(),
-			settingCommand(), secretCommand(), comoditCommand(),
+			settingCommand(), secretCommand(),
 		}},
 		{"Roll out", []command{
 			promoteCommand(), revertCommand(), rolloutCommand(), revisionCommand(), approvalCommand(), workflowCommand(),

@@ -74,8 +74,8 @@ func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) 
 	text := sh.typing("hunter2", "secret seal key -o jsonpath=$.sealed")
 	sh.ok("setting set key -f " + sh.file("sealed.yaml", "sealed: "+text) + " --detach")
 	sh.ok("setting set peers --hosts label.a:b --detach")
-	sh.ok("comodit export --with-secrets " + folder)
-	sh.ok("comodit import " + folder + " --org other")
+	sh.ok("export --with-secrets " + folder)
+	sh.ok("apply --detach " + folder + " --org other")
 	if got := sh.ok("setting show key --org other --show-secrets -o jsonpath=$.value"); got != "hunter2\n" {
 		t.Errorf("the copy is %q", got)
 	}

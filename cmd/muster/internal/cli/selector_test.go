@@ -54,12 +54,12 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh.ok("role create m -l role:z --detach")
 	sh.ok("role create a -l role:m --detach")
 	folder := t.TempDir()
-	sh.ok("comodit export " + folder)
+	sh.ok("export " + folder)
 	for _, name := range []string{"a", "m", "z"} {
 		sh.ok("role delete " + name + " --detach")
 	}
 
-	sh.ok("comodit import " + folder)
+	sh.ok("apply --detach " + folder)
 	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
@@ -75,9 +75,9 @@ func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
 	}
 
 	folder := t.TempDir()
-	sh.ok("comodit export " + folder)
+	sh.ok("export " + folder)
 	sh.ok("role delete all --detach")
-	sh.ok("comodit import " + folder)
+	sh.ok("apply --detach " + folder)
 	if out := sh.ok("host list role:all app:base setting.color:red name:web1 -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}

@@ -295,7 +295,7 @@ func TestExportedSiteHasEveryTypeAndDoesNotDiffer(t *testing.T) {
 		t.Error(got)
 	}
 
-	e.expect("comodit export --force "+e.folder, exitUsage, "never rewrites")
+	e.expect("export "+e.folder, exitConflict, "not empty")
 }
 
 func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {

@@ -24,7 +24,7 @@ func errCopy() error {
 // dutiesOfCopy returns the names of the duties that also run on a copy. They only read and write the state.
 func dutiesOfCopy() []string {
 	return []string{
-		"first administrator", "old requests", "lost imports", "plans", "facts", "lists of hosts", "rollouts",
+		"first administrator", "old requests", "plans", "facts", "lists of hosts", "rollouts",
 		"deletions", "host states", "usage", "logs", "metrics",
 	}
 }

@@ -89,10 +89,6 @@ func (d *duties) list() []cluster.NamedDuty {
 			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
 		},
 		{Name: "old timelines", Run: delayed(d.repeat(machines.DeleteOldTimelines, "deleted old timelines of machines"))},
-		{
-			Name: "lost imports",
-			Run:  d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died"),
-		},
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "facts", Run: d.onNode(planFacts)},
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},

@@ -46,7 +46,7 @@ func Check(ctx context.Context, dir string) (Report, error) {
 	c.checkSamples()
 	c.checkSecrets()
 	if err == nil { // a broken application may not have read its files
-		c.warnings = append(c.warnings, tree.UnusedParts()...)
+		c.warnings = append(c.warnings, tree.IgnoredFiles()...)
 	}
 
 	return Report{tree, sortByPosition(c.mistakes), sortByPosition(c.warnings)}, ctx.Err()
