@@ -72,7 +72,7 @@ func TestWithheldBodyDoesNotOutlastADemotion(t *testing.T) {
 		"setting a password":    s.withholdBody("mallory", "PUT", "/users/admin/password", `{"password": "taken over"}`),
 		"creating a join token": s.withholdBody("mallory", "POST", "/cluster/tokens", `{}`),
 		"restoring a snapshot":  s.withholdBody("mallory", "PUT", "/cluster/snapshot?cluster=c", "snapshot"),
-		"creating an API key":   s.withholdBody("eve", "POST", inAcme+"/applicationkeys/", `{"name": "ci", "group": "admin"}`),
+		"creating an API key":   s.withholdBody("eve", "POST", inAcme+"/applicationkeys/", `{"name":"k","group":"admin"}`),
 	}
 
 	s.do("PUT", "/users/mallory", `{"admin": false}`)

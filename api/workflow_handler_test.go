@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -30,7 +31,7 @@ const (
 // due as the leader would.
 func (w *waveSite) runSchedules(delay time.Duration) {
 	w.t.Helper()
-	w.Advance(jobs.List(w.db.Local(), w.Org)[0].Next.Add(delay).Sub(w.db.Now()))
+	w.Advance(lookup.All[model.JobRow](w.db.Local(), w.Org)[0].Next.Add(delay).Sub(w.db.Now()))
 	due, _ := jobs.Due(w.db.Local(), w.db.Now())
 	for _, id := range due {
 		world := api.JobWorld(rollout.World{}, &fleet.Index{})

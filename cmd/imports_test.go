@@ -108,7 +108,7 @@ func rules() []rule {
 		}, "enrollment is a function over a Tx"},
 		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
 			"rules are tested without API, cluster or bus"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth"}, []string{
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
 			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
 			"fsm/rules/notify",
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",

@@ -36,7 +36,7 @@ func FindSetting(r state.Reader, org *model.OrganizationRow, path string, grants
 // Share lets a secret reach a host, an environment or the organization. The actor needs the secrets permission where
 // the secret is set. It can fail with a NotFound, Forbidden or Invalid error.
 func Share(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants Grants) error {
-	row, err := ShareRowOf(tx, org, doc, grants)
+	row, err := shareRowOf(tx, org, doc, grants)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func Share(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants Gra
 // Unshare undoes Share. The secret stays on the machines that have it, but nothing renders it for them again. It can
 // fail with a NotFound, Forbidden or Invalid error.
 func Unshare(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants Grants) error {
-	row, err := ShareRowOf(tx, org, doc, grants)
+	row, err := shareRowOf(tx, org, doc, grants)
 	if err != nil {
 		return err
 	}
@@ -76,9 +76,9 @@ func Unshare(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants G
 	return nil
 }
 
-// ShareRowOf resolves the names in a share, and checks that the actor may grant or revoke it. It can fail with a
+// shareRowOf resolves the names in a share, and checks that the actor may grant or revoke it. It can fail with a
 // NotFound, Forbidden or Invalid error.
-func ShareRowOf(r state.Reader, org *model.OrganizationRow, doc model.Share, grants Grants) (*model.ShareRow, error) {
+func shareRowOf(r state.Reader, org *model.OrganizationRow, doc model.Share, grants Grants) (*model.ShareRow, error) {
 	if doc.Setting == "" || doc.With == "" {
 		return nil, model.Errorf(model.Invalid, "specify setting, such as settings/KEY, and with, such as Dev")
 	}

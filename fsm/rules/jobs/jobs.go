@@ -13,11 +13,6 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// List returns the jobs of an organization, sorted by name.
-func List(r state.Reader, orgID string) []*model.JobRow {
-	return lookup.All[model.JobRow](r, orgID)
-}
-
 // ByName returns the job with the given name, or a NotFound error.
 func ByName(r state.Reader, orgID, name string) (*model.JobRow, error) {
 	return lookup.ByName[model.JobRow](r, orgID, name)

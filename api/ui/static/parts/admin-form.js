@@ -76,7 +76,7 @@ export function DirectForm({ fields = {}, verb, submit, command, children }) {
     if (!ready) return;
     setProgress({ busy: true, error: null });
     try {
-      await submit(value, event.target);
+      await submit(value);
       setProgress({ busy: false, error: null });
     } catch (refusal) {
       setProgress({ busy: false, error: refusal });
@@ -96,7 +96,7 @@ export function DirectForm({ fields = {}, verb, submit, command, children }) {
 
 const DirectDialog = ({ title, submit, onClose, onDone, ...form }) => html`
   <${Dialog} title=${title} onClose=${onClose}>
-    <${DirectForm} ...${form} submit=${(value, element) => submit(value, element).then((result) => (onClose(), onDone?.(result)))} />
+    <${DirectForm} ...${form} submit=${(value) => submit(value).then((result) => (onClose(), onDone?.(result)))} />
   <//>
 `;
 

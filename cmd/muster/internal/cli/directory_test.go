@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 // fill creates an organization with an object of each type.
@@ -94,11 +95,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 func TestVariableDoesNotRenameFolder(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "muster.yaml"), []byte("{site: s, organization: other}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
+	dir := sh.directory("site", fstest.MapFS{"muster.yaml": {Data: []byte("{site: s, organization: other}")}})
 	sh.ok("apply --detach " + dir)
 	if got := sh.ok("org list -o name"); got != "acme\nother\n" {
 		t.Errorf("the organizations are %q", got)

@@ -170,12 +170,29 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// A site has workflows in place of these types, so only an update can change them.
+	workflowParts := map[string]string{
+		"orchestration":        "orchestrations/roll",
+		"orchestrationhandler": "orchestrations/roll/handlers/on",
+		"pipeline":             "pipelines/p",
+		"job":                  "jobs/j",
+	}
+
 	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
 		i := slices.IndexFunc(p.local.Objects, func(o *sitedir.Object) bool {
 			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
 		})
 		if i >= 0 {
+			p.path = p.local.Objects[i].Path()
 			p.tryFields(p.local.Objects[i])
+		} else if path, ok := workflowParts[typ.Name]; ok {
+			p.path = path
+			doc, err := ordered.DecodeObject([]byte(sh.ok("api GET organizations/{org}/" + path + " -o json")))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			p.tryFields(&sitedir.Object{Type: typ, Doc: doc})
 		} else if !typ.Local {
 			t.Errorf("there is no %s: add one to fillLists", typ.Title)
 		}
@@ -189,6 +206,7 @@ type fieldProbe struct {
 	t             *testing.T
 	cl            *client.Client
 	local, server *sitedir.Tree
+	path          string // of the object that is being changed
 	warned        bool
 	tried         int
 }
@@ -214,7 +232,7 @@ func (p *fieldProbe) tryFields(o *sitedir.Object) {
 			p.tried++
 			item[last] = value
 			o.Doc, _ = ordered.DecodeObject(model.ToJSON(doc))
-			if !l.readOnly && !p.folderNotices(o) {
+			if !l.readOnly && p.isInSite(o, l.path[0]) && !p.folderNotices(o) {
 				p.t.Errorf("%s: a directory that changes it to %v has no effect", name, value)
 			}
 
@@ -232,11 +250,15 @@ func (p *fieldProbe) tryFields(o *sitedir.Object) {
 	o.Doc = original
 }
 
+// isInSite reports whether a site has a field of an object. It refuses computed fields, or reads them as children.
+func (p *fieldProbe) isInSite(o *sitedir.Object, field string) bool {
+	return slices.Contains(p.local.Objects, o) && !slices.Contains(o.Type.Computed, field)
+}
+
 func (p *fieldProbe) folderNotices(o *sitedir.Object) bool {
 	local := p.local.Only(o.Path())
 	server := p.server.Only(o.Path())
-	warnings, err := sitedir.Check(local, server)
-	return err != nil || warnings != nil || sitedir.Compare(local, server) != nil
+	return sitedir.Compare(local, server) != nil
 }
 
 // updateNotices sends the field of the document in which the path begins.
@@ -252,7 +274,7 @@ func (p *fieldProbe) updateNotices(o *sitedir.Object, doc map[string]any, path [
 		op.Body = doc
 	}
 
-	for parts := strings.Split(o.Path(), "/"); len(parts) > 1; parts = parts[2:] {
+	for parts := strings.Split(p.path, "/"); len(parts) > 1; parts = parts[2:] {
 		all := model.Types()
 		op.Params[all[slices.IndexFunc(all, func(t model.Type) bool { return t.Path == parts[0] })].Param] = parts[1]
 	}

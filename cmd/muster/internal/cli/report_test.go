@@ -302,9 +302,7 @@ func TestEveryListHasAHintForWhenItIsEmpty(t *testing.T) {
 		}
 
 		for _, sub := range c.sub {
-			if !sub.hidden {
-				err = errors.Join(err, check(path, sub))
-			}
+			err = errors.Join(err, check(path, sub))
 		}
 
 		return err
@@ -312,7 +310,7 @@ func TestEveryListHasAHintForWhenItIsEmpty(t *testing.T) {
 
 	for _, section := range tree() {
 		for _, c := range section.commands {
-			if err := check("", c); err != nil && !c.hidden {
+			if err := check("", c); err != nil {
 				t.Error(err)
 			}
 		}
