@@ -29,7 +29,7 @@ func (t *Tree) objectsByPath() map[string]*Object {
 	return t.byPath()
 }
 
-// names returns the sorted strings of a list, or of a field with one name.
+// names returns the strings of a list, or of a field with one name.
 func names(v any) (all []string) {
 	list, ok := v.([]any)
 	if !ok && !isEmpty(v) {
@@ -40,7 +40,6 @@ func names(v any) (all []string) {
 		all = append(all, fmt.Sprint(item))
 	}
 
-	slices.Sort(all)
 	return all
 }
 
