@@ -33,9 +33,7 @@ func organizationEndpoints() map[string]endpoint {
 			need:           model.PermVisit,
 			secrets:        marksSecrets,
 			whileSuspended: true,
-			read: func(c *call, r state.Reader, at scope) (any, error) {
-				return organizationDoc(c, r, at.org), nil
-			},
+			read:           showOrganization,
 		},
 		"organizations.update": changing(model.PermAdmin, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			doc, err := model.Decode[struct {
@@ -93,6 +91,17 @@ func organizationEndpoints() map[string]endpoint {
 			return orchestrate.RotateSealKey(tx, at.org.ID)
 		}),
 	}
+}
+
+// showOrganization returns an organization. Responses omit the secrets that the caller may not read, so a client that
+// needs all of them passes require_secrets.
+func showOrganization(c *call, r state.Reader, at scope) (any, error) {
+	if c.flag("require_secrets", false) && !at.grants.Everywhere().Has(model.PermSecrets) {
+		return nil, model.Errorf(model.Forbidden, "you don't have permission to read all secrets of %s: ask an "+
+			"administrator for the secrets permission in the organization, including every environment and host", at.org.Name)
+	}
+
+	return organizationDoc(c, r, at.org), nil
 }
 
 // organizationDoc returns an organization's document as the caller may see it. Only its administrators see the access

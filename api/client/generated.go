@@ -5510,6 +5510,9 @@ func WithResource(value string) Option { return withQuery("resource", value) }
 // WithResources sets the query parameter resources.
 func WithResources(value bool) Option { return withQuery("resources", value) }
 
+// WithRequireSecrets sets the query parameter require_secrets.
+func WithRequireSecrets(value bool) Option { return withQuery("require_secrets", value) }
+
 // WithReveal sets the query parameter reveal.
 func WithReveal(value bool) Option { return withQuery("reveal", value) }
 

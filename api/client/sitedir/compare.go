@@ -504,6 +504,10 @@ func isSecretField(v *ordered.Object, key string) bool {
 
 // withoutSecrets returns a field's value without secrets.
 func (o *Object) withoutSecrets(key string, v any) any {
+	if address, ok := v.(string); ok && key == "endpoint" {
+		return model.MaskedAddresses(address, archive.Mask)
+	}
+
 	if !slices.Contains(o.Type.Secrets, key) && !isCredential(key) {
 		return withoutSecrets(v)
 	}

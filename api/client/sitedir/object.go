@@ -131,6 +131,7 @@ type Tree struct {
 	Dir          string          // directory of that site
 	Objects      []*Object       // in the order of creation
 	Declarations []Declaration   // of a site, with each owner before its objects
+	secrets      secretFiles     // nil until FetchSecrets is called
 	ignored      []string        // files in the directory that describe nothing
 	whole        *Tree           // the tree that Only selected this one from, or nil
 	complete     map[string]bool // the collections of which the tree has all objects

@@ -18,6 +18,7 @@ import (
 // The tags of a site.
 const (
 	tagFile     = "!file"
+	tagJSONFile = "!jsonfile"
 	tagText     = "!text"
 	tagEnv      = "!env"
 	tagSetting  = "!setting"
@@ -28,7 +29,7 @@ const (
 )
 
 func allTags() []string {
-	return []string{tagFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
+	return []string{tagFile, tagJSONFile, tagText, tagEnv, tagSetting, tagHosts, tagSealed, tagRef, tagGenerate}
 }
 
 // shapeOf derives a shape, which describes the values allowed at one place in a site's YAML, from a Go type of the
@@ -62,9 +63,8 @@ func shapeOf(t reflect.Type) *yamldoc.Shape {
 				field.Or = &yamldoc.Shape{Kind: "integer"}
 			}
 
-			// A webhook's header or parameter may take its secret value from a file or an environment variable.
-			if t == reflect.TypeFor[model.Pair]() && f.Name == "value" {
-				field.Tags = []string{tagFile, tagEnv}
+			if mayBeSecret(t, f.Name) {
+				field.Tags = yamldoc.SecretTags()
 			}
 
 			s.Set(f.Name, field)
@@ -72,6 +72,19 @@ func shapeOf(t reflect.Type) *yamldoc.Shape {
 	}
 
 	return s
+}
+
+// mayBeSecret reports whether a field of t holds a secret in some documents. Type.Secrets lists the fields that always
+// do.
+func mayBeSecret(t reflect.Type, field string) bool {
+	switch t {
+	case reflect.TypeFor[model.Pair](), reflect.TypeFor[model.Parameter]():
+		return field == "value"
+	case reflect.TypeFor[model.Git]():
+		return field == "endpoint"
+	}
+
+	return false
 }
 
 // objectShape returns the keys and values that are allowed for an object of type t in a site's YAML files.
@@ -93,7 +106,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 
 	for _, key := range t.Secrets {
 		if field := s.Fields[key]; field != nil { // others are parts of a field
-			field.Tags = []string{tagFile, tagEnv}
+			field.Tags = yamldoc.SecretTags()
 		}
 	}
 
@@ -105,7 +118,8 @@ func documentShape(t model.Type) *yamldoc.Shape {
 				Tags:      allTags(),
 				InnerTags: []string{tagRef},
 				Doc: "Any value, or !ref KEY, !generate LENGTH, !hosts SELECTOR, !sealed TEXT, !file PATH, !text PATH, " +
-					"!env NAME, or !setting with fields like link and schema. !ref can also stand inside a value.",
+					"!jsonfile PATH, !env NAME, or !setting with fields like link and schema. " +
+					"!ref can also stand inside a value.",
 			},
 		})
 	}
@@ -187,7 +201,7 @@ func siteShape() *yamldoc.Shape {
 func settingShape() *yamldoc.Shape {
 	s := shapeOf(reflect.TypeFor[model.Setting]())
 	s.Remove("key")
-	s.Fields["value"].Tags = []string{tagFile, tagText, tagEnv, tagRef}
+	s.Fields["value"].Tags = []string{tagFile, tagJSONFile, tagText, tagEnv, tagRef}
 	s.Fields["value"].InnerTags = []string{tagRef}
 	return s
 }

@@ -16,8 +16,8 @@ import (
 )
 
 // WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
-// Secrets that are not sealed are omitted, and so are hosts with a machine that have nothing but labels. If dir is not
-// empty, the error has the code Conflict.
+// Unless FetchSecrets has added them, it omits the secrets that are not sealed, and the hosts with a machine that have
+// nothing but labels. If dir is not empty, the error has the code Conflict.
 //
 // A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
 // is safe to write.
@@ -38,6 +38,10 @@ func (t *Tree) WriteSite(dir, site string) error {
 		return err
 	}
 
+	if err := t.secrets.write(w); err != nil {
+		return err
+	}
+
 	return t.writeDocuments(w, site)
 }
 
@@ -53,10 +57,11 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	// Unmodified copies of built-in applications are only listed by name.
 	separate = nameInLibrary(top, separate, docs)
 
-	// A host's document is only complete now that its applications have been nested in it.
+	// A host's document is only complete now that its applications have been nested in it. An export with secrets
+	// is for another cluster, which needs every host, because labels select roles.
 	isNotLabels := func(key string) bool { return key != "labels" }
 	for _, o := range t.Objects {
-		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+		if t.secrets == nil && o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
 		}
 	}
@@ -170,7 +175,9 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	doc := trimToShape(source, shape).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
-		doc.RemoveValueForKey(key)
+		if _, isInFile := doc.Get(key).(yamldoc.Tagged); !isInFile {
+			doc.RemoveValueForKey(key)
+		}
 	}
 
 	byKey := items(o.Doc, "settings")
@@ -212,6 +219,11 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 		if schema, ok := setting.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 {
 			setting.RemoveValueForKey("schema")
 		}
+	}
+
+	// The tag of a secret's file implies this schema.
+	if _, isInFile := setting.Get("value").(yamldoc.Tagged); isInFile && string(schema) == `{"secret":true}` {
+		setting.RemoveValueForKey("schema")
 	}
 
 	if archive.MaskedFields("", setting) != nil {

@@ -199,6 +199,8 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 	switch {
 	case n.Tag == tagFile || n.Tag == tagEnv:
 		return r.secret(n)
+	case n.Tag == tagJSONFile:
+		return r.jsonSecret(n)
 	case n.Tag == tagText:
 		return r.publicText(n)
 	case n.Tag == tagRef:
@@ -218,8 +220,11 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 			out.SetValueForKey(key, r.value(n.Fields[key]))
 		}
 
-		// Outside of settings, only a webhook's header or parameter can have a tagged value. Mark it as secret.
-		if tag := cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag; tag != "" && tag != tagRef && n.Tag != tagSetting {
+		switch {
+		case !hasSecretTag(n.Get("value")):
+		case n.Tag == tagSetting, out.Has("key"): // a setting, or the parameter that declares one
+			markSecret(out)
+		default: // a webhook's header or parameter
 			out.SetValueForKey("secret", true)
 		}
 
@@ -227,6 +232,41 @@ func (r *siteReader) value(n *yamldoc.Node) any {
 	}
 
 	return n.Scalar
+}
+
+// hasSecretTag reports whether n, which may be nil, reads a secret.
+func hasSecretTag(n *yamldoc.Node) bool {
+	return n != nil && slices.Contains(yamldoc.SecretTags(), n.Tag)
+}
+
+// markSecret makes the value of a setting or parameter secret, unless its schema already says which parts are.
+func markSecret(doc *ordered.Object) {
+	schema, ok := doc.Get("schema").(*ordered.Object)
+	if !ok {
+		schema = ordered.New()
+	}
+
+	if model.ParseSecrecy(model.ToJSON(schema)) == nil {
+		schema.SetValueForKey("secret", true)
+		doc.SetValueForKey("schema", schema)
+	}
+}
+
+// jsonSecret is like secret for a !jsonfile node, whose file has a JSON value of any type.
+func (r *siteReader) jsonSecret(n *yamldoc.Node) any {
+	text := r.secret(n)
+	if r.how.Getenv == nil || text == "" {
+		return text
+	}
+
+	value, err := ordered.Decode([]byte(text))
+	if err != nil {
+		// The parser's error may quote the secret.
+		r.Add(n, "!jsonfile: %s is not valid JSON: correct it, or use !file for plain text", n.Text())
+		return ""
+	}
+
+	return value
 }
 
 // secret returns the secret that an !env or !file node refers to, and records a mistake if it is missing or invalid.
@@ -259,9 +299,10 @@ func (r *siteReader) secret(n *yamldoc.Node) string {
 
 	text := trimSingleLine(string(b))
 	if err != nil {
-		r.Add(n, "!file: %v: put the secret there", err)
+		r.Add(n, "%s: %v: put the secret there", n.Tag, err)
 	} else if text == "" || len(b) > maxSecret || !utf8.Valid(b) {
-		r.Add(n, "!file: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64", name, maxSecret)
+		r.Add(n, "%s: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64",
+			n.Tag, name, maxSecret)
 	}
 
 	return text
@@ -302,11 +343,9 @@ func (r *siteReader) settings(all *yamldoc.Node) []any {
 	for _, key := range cmp.Or(all, &yamldoc.Node{}).Keys {
 		n := all.Fields[key]
 		doc := ordered.New()
-		valueTag := n.Tag
 		switch {
 		case n.Tag == tagSetting && n.Kind == "object":
 			doc = r.value(n).(*ordered.Object)
-			valueTag = cmp.Or(n.Get("value"), &yamldoc.Node{}).Tag
 		// The tag's name without its "!" is the name of the API's field.
 		case n.Tag == tagHosts || n.Tag == tagSealed:
 			doc.SetValueForKey(n.Tag[1:], n.Text())
@@ -319,14 +358,8 @@ func (r *siteReader) settings(all *yamldoc.Node) []any {
 		}
 
 		doc.SetValueForKey("key", key)
-		if valueTag == tagFile || valueTag == tagEnv {
-			schema, ok := doc.Get("schema").(*ordered.Object)
-			if !ok {
-				schema = ordered.New()
-			}
-
-			schema.SetValueForKey("secret", true)
-			doc.SetValueForKey("schema", schema)
+		if hasSecretTag(n) {
+			markSecret(doc)
 		}
 
 		if err := validateSetting(doc); err != nil {

@@ -97,6 +97,8 @@ func documentShape() *yamldoc.Shape {
 		s.Fields[key] = &yamldoc.Shape{}
 	}
 
+	s.Fields["parameters"].Item.Fields["value"].Tags = yamldoc.SecretTags()
+	s.Fields["users"].Item.Fields["password"].Tags = yamldoc.SecretTags()
 	s.Fields["files"].Item.Fields["parameters"] = &yamldoc.Shape{}
 	return s
 }

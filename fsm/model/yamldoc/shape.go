@@ -34,6 +34,9 @@ type Shape struct {
 	Hints    map[string]string // what to do instead, for keys of other tools that have no such field
 }
 
+// SecretTags returns the tags with which a site reads a secret from outside its YAML.
+func SecretTags() []string { return []string{"!file", "!jsonfile", "!env"} }
+
 // Set replaces a field, or adds it at the end.
 func (s *Shape) Set(key string, value *Shape) {
 	if s.Fields[key] == nil {

@@ -2,8 +2,12 @@ package cli
 
 import (
 	"cmp"
+	"path/filepath"
 	"strings"
 
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
 )
 
@@ -15,8 +19,14 @@ func exportCommand() command {
 muster.yaml and a file or directory for each application, platform and distribution. Secrets are
 omitted and listed. DIR defaults to the current directory.
 
-To move a whole organization to another cluster, including its secrets, use muster org export.`,
-		example: "  muster export ./site --org acme",
+To copy the organization to another cluster, pass --with-secrets, and run muster apply there. The
+site then lists every host, and reads each secret from a file in DIR/secrets. Those files are not
+encrypted, but only you can read them, and Git ignores them. You need the secrets permission in the
+whole organization.`,
+		example: "  muster export ./site --org acme\n  muster export ./acme --org acme --with-secrets",
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("with-secrets", false, "write the secrets to private files that the site refers to")
+		},
 		run: func(s *session) error {
 			dir := cmp.Or(strings.Join(s.args, ""), ".")
 			org, err := s.organization()
@@ -36,7 +46,7 @@ func (s *session) exportSite(dir, org string) error {
 		return err
 	}
 
-	tree, err := s.fetchTree(org, sitedir.FetchOptions{})
+	tree, err := fetchExport(s, org)
 	if err != nil {
 		return err
 	}
@@ -45,7 +55,14 @@ func (s *session) exportSite(dir, org string) error {
 		return err
 	}
 
-	s.noteOmittedSecrets(tree)
+	for _, name := range tree.Masked() {
+		s.note("%s", oneLine("secret omitted: "+name))
+	}
+
+	if s.on("with-secrets") {
+		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, sitedir.SecretsDir))
+	}
+
 	checkout, err := sitedir.OpenCheckout(s.ctx, dir)
 	if err != nil {
 		return err
@@ -67,8 +84,21 @@ func (s *session) exportSite(dir, org string) error {
 	return checkout.SetExported(tree.DeclaredIDs(exported))
 }
 
-func (s *session) noteOmittedSecrets(tree *sitedir.Tree) {
-	for _, name := range tree.Masked() {
-		s.note("%s", oneLine("secret omitted: "+name))
+// fetchExport reads an organization, including its secrets if --with-secrets is set.
+func fetchExport(s *session, org string) (*sitedir.Tree, error) {
+	if !s.on("with-secrets") {
+		return s.fetchTree(org, sitedir.FetchOptions{})
 	}
+
+	_, err := s.cl.GetOrganization(s.ctx, org, client.WithRequireSecrets(true), client.WithObfuscate(true))
+	if err != nil {
+		return nil, err
+	}
+
+	tree, err := s.fetchTree(org, sitedir.FetchOptions{})
+	if err != nil {
+		return nil, err
+	}
+
+	return tree, tree.FetchSecrets(s.ctx, s.cl)
 }

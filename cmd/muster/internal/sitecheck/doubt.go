@@ -65,6 +65,8 @@ func (in *installation) resolve() {
 func (in *installation) doubtOfDefault(param *model.Parameter) doubt {
 	level := in.doubtOfAll(in.app.templatesOf(in.app.parameterNode(param.Key), ""), 0)
 	switch {
+	case string(param.Value) == lookup.Mask:
+		return unknownType
 	case in.mayBeSetElsewhere(param.Key):
 		return max(level, unknownValue)
 	case slices.Contains([]string{`""`, "[]", "{}"}, string(param.Value)):

@@ -2,6 +2,7 @@ package sitecheck
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"regexp"
 	"slices"
@@ -26,12 +27,12 @@ func (s *setting) useStandIn() {
 			{Name: sampleName, Environment: sampleName, Address: "192.0.2.10"},
 			{Name: sampleName + "2", Environment: sampleName, Address: "192.0.2.11"},
 		})
-	case s.Generate > 0, string(s.Value) == lookup.Mask:
-		s.doubt = unknownValue
+	case s.Sealed != "", cmp.Or(s.node.Get("value"), s.node).Tag == "!jsonfile":
+		s.doubt = unknownType
 		s.row.Value = []byte(lookup.Mask)
 		s.row.Schema = model.SecretSchema(nil)
-	case s.Sealed != "":
-		s.doubt = unknownType
+	case s.Generate > 0, string(s.Value) == lookup.Mask:
+		s.doubt = unknownValue
 		s.row.Value = []byte(lookup.Mask)
 		s.row.Schema = model.SecretSchema(nil)
 	case s.Kind() != model.SettingSimple || len(s.Value) == 0:
@@ -79,8 +80,12 @@ func (c *checker) roleWithRow(row *model.RoleRow) *role {
 func (c *checker) checkApplication(app *application) {
 	doc := &app.row.Document
 	var schemas jsonschema.Checker
-	for i := range doc.Parameters {
-		if err := orchestrate.CheckParameter(app.row, &doc.Parameters[i], &schemas); err != nil {
+	for i, param := range doc.Parameters {
+		if string(param.Value) == lookup.Mask {
+			param.Value = nil // the secret is unknown, and its mask need not fit the schema
+		}
+
+		if err := orchestrate.CheckParameter(app.row, &param, &schemas); err != nil {
 			c.fail(app.Node.List("parameters")[i], "%s: %v", app.Title(), err)
 		}
 	}
