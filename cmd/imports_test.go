@@ -118,7 +118,7 @@ func rules() []rule {
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
-			"server and client read the same archives"},
+			"the command line and the agent read the same directories"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{
 			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",

@@ -3,6 +3,7 @@ package sitedir
 import (
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"slices"
 
@@ -15,12 +16,37 @@ import (
 )
 
 // WriteSite writes the tree to dir as a site with the given name. The tree must have been fetched without secrets.
-// Secrets that are not sealed are omitted, and so are hosts with a machine that have nothing but labels. If dir is not
-// empty, the error has the code Conflict.
+// Unless FetchSecrets has added them, it omits the secrets that are not sealed, and the hosts with a machine that have
+// nothing but labels. If dir is not empty, the error has the code Conflict.
 //
 // A site is a directory of YAML files with muster.yaml at the top. A sealed secret is encrypted for the server, so it
 // is safe to write.
 func (t *Tree) WriteSite(dir, site string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("create the directory: %w", err)
+	}
+
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return fmt.Errorf("open the directory: %w", err)
+	}
+
+	defer func() { _ = root.Close() }()
+
+	w := siteWriter{root}
+	if err := w.checkEmpty(); err != nil {
+		return err
+	}
+
+	if err := t.secrets.write(w); err != nil {
+		return err
+	}
+
+	return t.writeDocuments(w, site)
+}
+
+// writeDocuments writes muster.yaml, and the objects that have files of their own.
+func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	top := ordered.New()
 	top.SetValueForKey("site", site)
 	top.SetValueForKey("organization", t.Organization)
@@ -31,10 +57,11 @@ func (t *Tree) WriteSite(dir, site string) error {
 	// Unmodified copies of built-in applications are only listed by name.
 	separate = nameInLibrary(top, separate, docs)
 
-	// A host's document is only complete now that its applications have been nested in it.
+	// A host's document is only complete now that its applications have been nested in it. An export with secrets
+	// is for another cluster, which needs every host, because labels select roles.
 	isNotLabels := func(key string) bool { return key != "labels" }
 	for _, o := range t.Objects {
-		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+		if t.secrets == nil && o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
 		}
 	}
@@ -43,18 +70,13 @@ func (t *Tree) WriteSite(dir, site string) error {
 		top.SetValueForKey("hosts", hosts)
 	}
 
-	// The two false arguments mean that nothing is replaced, and that the files need not be private.
-	return writeDir(dir, false, false, func(
-		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
-	) error {
-		for _, o := range separate {
-			if err := o.writeSeparately(docs[o], file, tree); err != nil {
-				return err
-			}
+	for _, o := range separate {
+		if err := o.writeSeparately(docs[o], w.file, w.tree); err != nil {
+			return err
 		}
+	}
 
-		return writeYAML(SiteFile, top, file)
-	})
+	return writeYAML(SiteFile, top, w.file)
 }
 
 // DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.
@@ -153,7 +175,9 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 	doc := trimToShape(source, shape).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
-		doc.RemoveValueForKey(key)
+		if _, isInFile := doc.Get(key).(yamldoc.Tagged); !isInFile {
+			doc.RemoveValueForKey(key)
+		}
 	}
 
 	byKey := items(o.Doc, "settings")
@@ -195,6 +219,11 @@ func siteSetting(doc *ordered.Object, declared []string) (any, bool) {
 		if schema, ok := setting.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 {
 			setting.RemoveValueForKey("schema")
 		}
+	}
+
+	// The tag of a secret's file implies this schema.
+	if _, isInFile := setting.Get("value").(yamldoc.Tagged); isInFile && string(schema) == `{"secret":true}` {
+		setting.RemoveValueForKey("schema")
 	}
 
 	if archive.MaskedFields("", setting) != nil {
