@@ -126,8 +126,8 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"GET", inAcme + "/drift/?group=host", "", 200, `"host":"web-00001.ams"`},
 		{"GET", inAcme + "/drift/?resource=other", "", 200, `"errors":0`},
 		{"POST", inAcme + "/roles/", `{"name": "x", "q": "ap:web"}`, 400, "did you mean"},
-		{"POST", inAcme + "/roles/", `{"name": "a", "q": "env:prod", "labels": {"size": "big"}}`, 201, ""},
-		{"GET", seededPath(2), "", 200, `"ruleLabels":{"size":"big"}`},
+		{"POST", inAcme + "/roles/", `{"name": "a", "q": "env:prod"}`, 201, ""},
+		{"GET", inAcme + "/hosts/?q=role:a", "", 200, `"total":8`},
 		{"PUT", inAcme + "/roles/a", `{"q": "ap:web"}`, 400, "did you mean"},
 		{"POST", inAcme + "/roles/", `{"name": "b", "q": "role:a"}`, 201, ""},
 		{"DELETE", inAcme + "/roles/a", "", 409, ""},
@@ -136,7 +136,7 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"POST", inAcme + "/environments/", `{"name": "temporary"}`, 201, ""},
 		{"PUT", inAcme + "/roles/a", `{"q": "env:temporary"}`, 200, ""},
 		{"DELETE", inAcme + "/environments/temporary", "", 204, ""},
-		{"GET", inAcme + "/hosts/", "", 200, `rule \"a\"`},
+		{"GET", inAcme + "/hosts/?q=role:a", "", 400, `role \"a\"`},
 	})
 
 	for _, path := range []string{
@@ -188,10 +188,10 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 		}
 	}
 
-	if a := f.raw("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`,
-		blocked.headers...); a.status != 403 {
-		t.Errorf("a rule by somebody without secrets: %d %s", a.status, a.body)
-	}
+	// A role's selector runs with the permissions of whoever uses it.
+	f.write("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*"}`)
+	f.expect(map[string]string{"role:r": "4"})
+	blocked.expect(map[string]string{"role:r": ""})
 }
 
 func TestFleetEventsNameTheirObjects(t *testing.T) {

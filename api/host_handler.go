@@ -19,8 +19,6 @@ func hostEndpoints() map[string]endpoint {
 			host.Failure = document.Failure(r, row.ID).For(at.sees(r, c.maskSecrets).Secrets)
 		}
 
-		// Labels that roles assign are computed, and are not stored in the host's row.
-		host.RuleLabels = ruleLabels(c, r, at, row.ID)
 		if c.route.Name == "hosts.show" {
 			host.Revisions = hostRevisions(c, r, at, row.ID)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// roleEndpoints returns the endpoints for host roles, which assign labels, applications and settings to the hosts that
+// roleEndpoints returns the endpoints for host roles, which assign applications and settings to the hosts that
 // match a selector. They are unrelated to a caller's model.Permissions.
 func roleEndpoints() map[string]endpoint {
 	return objects[model.RoleRow, model.Role, *model.RoleRow]{

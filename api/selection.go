@@ -54,14 +54,3 @@ func (at scope) fleetAccess(see plan.See) fleet.Access {
 		Complete: at.grants.Everywhere().Has(model.PermView),
 	}
 }
-
-// ruleLabels returns the labels that rules add to a host.
-func ruleLabels(c *call, r state.Reader, at scope, hostID string) model.Labels {
-	if fleet.HasRules(state.Committed(r), at.org.ID) {
-		if h := c.fleet(r, at).Host(hostID); h != nil {
-			return h.RuleLabels
-		}
-	}
-
-	return nil
-}

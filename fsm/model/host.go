@@ -28,8 +28,7 @@ type Host struct {
 	Environment  string  `json:"environment"`
 	Platform     *string `json:"platform" createonly:"muster host edit --platform"`
 	Distribution *string `json:"distribution" createonly:"muster host edit --distribution"`
-	Labels       Labels  `json:"labels,omitempty"`                     // labels that selectors can match
-	RuleLabels   Labels  `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
+	Labels       Labels  `json:"labels,omitempty"` // labels that selectors can match
 	// Roles are the roles that assign applications or settings to the host.
 	Roles []string `json:"roles,omitempty" readonly:"true"`
 	// Applications are the names of the installed applications. Updates ignore this field.

@@ -11,16 +11,15 @@ const (
 	maxRoleApplications = 64
 )
 
-// Role assigns applications, settings and labels to all hosts that match a selector.
+// Role assigns applications and settings to all hosts that match a selector.
 type Role struct {
 	UUID         string   `json:"uuid,omitempty"`
 	Version      int      `json:"version,omitempty"`
 	Name         string   `json:"name"`
 	Description  string   `json:"description"`
 	Organization string   `json:"organization"`
-	Query        string   `json:"q"`                // the selector
-	Labels       Labels   `json:"labels,omitempty"` // labels to add to matching hosts
-	Applications []string `json:"applications"`     // applications to install on them, in this order
+	Query        string   `json:"q"`            // the selector
+	Applications []string `json:"applications"` // applications to install on matching hosts, in this order
 	// After names the roles that come first. Within an environment, their hosts receive a change before this role's hosts
 	// do.
 	After []string `json:"after,omitempty"`
@@ -33,7 +32,7 @@ type Role struct {
 	SiteMark
 }
 
-// Validate returns an Invalid error for a bad name, label or list of applications, and for a query that is empty or too
+// Validate returns an Invalid error for a bad name or list of applications, and for a query that is empty or too
 // long. It does not parse the query.
 func (s *Role) Validate() error {
 	if err := CheckName("role", s.Name); err != nil {
@@ -65,7 +64,7 @@ func (s *Role) Validate() error {
 		}
 	}
 
-	return s.Labels.Validate()
+	return nil
 }
 
 // RoleRow is the row of a role.
@@ -73,7 +72,6 @@ type RoleRow struct {
 	Object
 	Description string   `json:"description,omitempty"`
 	Query       string   `json:"q"`
-	Labels      Labels   `json:"labels,omitempty"`
 	AppIDs      []string `json:"applications,omitempty"`
 	After       []string `json:"after,omitempty"` // names of roles
 	Priority    int      `json:"priority,omitempty"`

@@ -56,7 +56,7 @@ type HostSummary struct {
 	Locked       bool          `json:"locked,omitempty"`   // its machine cannot be destroyed
 	Observed     bool          `json:"observed,omitempty"` // Muster changes nothing on it
 	Applications []string      `json:"applications"`       // names of its applications
-	Labels       Labels        `json:"labels,omitempty"`   // its own labels and the labels that roles add
+	Labels       Labels        `json:"labels,omitempty"`   // labels of the host
 	Drift        int           `json:"drift"`              // number of compliance errors
 	Updates      *HostUpdates  `json:"updates,omitempty"`  // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`

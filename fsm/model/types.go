@@ -217,7 +217,7 @@ func hostType() Type {
 		Settings:  true,
 		Computed: []string{
 			"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges",
-			"pause", "ruleLabels", "roles", "instance", "revisions", "observed",
+			"pause", "roles", "instance", "revisions", "observed",
 		},
 	}
 }

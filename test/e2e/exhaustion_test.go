@@ -148,7 +148,6 @@ func newExhauster(r *rig) *exhauster {
 		{inHostile + "/applications/", webApp},
 		{inHostile + "/applications/web/files/conf/content", form, "Content-Type", "multipart/form-data; boundary=B"},
 		{hostileHost + "/applications/", `{"application": "web"}`},
-		{inHostile + "/roles/", labelRule("largest", "(?i)[B-\U00000fff]", 15)},
 	} {
 		if status, body := e.send(r.ctx, "POST", step[0], step[1], step[2:]...); status == 0 || status > 299 {
 			r.t.Fatalf("POST %s: %d %s", step[0], status, body)
@@ -156,14 +155,6 @@ func newExhauster(r *rig) *exhauster {
 	}
 
 	return e
-}
-
-func labelRule(name, pattern string, times int) string {
-	return string(model.ToJSON(model.Role{
-		Name:   name,
-		Query:  strings.Repeat(`{name matches "`+pattern+`"} `, times),
-		Labels: model.Labels{"a": "b"},
-	}))
 }
 
 // hypervisor returns the socket of a daemon that sends all but the end of the largest packet.
@@ -276,9 +267,7 @@ func (e *exhauster) attacks() []attack {
 	design := `{"designs": [{"name": "d", "views": {"v": {"map": "(function() { for (;;); })()"}}}]}`
 	return []attack{
 		{"large regular expressions", 40, 400, request("GET", inHostile+"/hosts/?q="+selector, "")},
-		{"slow label rules", 4, 400,
-			request("POST", inHostile+"/roles/", labelRule("slow", "(?i)"+strings.Repeat("[B-\U0001e942]", 120), 4))},
-		{"writes that evaluate the rules", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
+		{"writes to a host", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
 		{usesOfLinks, 1, 400, e.useLink},
 		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},
 		{"designs with a used key", 4, 422,

@@ -578,7 +578,7 @@ func (d *dice) hostgroupBody() any {
 }
 
 func (d *dice) roleBody() any {
-	body := anyOf(d, object{"applications": []string{d.application()}}, object{"labels": d.labels()},
+	body := anyOf(d, object{"applications": []string{d.application()}}, object{"priority": 1},
 		object{"after": []string{"tools"}}, object{"q": d.selector()})
 	if d.isCreation() {
 		body["q"] = d.selector()

@@ -311,13 +311,11 @@ func TestPatchSelectsHostsByTheLabelsAndRolesInTheirViews(t *testing.T) {
 		held     request
 		selector string
 	}{
-		"own label":       {request{"PUT", prod + "/hosts/p3", object{"labels": object{"tier": "spare"}}}, webSelector},
-		"role":            {updateRole("web", "name:p1", "web"), "role:web"},
-		"label of a role": {request{"PUT", rolePath("web"), object{"q": "name:p1"}}, "label.patch:weekly"},
+		"own label": {request{"PUT", prod + "/hosts/p3", object{"labels": object{"tier": "spare"}}}, webSelector},
+		"role":      {updateRole("web", "name:p1", "web"), "role:web"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newShop(t)
-			s.do(request{"PUT", rolePath("web"), object{"labels": object{"patch": "weekly"}}})
 			s.hold(test.held)
 
 			var plan model.Plan

@@ -118,7 +118,7 @@ func TestEditsThatChangeTheHostsOfAJobNeedApproval(t *testing.T) {
 		"role within a role":   {"role:outer", updateRole("retired", "*")},
 		"name of a role":       {"role:web", rename(rolePath("web"), "old")},
 		"host group":           {"hostgroup:old", request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
-		"host group of a rule": {"label.wipe:yes", request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
+		"host group of a role": {"role:grouped", request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
 		"expression":           {`{hostgroup == "old"}`, request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
 		"application":          {"app:old*", rename(org+"/applications/motd", "older")},
 		"setting":              {"setting.w:gone", set(org, "w", "gone")},
@@ -128,10 +128,7 @@ func TestEditsThatChangeTheHostsOfAJobNeedApproval(t *testing.T) {
 			s.do(createRole("retired", "label.tier:retired"))
 			s.do(createRole("outer", "role:retired"))
 			s.do(request{"POST", org + "/hostgroups/", object{"name": "old"}})
-			if strings.HasPrefix(test.selector, "label.") {
-				s.do(request{"POST", org + "/roles/", object{"name": "rule", "q": "hostgroup:old", "labels": object{"wipe": "yes"}}})
-			}
-
+			s.do(createRole("grouped", "hostgroup:old"))
 			s.addWorkflow(test.selector)
 			s.do(promoteFrom(prod, "Staging"))
 

@@ -479,16 +479,6 @@ func TestRoleConflictDoesNotNameAHiddenHost(t *testing.T) {
 	s.expectRefusal("dana", request{"POST", org + "/roles/", role}, http.StatusConflict, "host (hidden) would")
 }
 
-func TestRoleThatLabelsHostsNeedsApprovalWhereItCanMatch(t *testing.T) {
-	s := newTeam(t)
-	labeling := func(selector string) request {
-		return request{"POST", org + "/roles/", object{"name": "tag", "q": selector, "labels": object{"reboot": "yes"}}}
-	}
-
-	s.expectRefusal("dana", labeling("*"), http.StatusForbidden, "dana cannot deploy to Prod")
-	s.doAs("dana", labeling("env:Staging"))
-}
-
 func TestRevertCannotChangeWhichHiddenHostsAreInAGroup(t *testing.T) {
 	s := newShop(t)
 	members := []object{{"environment": "Prod", "host": "p1"}}

@@ -2,7 +2,6 @@ package access
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -125,33 +124,6 @@ func checkHostgroup(r state.Reader, change state.RowChange[model.HostgroupRow], 
 	}
 
 	return nil
-}
-
-// labelReach returns the environments whose hosts can gain or lose a label because a transaction edits a role. Jobs and
-// actions select hosts by these labels, and see an edit without waiting for a promotion.
-func labelReach(tx *state.Tx, orgID string) revision.Reach {
-	reach := revision.Reach{Environments: map[string]bool{}}
-	for _, c := range state.Changed[model.RoleRow](tx) {
-		old := cmp.Or(c.Old, &model.RoleRow{})
-		current := cmp.Or(c.New, &model.RoleRow{})
-
-		// A rename of an environment rewrites selectors, which then still match the same hosts.
-		isSameSelector := old.Query == current.Query || followsRename(tx, old.Query, current.Query)
-		if isSameSelector && maps.Equal(old.Labels, current.Labels) {
-			continue
-		}
-
-		for _, env := range lookup.All[model.EnvironmentRow](tx.Before(), orgID) {
-			labelsHosts := func(role *model.RoleRow) bool {
-				return len(role.Labels) > 0 && revision.CanMatchIn(role.Query, env.Name)
-			}
-			if labelsHosts(old) || labelsHosts(current) {
-				reach.Environments[env.ID] = true
-			}
-		}
-	}
-
-	return reach
 }
 
 // followsRename reports whether two selectors differ only in the environments that a transaction renames.

@@ -82,7 +82,6 @@ func checkSecrets(tx *state.Tx, orgID string, grants Grants, driverKeys DriverKe
 	}
 
 	revision.NoteReach(tx, func() revision.Reach { return markingReach(tx, orgID) })
-	revision.NoteReach(tx, func() revision.Reach { return labelReach(tx, orgID) })
 	revision.NoteReach(tx, func() revision.Reach { return selectorReach(tx, orgID) })
 	for _, tx := range withTrials(tx) {
 		if err := checkReferences(tx, orgID, grants); err != nil {

@@ -15,8 +15,7 @@ import (
 
 // Workflows act with other people's permissions on the hosts that their selectors match in the latest
 // state. Whoever edits something that such a selector refers to therefore chooses those hosts, even if the edit
-// delivers nothing or waits for a promotion. The same goes for label rules, because workflows can select by their
-// labels.
+// delivers nothing or waits for a promotion.
 
 // The keys with which selectors refer to what authors can edit. Some are the short form of a key.
 const (
@@ -35,20 +34,19 @@ type reference struct {
 
 // storedSelector is the selector of a workflow, one of its stages, or a role.
 type storedSelector struct {
-	text         string
-	tree         selector.Node // nil if the text is invalid
-	role         string        // the name under which other selectors can refer to it, or ""
-	choosesHosts bool          // something acts on the hosts that it matches, or labels them
+	text string
+	tree selector.Node // nil if the text is invalid
+	role string        // the name under which other selectors can refer to it, or "" for a workflow
 }
 
-// selectorReach returns the hosts that can join or leave the selection of a workflow or a label rule,
-// because a transaction edits its host groups or something that its selector refers to.
+// selectorReach returns the hosts that can join or leave the selection of a workflow, because a transaction edits
+// its host groups or something that its selector refers to.
 func selectorReach(tx *state.Tx, orgID string) revision.Reach {
 	reach := revision.Reach{Hosts: map[string]bool{}, Environments: map[string]bool{}}
 	addRegroupedHosts(tx, reach)
 
 	selectors := storedSelectors(tx.Untracked(), orgID)
-	if !slices.ContainsFunc(selectors, func(s storedSelector) bool { return s.choosesHosts }) {
+	if !slices.ContainsFunc(selectors, func(s storedSelector) bool { return s.role == "" }) {
 		return reach
 	}
 
@@ -75,9 +73,7 @@ func selectorReach(tx *state.Tx, orgID string) revision.Reach {
 
 			if s.role != "" {
 				pending = append(pending, reference{keyRole, s.role, ref.at})
-			}
-
-			if s.choosesHosts {
+			} else {
 				s.addMatches(reach, ref.at, environments)
 			}
 		}
@@ -140,27 +136,27 @@ func (s storedSelector) addMatches(reach revision.Reach, at plan.Destination, en
 
 // storedSelectors returns the selectors of an organization's workflows and roles.
 func storedSelectors(r state.Reader, orgID string) (all []storedSelector) {
-	add := func(text, role string, choosesHosts bool) {
+	add := func(text, role string) {
 		if text != "" {
 			tree, _ := selector.Parse(text) // an invalid selector refers to nothing
-			all = append(all, storedSelector{text, tree, role, choosesHosts})
+			all = append(all, storedSelector{text, tree, role})
 		}
 	}
 
 	for _, pipeline := range lookup.All[model.PipelineRow](r, orgID) {
 		for _, stage := range pipeline.Stages {
 			for _, step := range stage.Steps {
-				add(step.Query, "", true)
+				add(step.Query, "")
 			}
 		}
 	}
 
 	for _, orchestration := range lookup.All[model.OrchestrationRow](r, orgID) {
-		add(orchestration.Query, "", true)
+		add(orchestration.Query, "")
 	}
 
 	for _, role := range lookup.All[model.RoleRow](r, orgID) {
-		add(role.Query, role.Name, len(role.Labels) > 0)
+		add(role.Query, role.Name)
 	}
 
 	return all

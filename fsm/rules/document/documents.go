@@ -328,7 +328,6 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Description:  role.Description,
 		Organization: lookup.OrganizationName(r, role.OrgID),
 		Query:        role.Query,
-		Labels:       role.Labels,
 		Applications: []string{},
 		After:        role.After,
 		Priority:     role.Priority,

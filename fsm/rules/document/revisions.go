@@ -355,7 +355,6 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 			"name":         row.Name,
 			"description":  row.Description,
 			"hosts":        row.Query,
-			"labels":       row.Labels,
 			"applications": apps,
 			"after":        row.After,
 		}

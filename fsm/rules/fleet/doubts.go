@@ -91,7 +91,6 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	// In the key label.tier, the family is label and the name is tier.
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
-	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
 
 	// A term has alternatives if it is part of an "or", or lists several values. Those are checked only in the caller's
 	// own selector, and not in the selector of a role that it refers to. Exclusions are checked in both.

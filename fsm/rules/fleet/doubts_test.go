@@ -23,10 +23,10 @@ func (f *seededFleet) expectQuestions(cases map[string]string) {
 	}
 }
 
-func (f *seededFleet) save(name, selector string, labels model.Labels) {
+func (f *seededFleet) save(name, selector string) {
 	f.T.Helper()
 	f.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
+		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector}))
 	})
 }
 
@@ -56,8 +56,8 @@ func TestValuesThatMayBeVersionsAreNotComparedAsNumbersSilently(t *testing.T) {
 func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
-	f.save("none", "name:nothing", nil)
-	f.save("careless", "-label.tier:bd", nil)
+	f.save("none", "name:nothing")
+	f.save("careless", "-label.tier:bd")
 	cases := map[string]string{
 		`{label.tier != "db"}`:       "",
 		`{not (label.tier != "bd")}`: "",
@@ -85,12 +85,11 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 3)
-	f.save("databases", "document.role.kind:db", model.Labels{"kind": "db"})
+	f.save("databases", "document.role.kind:db")
 	f.putDocument(0, "role", `{"kind": "db"}`)
 	f.putDocument(1, "role", `{"kind": "web"}`)
 	exclusions := []string{
-		"-label.kind:db",
-		`{label.kind != "db"}`,
+		"-role:databases",
 		"-document.role.kind:db",
 		`{not (document.role.kind contains "db")}`,
 	}
@@ -99,7 +98,7 @@ func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 		f.expectQuestions(map[string]string{selector: "have not reported", selector + " name:web*": ""})
 	}
 
-	f.expectQuestions(map[string]string{"label.kind:db": "", "-document:role": ""})
+	f.expectQuestions(map[string]string{"role:databases": "", "-document:role": ""})
 	f.putDocument(2, "role", `{"kind": "cache"}`)
 	for _, selector := range exclusions {
 		f.expectQuestions(map[string]string{selector: ""})

@@ -125,7 +125,6 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 // checked is like checkedTerm, for the condition that begins at node.
 func (e expression) checked(node ast.Node, matches predicate) predicate {
 	if e.excluding && e.hosts != nil {
-		e.excludesLabel = e.excludesLabel || strings.HasPrefix(keyOf(node), keyLabel)
 		e.checkExcludesAny(matches, fmt.Sprintf("the negated condition at %.40q", e.from(node)))
 	}
 

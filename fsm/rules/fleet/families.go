@@ -21,8 +21,6 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 	switch family {
 	case keyLabel:
 		f.values = func(h *Host, list []string) []string {
-			// A role can set the label by a rule. If the rule needs data that the host has not reported, the label is uncertain.
-			q.noteMissing(slices.Contains(h.unsureLabels, name), "what the rule of the label reads")
 			if value, ok := h.Summary.Labels[name]; ok {
 				return append(list, value)
 			}

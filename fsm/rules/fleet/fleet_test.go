@@ -2,7 +2,6 @@ package fleet_test
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"strings"
 	"sync"
@@ -152,23 +151,6 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 		if _, err := new(fleet.Index).Get(db.Local(), orgID).Select(text, fleet.FullAccess()); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%.40s: %v", text, err)
-		}
-	}
-
-	for n, want := range []model.Code{"", model.Invalid} {
-		err := db.Update(t.Context(), func(tx *state.Tx) error {
-			rule := model.Role{
-				Name:   fmt.Sprint("rule", n),
-				Query:  strings.Repeat(`{name matches "a{999}"} `, 15),
-				Labels: model.Labels{"a": "b"},
-			}
-
-			_, err := orchestrate.CreateRole(tx, orgID, rule)
-			must(t, err)
-			return new(fleet.Index).Get(tx, orgID).CheckRoles(tx, fleet.FullAccess())
-		})
-		if model.CodeOf(err) != want {
-			t.Errorf("rule %d: %v", n, err)
 		}
 	}
 }

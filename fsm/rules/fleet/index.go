@@ -31,13 +31,12 @@ type cache struct {
 
 // snapshot holds the hosts of an organization in one state. It never changes.
 type snapshot struct {
-	at       state.Position
-	ids      []string // IDs of all hosts, sorted
-	hosts    []*Host  // sorted by id; without those that are being deleted
-	warnings []string // about label rules
+	at    state.Position
+	ids   []string // IDs of all hosts, sorted
+	hosts []*Host  // sorted by id; without those that are being deleted
 
 	members state.Dependencies // what ids was read from
-	shared  state.Dependencies // what hosts have in common: names, rules, inherited settings
+	shared  state.Dependencies // what hosts have in common: names and inherited settings
 }
 
 // Fleet holds the hosts of an organization as of one view of the state.
@@ -222,7 +221,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		f.shared = nil
 	}
 
-	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
+	s := newSummarizer(view.Watched(shared), f.orgID, known)
 	haltOf := haltsIn(view)
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
@@ -258,7 +257,6 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	slices.Sort(f.shared)
 	f.at = f.view.Position()
 	f.shared = slices.Compact(f.shared)
-	f.warnings = s.rules.warnings
 }
 
 // Host returns a host by its id, or nil.

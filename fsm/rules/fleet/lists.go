@@ -37,7 +37,7 @@ type HostList struct {
 
 // NewHostList compiles the selector of a host list, which is a setting whose value is the hosts that match the
 // selector. The list ends up in the files of other hosts, so it may depend only on what people control: environments,
-// the hosts' own labels, roles and applications. NewHostList returns an error if the selector is invalid, or if a
+// the hosts' labels, roles and applications. NewHostList returns an error if the selector is invalid, or if a
 // machine or an outage could change which hosts match, whether directly or through a role.
 func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	tree, err := selector.Parse(text)
@@ -64,12 +64,8 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	}
 
 	l.keys = keys
-	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, key := range keys {
 		switch {
-		case roleOfLabel[key] != "":
-			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q sets: repeat the terms of that role",
-				key, roleOfLabel[key])
 		case key == keyApplication:
 			l.apps = true
 		case key != keyRole && !isTrusted(key):

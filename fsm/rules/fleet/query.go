@@ -42,10 +42,9 @@ type query struct {
 	doubts     doubt
 	warnings   []string
 
-	excluding     bool // the term that is being compiled is negated
-	alternative   bool // it is one of several that are joined by or
-	rechecking    bool // it is compiled a second time, for a check
-	excludesLabel bool
+	excluding   bool // the term that is being compiled is negated
+	alternative bool // it is one of several that are joined by or
+	rechecking  bool // it is compiled a second time, for a check
 
 	missing             string // data that the host under evaluation has not reported, or ""
 	missingForExclusion string // the same, if an exclusion needed it
@@ -219,10 +218,6 @@ func (q *query) word(v selector.Value) (predicate, error) {
 // role compiles the term role:NAME. For a role that assigns applications or settings, it matches the hosts that are
 // stored as the role's members, unless q.bySelector is set. For any other role, it compiles the role's selector.
 func (q *query) role(name selector.Value) (predicate, error) {
-	if !q.isFromCaller() && len(q.within[len(q.within)-1].Labels) > 0 {
-		return nil, errors.New("a rule cannot use role:, since others may change that role: repeat its terms")
-	}
-
 	if !q.access.Read("", "") {
 		return nil, errors.New("roles belong to the organization, which you may not read: use their terms instead")
 	}

@@ -59,13 +59,12 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 		return m
 	}
 
-	roleOfLabel := labelsSetByRoles(r, orgID)
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
 		role.matches, role.keys, role.Err = m.query.compileWithKeys(row)
 		for _, key := range role.keys {
 			if role.Err == nil {
-				role.Err = checkAssignable(key, roleOfLabel)
+				role.Err = checkAssignable(key)
 			}
 
 			if !isTrusted(key) {
@@ -162,28 +161,12 @@ func (q *query) noteKey(key string) {
 	*q.keys = append(*q.keys, key)
 }
 
-// labelsSetByRoles maps the selector key of each label that a role sets, such as label.tier, to the name of that role.
-func labelsSetByRoles(r state.Reader, orgID string) map[string]string {
-	given := map[string]string{}
-	for _, role := range lookup.All[model.RoleRow](r, orgID) {
-		for key := range role.Labels {
-			given[keyLabel+"."+key] = role.Name
-		}
-	}
-
-	return given
-}
-
-// isTrusted reports whether only people, and never machines, choose the values of a key. For a label, the caller must
-// also check that no role sets it.
+// isTrusted reports whether only people, and never machines, choose the values of a key.
 func isTrusted(key string) bool { return key == keyEnvironment || strings.HasPrefix(key, keyLabel+".") }
 
 // checkAssignable returns an error if a role that assigns applications or settings is not allowed to select by key.
-func checkAssignable(key string, given map[string]string) error {
+func checkAssignable(key string) error {
 	switch {
-	case given[key] != "":
-		return fmt.Errorf("a role that assigns applications or settings cannot select by %s, which the role %q sets: "+
-			"repeat the terms of that role", key, given[key])
 	case isTrusted(key), slices.Contains([]string{keyName, keyID, keyAddress, keyOS}, key):
 	case !strings.HasPrefix(key, keyFact+".") || key == keyFact+".uptime":
 		return fmt.Errorf("a role that assigns applications or settings cannot select by %s: only name:, env:, label.KEY: "+
@@ -191,4 +174,44 @@ func checkAssignable(key string, given map[string]string) error {
 	}
 
 	return nil
+}
+
+// CheckRoles validates an organization's roles after tx has changed some of them. f must be the fleet from before the
+// transaction, and access is what the transaction's author may see. It returns an Invalid error if a written role has
+// an invalid selector, and a Conflict error if the change breaks another role that refers to a changed one. Unchanged
+// roles that were already broken are tolerated.
+func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
+	compile := func(r state.Reader, row *model.RoleRow) error {
+		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).compileRole(row)
+		return err
+	}
+
+	// Evaluating selectors on all hosts is expensive, so wait until the organization may start such work.
+	state.Admit(tx, f.orgID)
+	var broken error
+	for _, row := range lookup.All[model.RoleRow](tx, f.orgID) {
+		old, existed := state.Get[model.RoleRow](f.view, row.ID)
+		written := !existed || old.Version != row.Version
+
+		// Run the new selector on the current hosts, which also catches one that takes too much work.
+		if written {
+			q := f.newQuery(access)
+
+			// The selector may name objects that the transaction creates. Untracked reads see them, but cause no conflicts.
+			q.shared = tx.Untracked()
+			if _, err := q.selectHosts(row.Query); err != nil {
+				return err
+			}
+		}
+
+		switch err := compile(tx.Untracked(), row); {
+		case err != nil && written:
+			return model.Errorf(model.Invalid, "q: %v", err)
+		case err != nil && compile(f.view, old) == nil:
+			broken = model.Errorf(model.Conflict, "the role %q uses this one and would no longer work: change it first",
+				row.Name)
+		}
+	}
+
+	return broken
 }

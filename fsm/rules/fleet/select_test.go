@@ -224,7 +224,7 @@ func (f *seededFleet) checked(write rulestest.Write) rulestest.Write {
 	}
 }
 
-func TestFleetRolesAndRules(t *testing.T) {
+func TestFleetSelectsByRoles(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
 	id := func(name string) string {
@@ -233,59 +233,51 @@ func TestFleetRolesAndRules(t *testing.T) {
 		return row.ID
 	}
 
-	create := func(name, selector string, labels model.Labels) rulestest.Write {
+	create := func(name, selector string) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
+			return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector}))
 		})
 	}
 
 	remove := func(name string) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, f.Org, id(name)) })
 	}
-	f.Do(create("shop", "app:web env:prod", nil))
-	f.Do(create("north", "role:shop lon", nil))
-	f.Do(create("a", "fact.cpus>4 or setting.port:1", model.Labels{"size": "big", "tier": "other"}))
-	f.Do(create("b", "env:prod", model.Labels{"size": "small"}))
-	f.ExpectJSON(f.current().Host(f.host(2).ID).RuleLabels, `{"size":"big"}`)
-	f.Refused(model.Invalid, "did you mean", create("x", "ap:web", nil))
-	f.Refused(model.Invalid, "specify a selector", create("x", "", nil))
-	f.Refused(model.Invalid, "a rule cannot", create("x", "role:shop", model.Labels{"a": "b"}))
+	f.Do(create("shop", "app:web env:prod"))
+	f.Do(create("north", "role:shop lon"))
+	f.Do(create("a", "fact.cpus>4 or setting.port:1"))
+	f.Do(create("b", "env:prod"))
+	f.Refused(model.Invalid, "did you mean", create("x", "ap:web"))
+	f.Refused(model.Invalid, "specify a selector", create("x", ""))
 	f.Refused(model.Invalid, "uses itself", f.checked(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id("shop"), []byte(`{"q": "role:north"}`)))
 	}))
 	f.Refused(model.Conflict, "north", remove("shop"))
 
 	f.expect(map[string]string{
-		"role:shop":        "0158",
-		"role:north":       "58",
-		"label.size:big":   "258",
-		"label.size:small": "01367",
-		"label.tier:other": "",
+		"role:shop":      "0158",
+		"role:north":     "58",
+		"role:a":         "258",
+		"role:b -role:a": "01367",
 	})
 
 	f.putDocument(2, "facts", `{"cpus": 1}`)
-	f.expect(map[string]string{"label.size:big": "58"})
+	f.expect(map[string]string{"role:a": "58"})
 	staging := f.environment("staging")
 	f.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateSetting(tx, staging,
 			rulestest.PlainSetting("port", "1"), orchestrate.Trigger{}))
 	})
 
-	f.expect(map[string]string{"label.size:big": "4589"})
+	f.expect(map[string]string{"role:a": "4589"})
 	f.Do(remove("a"))
 	f.Do(f.renameEnvironment("prod", "live"))
-	f.expect(map[string]string{"role:shop": "0158", "label.size:small": "01235678"})
+	f.expect(map[string]string{"role:shop": "0158", "role:b": "01235678"})
 
 	spare := f.Environment("spare")
-	for _, name := range []string{"shop", "b"} {
-		f.Do(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id(name), []byte(`{"q": "env:spare"}`)))
-		})
-	}
+	f.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id("shop"), []byte(`{"q": "env:spare"}`)))
+	})
 
 	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, f.Org, spare) })
-	f.expect(map[string]string{"label:size": "", "-role:shop": `!role "shop": there is no environment`})
-	if warnings := f.selection("").Warnings; len(warnings) != 1 || !strings.Contains(warnings[0], `rule "b"`) {
-		t.Errorf("the warnings are %q", warnings)
-	}
+	f.expect(map[string]string{"-role:shop": `!role "shop": there is no environment`})
 }

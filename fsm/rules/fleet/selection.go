@@ -62,14 +62,14 @@ func (f *Fleet) newQuery(access Access) *query {
 // Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all.
 // It returns an Invalid error for an invalid selector or too much work.
 func (f *Fleet) Select(text string, access Access) (*Selection, error) {
-	return f.selectWith(f.newQuery(access), text)
+	return f.newQuery(access).selectHosts(text)
 }
 
-// selectWith compiles the selector text with q and evaluates it for each host that q may read. Along the way it
-// determines whether an exclusion (a negated term) might have missed a host, because the host has not reported the
-// necessary data or a label rule could not be evaluated. The result's NeedsConfirmation, Unsafe and Warnings report
-// such doubts. It returns an Invalid error for an invalid selector or if the work budget is exceeded.
-func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
+// selectHosts compiles the selector text and evaluates it for each host that q may read. Along the way it determines
+// whether an exclusion (a negated term) might have missed a host, because the host has not reported the necessary data.
+// The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns an Invalid error for an invalid
+// selector or if the work budget is exceeded.
+func (q *query) selectHosts(text string) (*Selection, error) {
 	conditions, err := q.conditions(text)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
@@ -89,26 +89,11 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs",
 					q.missingForExclusion))
 		}
-
-		// A label rule that failed might have set the label that the selector excludes.
-		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) {
-			q.doubts = unsafe
-		}
-
-		if h.rulesSkipped {
-			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
-		}
 	}
 
 	s.NeedsConfirmation = q.doubts >= unusual
 	s.Unsafe = q.doubts == unsafe
 	s.Warnings = q.warnings
-
-	// The fleet's warnings name roles, so only a caller who sees the whole organization gets them.
-	if q.access.Complete {
-		s.Warnings = append(s.Warnings, f.warnings...)
-	}
-
 	return s, q.checkWork()
 }
 

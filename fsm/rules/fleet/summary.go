@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -23,13 +22,9 @@ type Host struct {
 	sortName string // name and environment
 
 	Summary model.HostSummary
-	// RuleLabels are the labels in Summary.Labels that come from label rules.
-	RuleLabels model.Labels
 
-	names        *names
-	awaited      document.Awaited
-	unsureLabels []string // keys of labels whose rules need unreported data
-	rulesSkipped bool     // the rules took too much work
+	names   *names
+	awaited document.Awaited
 }
 
 // A class holds the properties that facets count. Many hosts have the same class, so facets count classes instead of
@@ -53,15 +48,13 @@ type names struct {
 // summarizer completes records with what hosts have in common.
 type summarizer struct {
 	names    func(profile) *names
-	rules    *rules                      // of the latest state
-	rulesOf  func(*model.HostRow) *rules // of a host's view
 	deferred []deferred
 }
 
-// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It reuses the
-// names in known as long as they are up to date, so that hosts with equal names have the same pointer.
-func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*names) *summarizer {
-	s := &summarizer{
+// newSummarizer returns a summarizer that reads from shared. It reuses the names in known as long as they are up to
+// date, so that hosts with equal names have the same pointer.
+func newSummarizer(shared state.Reader, orgID string, known map[profile]*names) *summarizer {
+	return &summarizer{
 		names: memoize(func(p profile) *names {
 			if n := readNames(shared, orgID, p); !reflect.DeepEqual(n, known[p]) {
 				known[p] = n
@@ -69,32 +62,12 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 
 			return known[p]
 		}),
-		rules:    readRules(own, shared, orgID),
 		deferred: readDeferred(shared, orgID),
 	}
-
-	s.rulesOf = func(*model.HostRow) *rules { return s.rules }
-	if len(revision.ListUnreleased(shared, orgID)) == 0 && len(revision.ListTracks(shared, orgID)) == 0 {
-		return s
-	}
-
-	byPosition := map[string]*rules{}
-	s.rulesOf = func(host *model.HostRow) *rules {
-		// The host's record already depends on its position.
-		key := revision.PositionKey(own, orgID, host.ID)
-		if byPosition[key] == nil {
-			view := revision.At(shared, orgID, revision.TrackOf(shared, host.EnvID()), revision.PositionOf(own, host.ID)...)
-			byPosition[key] = readRules(own, view, orgID)
-		}
-
-		return byPosition[key]
-	}
-
-	return s
 }
 
-// summarize builds a Host from its record (the cached data of its own rows) by adding the names of shared objects, the
-// labels that roles add, and the effect of deferred plans (edits whose changes have yet to be computed for the host).
+// summarize builds a Host from its record (the cached data of its own rows) by adding the names of shared objects and
+// the effect of deferred plans (edits whose changes have yet to be computed for the host).
 // It returns nil if the host's environment is being deleted. old is an earlier result for the same record, or nil. If
 // nothing differs, summarize returns old itself, because the Reporter recognizes unchanged hosts by their pointer.
 func (s *summarizer) summarize(rec *record, old *Host) *Host {
@@ -104,11 +77,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	}
 
 	awaits := awaited(rec, s.deferred)
-	same := old != nil && old.awaited == awaits && old.names == sharedNames
-
-	// Without label rules, nothing else can differ.
-	labelRules := s.rulesOf(rec.Row)
-	if same && len(labelRules.list) == 0 && !old.isAffectedByRules() {
+	if old != nil && old.awaited == awaits && old.names == sharedNames {
 		return old
 	}
 
@@ -118,23 +87,11 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	h.Summary.Applications = sharedNames.applications
 	h.Summary.Platform = sharedNames.platform
 	h.Summary.Distribution = sharedNames.distribution
-	h.RuleLabels, h.unsureLabels, h.rulesSkipped = labelRules.labels(h)
-	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) &&
-		old.rulesSkipped == h.rulesSkipped {
-		return old
-	}
 
 	// Hosts with equal values share one class, so that lists can count them together.
 	h.class = unique.Make(class{sharedNames, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})
 	h.sortName = h.Summary.Name + "\x00" + sharedNames.environment
 	h.Summary.Path = sharedNames.hostsPath + url.PathEscape(h.Summary.Name)
-
-	// The host's own labels take precedence over the labels from rules.
-	if h.RuleLabels != nil {
-		h.Summary.Labels = maps.Clone(h.RuleLabels)
-		maps.Copy(h.Summary.Labels, rec.base.Labels)
-	}
-
 	return h
 }
 
@@ -147,11 +104,6 @@ func (h *Host) SummaryFor(see plan.See) model.HostSummary {
 	}
 
 	return summary
-}
-
-// isAffectedByRules reports whether label rules left any trace in h.
-func (h *Host) isAffectedByRules() bool {
-	return h.RuleLabels != nil || len(h.unsureLabels) > 0 || h.rulesSkipped
 }
 
 // applicationName returns the name of an application that a host has, even if only the host's view still contains it.

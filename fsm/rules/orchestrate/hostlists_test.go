@@ -170,16 +170,15 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	s.Do(s.create("named", "name:db*", "lb"))
 	s.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
-			Name:   "rule",
-			Query:  "fact.os:debian",
-			Labels: model.Labels{"family": "deb"},
+			Name:  "rule",
+			Query: "fact.os:debian",
 		}))
 	})
 
 	for _, selector := range []string{
 		"state:ready", "agent:online", "drift:1", "reason:x", "web*", "web", "fact.os:debian",
 		"-address:192.0.2.0/24", "env:Default or address:192.0.2.0/24",
-		"role:named", "role:rule", "label.family:deb",
+		"role:named", "role:rule",
 		"app:lb", "-app:l*", "env:Default (app:shop or name:x)",
 	} {
 		s.Refused(model.Invalid, "a list of hosts cannot select by", s.list(selector))

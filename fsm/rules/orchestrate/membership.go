@@ -65,7 +65,7 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	var rows strings.Builder
 	if state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) {
 		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
-			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs, role.Labels,
+			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs,
 				strconv.Quote(role.Name), strconv.Quote(role.Query))
 		}
 

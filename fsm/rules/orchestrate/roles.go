@@ -50,7 +50,6 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 
 	role.Description = doc.Description
 	role.Query = doc.Query
-	role.Labels = doc.Labels
 	role.After = append([]string(nil), doc.After...)
 	role.Priority = doc.Priority
 	role.AppIDs = nil

@@ -294,15 +294,14 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	s := newRoleSite(t, 1)
 	s.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
-			Name:   "rule",
-			Query:  "state:failed",
-			Labels: model.Labels{"bad": "yes"},
+			Name:  "rule",
+			Query: "state:failed",
 		}))
 	})
 
 	for _, q := range []string{
 		"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)", `{state == "failed"}`,
-		"h0", "role:rule", "fact.uptime>1", "label.bad:yes", "label:b*",
+		"h0", "role:rule", "fact.uptime>1", "label:b*",
 	} {
 		s.Refused(model.Invalid, "cannot select by", s.create("x", q, "shop"))
 	}
@@ -310,7 +309,6 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	s.Refused(model.Invalid, "does not exist", s.create("x", "*", "none"))
 	s.Refused(model.Invalid, "cannot select by", s.PutSetting(s.role("rule"), "port", `"1"`))
 	s.Do(s.create("x", "env:Def* label.a:b", "shop"))
-	s.Refused(model.Invalid, `which the role "rule" sets`, s.update("rule", `{"labels": {"a": "b"}}`))
 	s.Refused(model.Conflict, `the role "x"`, func(tx *state.Tx) error {
 		return orchestrate.DeleteApplication(tx, s.Org, s.shop)
 	})

@@ -265,7 +265,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 
 		return []any{row.Name, doc, contents, row.FileIndexes, row.Manifests, row.Stamp}
 	case *model.RoleRow:
-		return []any{row.Name, row.Description, row.Query, row.Labels, row.AppIDs, row.After, row.Assigned, row.Priority}
+		return []any{row.Name, row.Description, row.Query, row.AppIDs, row.After, row.Assigned, row.Priority}
 	case *model.HostgroupRow:
 		return []any{row.Name, row.Description, existingHosts(r, row.Hosts)}
 	case *model.HostRow:

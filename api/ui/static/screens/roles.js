@@ -13,7 +13,6 @@ import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { siteColumn } from "../parts/site.js";
 
-const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
 const choices = (pretty, description, names, enumNames = names) => ({
   type: "array",
   uniqueItems: true,
@@ -44,25 +43,21 @@ const fieldsOf = (known) => (value) => ({
     when: ({ after = [] }) => known.roles.length + after.length > 0,
   },
   priority: { type: "integer", pretty: "Priority", description: "If two roles of a host set the same key, the higher priority wins." },
-  labels: lines("Labels", "Labels to add to the hosts. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
 });
 
-const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
-const toForm = ({ name, description, q, applications, after = [], priority, ...role }) => ({
+const toForm = ({ name, description, q, applications, after = [], priority }) => ({
   name,
   description,
   q,
   applications,
   after,
   priority,
-  labels: labelsOf(role),
 });
-const toDocument = ({ labels = [], applications = [], after = [], priority = 0, ...value }) => ({
+const toDocument = ({ applications = [], after = [], priority = 0, ...value }) => ({
   ...value,
   priority,
   applications,
   after,
-  labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
 });
 
 const query = { library: true }; // lets a role name an application that only the library has
@@ -75,8 +70,8 @@ function addRole(org, known) {
     verb: "Add role",
     fields: fieldsOf(known),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), query, body: toDocument(value) }),
-    command: ({ name, q, applications = [], after = [], labels = [], description, priority }) => {
-      const flags = [...repeated("app", applications), ...repeated("after", after), ...repeated("label", labels)];
+    command: ({ name, q, applications = [], after = [], description, priority }) => {
+      const flags = [...repeated("app", applications), ...repeated("after", after)];
       return command("role", "create", name, ...flags, { q, description, priority, org });
     },
   });
@@ -127,7 +122,6 @@ export default function Roles({ org }) {
     roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
     roles.data?.items.some((role) => role.priority) && { title: "Priority", value: (role) => role.priority ?? 0 },
     { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
-    { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate optional" },
     textColumn("Description", "description", { class: "muted truncate optional" }),
     siteColumn(roles.data?.items),
     add && menuColumn((role) => actionsOf(org, role, known)),

@@ -259,8 +259,7 @@ func showHost(s *session, op client.Op) error {
 	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, columns("STATUS", "status")...)
 
 	// Show these columns only if the host has a value for them.
-	optionalColumns := columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels",
-		"LABELS BY RULES", "ruleLabels")
+	optionalColumns := columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels")
 	for _, optional := range optionalColumns {
 		if field(parse(doc), optional.Field) != "" {
 			cols = append(cols, optional)

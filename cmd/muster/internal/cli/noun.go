@@ -351,10 +351,6 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 	for _, f := range n.fields {
 		switch {
 		case !s.cmd.Flags().Changed(f.name), f.createOnly && verb != "create":
-		case f.field == "labels":
-			if doc[f.field], err = changeLabels(nil, s.list(f.name)); err != nil {
-				return nil, err
-			}
 		case f.list:
 			doc[f.field] = s.list(f.name)
 		case f.boolean:

@@ -343,7 +343,7 @@ func field(v any, path string) string {
 		v = m[name]
 	}
 
-	if labels, ok := v.(map[string]any); ok && (path == "labels" || path == "ruleLabels") {
+	if labels, ok := v.(map[string]any); ok && path == "labels" {
 		return labelsCell(labels)
 	}
 

@@ -10,7 +10,7 @@ func roleNoun() noun {
 		Type:     typeNamed("role"),
 		word:     "role",
 		argument: "ROLE",
-		columns: columns("NAME", "name", "APPLICATIONS", "applications", "AFTER", "after", "LABELS", "labels",
+		columns: columns("NAME", "name", "APPLICATIONS", "applications", "AFTER", "after",
 			"DESCRIPTION", "description", "SELECTOR", "q"),
 		waits: waitsForAll,
 		fields: []fieldFlag{
@@ -33,12 +33,6 @@ func roleNoun() noun {
 				name:  "priority",
 				field: "priority",
 				help:  "`NUMBER` that decides between roles which set the same key; the higher one takes precedence",
-			},
-			{
-				name:  "label",
-				field: "labels",
-				help:  "label to add to the role's hosts, as `KEY=VALUE`; may be repeated, and replaces the current list",
-				list:  true,
 			},
 		},
 		complete: func(_ *session, doc map[string]any, verb string) error {

@@ -59,10 +59,10 @@ func TestSeveralHostsAndLabelSelectors(t *testing.T) {
 func TestEditChangesFlagsAndFileReplaces(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	const show = "role show front -o jsonpath={.q}|{.description}|{.applications}|{.labels.team}"
-	sh.ok("role create front -l tier=web --app web --description old --label team=shop")
+	const show = "role show front -o jsonpath={.q}|{.description}|{.applications}|{.priority}"
+	sh.ok("role create front -l tier=web --app web --description old --priority 7")
 	sh.ok("role edit front --description new")
-	sh.outputs(show, `tier=web|new|["web"]|shop`)
+	sh.outputs(show, `tier=web|new|["web"]|7`)
 	sh.ok("role edit front -f " + sh.file("role.yaml", "q: tier=db"))
 	sh.outputs(show, "tier=db||[]|")
 

@@ -50,7 +50,7 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 
 func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("role create z -l web* --label tier=front --detach")
+	sh.ok("role create z -l web* --detach")
 	sh.ok("role create m -l role:z --detach")
 	sh.ok("role create a -l role:m --detach")
 	folder := t.TempDir()
@@ -60,7 +60,7 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	}
 
 	sh.ok("comodit import " + folder)
-	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
+	if out := sh.ok("host list role:a -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
 }

@@ -132,7 +132,6 @@ func (c *checker) addRole(d sitedir.Declaration) {
 	r.row = &model.RoleRow{
 		Object:   model.NewObject(c.org.ID, c.org.ID, d.Name),
 		Query:    decodeField[string](d, "q"),
-		Labels:   decodeField[model.Labels](d, "labels"),
 		Priority: decodeField[int](d, "priority"),
 	}
 
