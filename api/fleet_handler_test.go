@@ -165,11 +165,10 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 	outsider.expect(map[string]string{"setting.port:4711": "", "app:db": "!no application", "role:x": "!may not read"})
 	for _, caller := range []seededFleet{outsider, blocked} {
 		caller.expect(map[string]string{
-			"*":                           "49",
-			"env:prod":                    "!no environment",
-			"document.env:s3*":            "",
-			`{document.env contains "s"}`: "",
-			"setting.token:s*":            "!no setting",
+			"*":                "49",
+			"env:prod":         "!no environment",
+			"document.env:s3*": "",
+			"setting.token:s*": "!no setting",
 		})
 
 		for _, path := range []string{

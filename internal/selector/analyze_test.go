@@ -22,7 +22,6 @@ func TestCanMatchAssumesEitherResultForUnknownTerms(t *testing.T) {
 		"-env:test":                   true,
 		"label.a:b":                   true,
 		"-label.a:b":                  true,
-		"{cpus > 1}":                  true,
 		"env:prod label.a:b":          true,
 		"env:test label.a:b":          false,
 		"env:test or label.a:b":       true,
@@ -51,12 +50,11 @@ func TestReplaceValuesKeepsTheRestAsWritten(t *testing.T) {
 		`-env:"prod" env:!='pr od' env=prod`: `-env:"new name" env:!="new name" env=prod`,
 		`env:"prod*"`:                        `env:"new name"`,
 
-		// Patterns, other keys, search words, expressions and invalid selectors stay.
+		// Patterns, other keys, search words and invalid selectors stay.
 		"env:prod*":          "env:prod*",
 		"label.env:prod":     "label.env:prod",
 		"label:env=prod":     "label:env=prod",
 		"env prod":           "env prod",
-		`{a == "env:prod"}`:  `{a == "env:prod"}`,
 		`name:"a env:prod"`:  `name:"a env:prod"`,
 		"env:prod (a":        "env:prod (a",
 		"env:prod) env:prod": "env:prod) env:prod",
@@ -102,7 +100,7 @@ func withValues(node Node, text string) Node {
 
 func FuzzReplaceValuesChangesOnlyValues(f *testing.F) {
 	for _, text := range []string{
-		"env:a,b* or -(label:k=v cpus>=4)", `env:"a \" b" word,'x y'`, `{a == "}"} env!=b`, "env:a)", " ", "a:b,c=d",
+		"env:a,b* or -(label:k=v cpus>=4)", `env:"a \" b" word,'x y'`, `a:"}" env!=b`, "env:a)", " ", "a:b,c=d",
 	} {
 		f.Add(text)
 	}

@@ -8,8 +8,8 @@ type Predicate[T any] = func(T) bool
 // Compiler turns the tree of a selector into a predicate on items of type T. It implements And, Or and Not, and leaves
 // the meaning of keys and values to its user.
 type Compiler[T any] struct {
-	// Leaf compiles a Term or an Expression. It is required.
-	Leaf func(Node) (Predicate[T], error)
+	// Leaf compiles a Term. It is required.
+	Leaf func(Term) (Predicate[T], error)
 
 	// Operand, if set, wraps the compilation of each operand of parent, which is an And, an Or or a Not. It lets the user
 	// count operands, or track whether a leaf is negated.
@@ -30,7 +30,7 @@ func (c Compiler[T]) Compile(node Node) (Predicate[T], error) {
 		return Negate(operand), err
 	}
 
-	return c.Leaf(node)
+	return c.Leaf(node.(Term))
 }
 
 func (c Compiler[T]) compileOperands(parent Node, nodes ...Node) ([]Predicate[T], error) {

@@ -12,13 +12,13 @@ import (
 // Limits of a selector.
 const (
 	maxLength = 512 << 10 // bytes; the ids of 10,000 hosts fit
-	maxWord   = 1024      // bytes of a key, a value or an expression
+	maxWord   = 1024      // bytes of a key or a value
 	maxTerms  = 100
 )
 
 const spaces = " \t\r\n"
 
-// Node is a part of a selector: And, Or, Not, Term or Expression.
+// Node is a part of a selector: And, Or, Not or Term.
 type Node interface{ node() }
 
 type (
@@ -28,8 +28,6 @@ type (
 	Or []Node
 	// Not matches what its node does not match.
 	Not struct{ Node Node }
-	// Expression is the text between braces.
-	Expression string
 	// Term compares the values of a key with any of the given ones. A word that stands alone has neither key nor operator.
 	Term struct {
 		Key      string
@@ -38,11 +36,10 @@ type (
 	}
 )
 
-func (And) node()        {}
-func (Or) node()         {}
-func (Not) node()        {}
-func (Expression) node() {}
-func (Term) node()       {}
+func (And) node()  {}
+func (Or) node()   {}
+func (Not) node()  {}
+func (Term) node() {}
 
 // Operator is Equal, "<", "<=", ">" or ">=".
 type Operator string
@@ -163,8 +160,8 @@ func (p *parser) alternatives() (Node, error) {
 	}
 }
 
-// operand parses a negation, a parenthesized group, an expression in braces, or a term. Every operand counts toward
-// maxTerms, which also bounds the depth of the recursion.
+// operand parses a negation, a parenthesized group or a term. Every operand counts toward maxTerms, which also
+// bounds the depth of the recursion.
 func (p *parser) operand() (Node, error) {
 	p.terms++
 	if p.terms > maxTerms {
@@ -186,35 +183,12 @@ func (p *parser) operand() (Node, error) {
 	case p.keyword("or"), p.keyword("and"):
 		return nil, errors.New(`"or" and "and" stand between two terms: put them in double quotes to search for them`)
 	case p.take("{"):
-		return p.expression()
+		return nil, errors.New("a term cannot start with {: write terms like fact.cpus>4, and group them with parentheses")
 	case p.rest == "" || p.rest[0] == ')':
 		return nil, errors.New("a term is missing at the end or before a ): add a word or key:value there")
 	}
 
 	return p.term()
-}
-
-// expression parses up to the closing brace that is outside of quotes.
-func (p *parser) expression() (Node, error) {
-	var quote byte
-	for i := 0; i < min(len(p.rest), maxWord); i++ {
-		switch c := p.rest[i]; {
-		case c == '\\' && quote != '`':
-			i++
-		case quote != 0:
-			if c == quote {
-				quote = 0
-			}
-		case c == '"' || c == '\'' || c == '`':
-			quote = c
-		case c == '}':
-			text := p.rest[:i]
-			p.rest = p.rest[i+1:]
-			return Expression(text), nil
-		}
-	}
-
-	return nil, fmt.Errorf("a { is not closed within %d bytes", maxWord)
 }
 
 // term parses a key, an operator and a list of values, such as env:prod,test or cpus>=4. Without an operator, the input

@@ -8,7 +8,7 @@ import (
 func TestParseRefusesIncompleteSelectors(t *testing.T) {
 	for _, text := range []string{
 		"-", "a or", "or a", "a and or b", "(a", "a)", "()", `a:"b`, "{a", ":a", "a:b,", "a != b", "\xff",
-		strings.Repeat("(", 1000), strings.Repeat("a", 2000),
+		"{a}", strings.Repeat("(", 1000), strings.Repeat("a", 2000),
 	} {
 		if tree, err := Parse(text); err == nil {
 			t.Errorf("%.20q is parsed as %v", text, tree)

@@ -55,7 +55,6 @@ func listings() []listing {
 			query: url.Values{"q": {"setting.port:80 fact.os:debian label.tier:web"}},
 		},
 		{name: "Filtered by the version of a package, ms", route: hosts, query: url.Values{"q": {"package.openssl<3.0.10"}}},
-		{name: "Filtered by an expression, ms", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
 		{name: "Grouped by a label, ms", route: hosts, query: url.Values{"group": {"label.tier"}}},
 		{name: "Sorted by address, ms", route: hosts, query: url.Values{"sort": {"-address"}}},
 		{name: "Drift grouped by resource, ms", route: "fleet.drift.list"},

@@ -14,7 +14,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -263,10 +262,8 @@ func (e *exhauster) attacks() []attack {
 		}
 	}
 
-	selector := url.QueryEscape(`{name matches "(?:` + strings.Repeat("a", 950) + `){1000}"}`)
 	design := `{"designs": [{"name": "d", "views": {"v": {"map": "(function() { for (;;); })()"}}}]}`
 	return []attack{
-		{"large regular expressions", 40, 400, request("GET", inHostile+"/hosts/?q="+selector, "")},
 		{"writes to a host", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
 		{usesOfLinks, 1, 400, e.useLink},
 		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},

@@ -423,7 +423,7 @@ func (d *dice) named(fields object) object {
 func (d *dice) selector() string {
 	dev := "env:" + d.envName(d.devID)
 	if d.route.Method == spec.GET || d.chance(10) {
-		return d.oneOf("*", "setting.token:a*", "setting.stripe:a*", `{setting.vault < "m"}`, "env:Prod")
+		return d.oneOf("*", "setting.token:a*", "setting.stripe:a*", "setting.vault<m", "env:Prod")
 	}
 
 	return d.oneOf(dev, dev, dev, dev, "name:d1", "name:d2", "*", "label.tier:web", "env:Prod", "name:p3", "name:db*")

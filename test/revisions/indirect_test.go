@@ -119,7 +119,6 @@ func TestEditsThatChangeTheHostsOfAJobNeedApproval(t *testing.T) {
 		"name of a role":       {"role:web", rename(rolePath("web"), "old")},
 		"host group":           {"hostgroup:old", request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
 		"host group of a role": {"role:grouped", request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
-		"expression":           {`{hostgroup == "old"}`, request{"PUT", org + "/hostgroups/old", members("Prod", "p1")}},
 		"application":          {"app:old*", rename(org+"/applications/motd", "older")},
 		"setting":              {"setting.w:gone", set(org, "w", "gone")},
 	} {

@@ -1,12 +1,12 @@
 // The text of a query: words, key:value and -key:value. Commas separate alternatives.
 
-/** splitQuery returns the terms of a query. Quotes and brackets keep spaces in a term. */
+/** splitQuery returns the terms of a query. Quotes and parentheses keep spaces in a term. */
 export function splitQuery(query) {
   const terms = [""];
   let depth = 0;
   for (const token of query.match(/"(?:\\.|[^"\\])*"?|[^]/g) ?? []) {
-    if ("({".includes(token)) depth++;
-    if (")}".includes(token)) depth--;
+    if (token === "(") depth++;
+    if (token === ")") depth--;
     if (token.trim() === "" && depth <= 0) terms.push("");
     else terms[terms.length - 1] += token;
   }

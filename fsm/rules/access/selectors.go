@@ -273,11 +273,6 @@ func (ref reference) isIn(node selector.Node) bool {
 		return ref.isIn(node.Node)
 	case selector.Term:
 		return ref.isInTerm(node)
-	case selector.Expression:
-		// An expression can match a name without containing it, but has to spell out a setting or an unknown name.
-		text := strings.ToLower(string(node))
-		needsName := ref.key == keySetting || ref.key == keyEnvironment
-		return strings.Contains(text, ref.key) && (!needsName || strings.Contains(text, strings.ToLower(ref.name)))
 	}
 
 	return false

@@ -135,7 +135,7 @@ func TestHostThatCannotBeJudgedIsUnknown(t *testing.T) {
 func TestRolesAndHostListsCannotSelectByVulnerability(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 1)
-	for _, query := range []string{"cve:" + cve, "vulns:high", `{vulns == "high"}`} {
+	for _, query := range []string{"cve:" + cve, "vulns:high"} {
 		if _, err := fleet.NewHostList(s.DB.Local(), s.orgID(), query); err == nil {
 			t.Errorf("a list of hosts selects by %s", query)
 		}

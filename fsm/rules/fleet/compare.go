@@ -198,7 +198,7 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 	if couldBeVersions && result != operator.Holds(version.Debian(value, other)) {
 		q.doubt(unsafe, fmt.Sprintf(
 			"%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
-				"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
+				"write v%.40[2]s to compare versions", f.key, other))
 	}
 
 	return result

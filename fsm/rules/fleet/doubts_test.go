@@ -38,18 +38,16 @@ func TestValuesThatMayBeVersionsAreNotComparedAsNumbersSilently(t *testing.T) {
 	}
 
 	f.expect(map[string]string{
-		"setting.python<v3.9":         "0",
-		`{setting.python >= "v3.10"}`: "12",
-		"{setting.python + 0 < 3.5}":  "12",
+		"setting.python<v3.9":   "0",
+		"setting.python>=v3.10": "12",
 	})
 
 	f.expectQuestions(map[string]string{
-		"setting.python<3.9":         "write v3.9 to compare versions",
-		"{3.9 <= setting.python}":    "write v3.9",
-		"setting.python<v3.9":        "",
-		"{setting.python + 0 < 3.9}": "",
-		"setting.python<4.0":         "",
-		"setting.python>3":           "",
+		"setting.python<3.9":  "write v3.9 to compare versions",
+		"setting.python>=3.9": "write v3.9",
+		"setting.python<v3.9": "",
+		"setting.python<4.0":  "",
+		"setting.python>3":    "",
 	})
 }
 
@@ -59,25 +57,22 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	f.save("none", "name:nothing")
 	f.save("careless", "-label.tier:bd")
 	cases := map[string]string{
-		`{label.tier != "db"}`:       "",
-		`{not (label.tier != "bd")}`: "",
-		"-state:updating":            "",
-		"-document:facter":           "",
-		`{not (name matches "^db")}`: "",
+		"label.tier!=db":     "",
+		"not label.tier!=bd": "",
+		"-state:updating":    "",
+		"-document:facter":   "",
+		"not name:db*":       "",
 	}
 
 	for _, selector := range []string{
-		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`,
-		`{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
-		`{not (name startsWith "bd")}`, `-{label.tier == "bd"}`, "label.tier!=bd",
-		"{name != label.tier}", "-setting.port:8O", "-fact.cpus>999",
+		"label.tier!=bd", "-label.tier:db,bd", "!(label.tier:bd)", "not name:bd*", "-setting.port:8O", "-fact.cpus>999",
 		"-package:ngnix", "-role:none", "role:careless", "-(app:db label.tier:web)", "-label.hold:yes",
 	} {
 		cases[selector] = "excludes no host"
 	}
 
 	f.expectQuestions(cases)
-	if f.selection("-label.hold:yes").Unsafe || !f.selection(`{label.tier != "bd"}`).Unsafe {
+	if f.selection("-label.hold:yes").Unsafe || !f.selection("label.tier!=bd").Unsafe {
 		t.Error("a job may exclude a label that no host has, but not a value")
 	}
 }
@@ -91,7 +86,6 @@ func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 	exclusions := []string{
 		"-role:databases",
 		"-document.role.kind:db",
-		`{not (document.role.kind contains "db")}`,
 	}
 
 	for _, selector := range exclusions {
@@ -115,7 +109,6 @@ func TestAlternativeThatMatchesNoHostIsNamed(t *testing.T) {
 		"name:" + strings.Repeat(name+",", 50) + "wbe2": "name:wbe2",
 		"name:" + name + " or name:wbe2":                "name:wbe2",
 		"web* or bd*":                                   "bd* matches",
-		`{name in ["wbe2", "` + name + `"]}`:            "name:wbe2",
 		"id:" + id + ",0123":                            "id:0123",
 		"address:10.0.0.1,10.9.9.9":                     "10.9.9.9",
 		"id:" + strings.ToLower(id) + "," + id:          "",

@@ -3,7 +3,6 @@ package fleet_test
 import (
 	"context"
 	"math"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -140,21 +139,6 @@ func TestReporterDoesNotWaitForASlowOrganization(t *testing.T) {
 	})
 }
 
-func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
-	t.Parallel()
-	db := seeded(t, 1)
-	for text, want := range map[string]string{
-		`{name matches "(?:` + strings.Repeat("a", 950) + `){1000}"}`:        "too large",
-		`{name matches "(?i)` + strings.Repeat("[B-\U0001e942]", 120) + `"}`: "too large",
-		strings.Repeat(`{name matches "a{999}"} `, 30):                       "too large together",
-	} {
-		if _, err := new(fleet.Index).Get(db.Local(), orgID).Select(text, fleet.FullAccess()); err == nil ||
-			!strings.Contains(err.Error(), want) {
-			t.Errorf("%.40s: %v", text, err)
-		}
-	}
-}
-
 func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 	t.Parallel()
 	db := seeded(t, 5)
@@ -211,8 +195,8 @@ func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
 func FuzzSelect(f *testing.F) {
 	hosts := new(fleet.Index).Get(seeded(f, 4).Local(), orgID)
 	for _, text := range []string{
-		"app:web -(env:prod or w*)", "package:openssl<3", `{"é" == name or -1.50 < fact.cpus / 0}`,
-		"setting.port..", `label."a`, "{len(nil) in []}",
+		"app:web -(env:prod or w*)", "package:openssl<3", `name:"é" or fact.cpus>-1.50`,
+		"setting.port..", `label."a`,
 	} {
 		f.Add(text)
 	}
@@ -258,7 +242,7 @@ func BenchmarkPage(b *testing.B) {
 	})
 
 	for _, text := range []string{
-		"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}",
+		"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10",
 	} {
 		b.Run(text, func(b *testing.B) {
 			for b.Loop() {

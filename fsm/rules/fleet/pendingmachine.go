@@ -33,11 +33,10 @@ func CompilePendingSelector(text string) (func(PendingMachine) bool, error) {
 	return selector.Compiler[PendingMachine]{Leaf: compilePendingTerm}.Compile(tree)
 }
 
-func compilePendingTerm(node selector.Node) (func(PendingMachine) bool, error) {
-	term, isTerm := node.(selector.Term)
+func compilePendingTerm(term selector.Term) (func(PendingMachine) bool, error) {
 	key := strings.ToLower(term.Key)
 	field := pendingField(key)
-	if !isTerm || field == nil || (key != "" && term.Operator != selector.Equal) {
+	if field == nil || (key != "" && term.Operator != selector.Equal) {
 		return nil, model.Errorf(model.Invalid,
 			"q: a pending machine is not a host yet: select it by a pattern of its name, "+
 				"or by name:, code:, env:, address: and os:")

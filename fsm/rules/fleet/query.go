@@ -16,7 +16,7 @@ import (
 
 // Limits of a query. Work is counted in bytes compared, so that the limit does not depend on the load of the machine.
 const (
-	maxTerms     = 200 // including the terms in roles and expressions
+	maxTerms     = 200 // including the terms in roles
 	maxWork      = 1 << 29
 	workPerValue = 32
 	freeWork     = 1 << 24 // after this much, the query must wait for admission; see state.Admit
@@ -38,7 +38,6 @@ type query struct {
 	bySelector bool             // a role: term uses the role's selector, not its stored members
 	terms      int
 	work       int // remaining work budget; negative once it is exceeded
-	regexps    int // cost of the regular expressions that were compiled
 	doubts     doubt
 	warnings   []string
 
@@ -92,16 +91,7 @@ func (q *query) countTerm() error {
 
 // compile returns the predicate for a part of a selector.
 func (q *query) compile(node selector.Node) (predicate, error) {
-	return selector.Compiler[*Host]{Leaf: q.compileLeaf, Operand: q.compileOperand}.Compile(node)
-}
-
-// compileLeaf compiles a term, or an expression in braces.
-func (q *query) compileLeaf(node selector.Node) (predicate, error) {
-	if expression, ok := node.(selector.Expression); ok {
-		return q.expression(string(expression))
-	}
-
-	return q.checkedTerm(node.(selector.Term))
+	return selector.Compiler[*Host]{Leaf: q.checkedTerm, Operand: q.compileOperand}.Compile(node)
 }
 
 // compileOperand compiles one operand of parent. It counts the operand toward the limit of terms, and tracks whether it

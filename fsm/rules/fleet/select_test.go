@@ -108,11 +108,7 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 		"package.openssl>3.0.9": "6", "package.openssl:3.0.4": "4",
 		"package.openssl>0:4": "6", "package.libc-bin<2.1": "7", // letters are older than digits only for rpm
 		"document:facter": "5", "document.facter.os.family:debian": "5", "document.facter.disks.size>99": "5",
-		"{fact.cpus * 20 > setting.port}":              "258",
-		`{name matches "^db-0{4}2" or "cache" in app}`: "237", "{4 < fact.cpus}": "258",
-		`{app not in ["web", "db"]}`: "37", `{package["libc-bin"] != nil}`: "67",
-		"{fact.osVersion == 9.10}": "7", "{len(package) == 2}": "6",
-		"{1 < fact.cpus < 3}": "0369", `{name endsWith ".lon"}`: "258",
+		"-app:web,db": "37", "fact.osVersion:9.10": "7", "fact.cpus>1 fact.cpus<3": "0369", "*.lon": "258",
 	})
 
 	f.expect(map[string]string{"-label:teir": "!did you mean"})
@@ -149,10 +145,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 		"package.openssl<new": "!not a version",
 		"env>a":               "!no order", "address:10/99": "!not a network",
 		"app:": "!value is missing", "fact.cpus > 2": "!without spaces",
-		"{" + strings.Repeat("1<(", 60) + "2" + strings.Repeat(")<3", 60) + "}": "!not supported",
-		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported",
-		"{all(app, true)}":              "!not a condition",
-		`{name matches "a{900}b{900}"}`: "!too large", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
+		"{fact.cpus > 2}": "!cannot start with {", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
 	})
 
 	f.putDocument(0, "large", `"`+strings.Repeat("b", 3<<20)+`"`)

@@ -300,7 +300,7 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	})
 
 	for _, q := range []string{
-		"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)", `{state == "failed"}`,
+		"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)",
 		"h0", "role:rule", "fact.uptime>1", "label:b*",
 	} {
 		s.Refused(model.Invalid, "cannot select by", s.create("x", q, "shop"))

@@ -262,14 +262,13 @@ It is a list of terms, and a host must match all of them:
   document.facter.a.b:x    a value in the output of an inventory command; document:facter matches any output
 
 To exclude hosts, write -TERM. To match either of two values, write key:a,b. You can combine terms
-with "or" and parentheses. Put values that contain spaces in double quotes. Braces enclose an
-expression that uses arithmetic, regular expressions or two keys. For details, see
+with "or" and parentheses. Put values that contain spaces in double quotes. For details, see
 docs/reference/hosts.md.
 
 A selector covers the whole organization unless you pass --env.`,
 		Example: `  muster host list tier=web
   muster host list 'app:nginx env:Prod -state:in-sync'
   muster host list 'package.openssl<3.0.15'
-  muster host list '(app:nginx or tier=web) {setting.nginx_workers > fact.cpus * 2}'`,
+  muster host list '(app:nginx or tier=web) fact.cpus>=4'`,
 	}
 }
