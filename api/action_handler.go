@@ -134,10 +134,6 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 		doc := drift.DescribeWaiver(tx.Before(), result.(*model.WaiverRow))
 		c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 		return doc, nil
-	case "ask":
-		doc := drift.DescribeQuestion(tx, result.(*model.QuestionRow))
-		c.summary = "asked about " + doc.Resource + " of " + doc.Host
-		return doc, nil
 	case "provision":
 		return instanceResponse(tx, at, nil)
 	case "destroy":

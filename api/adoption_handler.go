@@ -12,8 +12,7 @@ import (
 )
 
 // driftResolutionEndpoints returns the endpoints for resolving drift, which is a difference between a machine and its
-// desired state. Drift can be adopted into the desired state, tolerated with a waiver, or referred to someone as a
-// question.
+// desired state. Drift can be adopted into the desired state, or tolerated with a waiver.
 func driftResolutionEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.drift.adopt": {
@@ -22,8 +21,7 @@ func driftResolutionEndpoints() map[string]endpoint {
 			body:     objectBody,
 			newSteps: prepared(fetchAdopted, adoptDrift),
 		},
-		"waivers.list":   reading(model.PermVisit, marksSecrets, listWaivers),
-		"questions.list": reading(model.PermVisit, marksSecrets, listQuestions),
+		"waivers.list": reading(model.PermVisit, marksSecrets, listWaivers),
 	}
 }
 
@@ -49,22 +47,6 @@ func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 	for _, w := range rows {
 		if selected[w.HostID] {
 			docs = append(docs, drift.DescribeWaiver(r, w))
-		}
-	}
-
-	return sortedList(docs), err
-}
-
-func listQuestions(c *call, r state.Reader, at scope) (any, error) {
-	rows := state.List[model.QuestionRow](r, model.ObjectsOf(at.org.ID))
-	selected, err := selectedHostIDs(c, r, at)
-	to := c.query.Get("to")
-	all := c.flag("all", false)
-	var docs []model.HostQuestion
-	for _, q := range rows {
-		isAddressed := to == "" || strings.EqualFold(to, q.To)
-		if selected[q.HostID] && (all || q.Answer == "") && isAddressed {
-			docs = append(docs, drift.DescribeQuestion(r, q))
 		}
 	}
 
@@ -179,7 +161,7 @@ func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 		return nil, err
 	case proposed.EditsApplication() && !at.grants.At("", "").Has(model.PermEdit):
 		return nil, model.Errorf(model.Forbidden,
-			"adopting this edits the application for all its hosts, which you may not: ask somebody with muster drift ask")
+			"adopting this edits the application for all its hosts, which you may not: ask a member of the group authors")
 	case proposed.EditsHost() && !at.permissions.Has(model.PermEdit):
 		return nil, model.Errorf(model.Forbidden,
 			"adopting this edits the host, which you may not: ask a member of its group users")

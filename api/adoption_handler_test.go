@@ -49,7 +49,7 @@ func (s *answerSite) propose(resource string) (model.Plan, string) {
 	return plan, fmt.Sprintf(`{"resource": %q, "proposal": %q}`, resource, plan.Adoption.Proposal)
 }
 
-// The rules of waivers, questions and adoptions are tested in fsm/rules/drift. The tests here check their routes and
+// The rules of waivers and adoptions are tested in fsm/rules/drift. The tests here check their routes and
 // permissions.
 func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 	t.Parallel()
@@ -74,19 +74,13 @@ func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 	})
 }
 
-func TestQuestionsAreListedByAddresseeAndAnswer(t *testing.T) {
+func TestDriftIsListedWithItsCauseAndReapplied(t *testing.T) {
 	t.Parallel()
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
-	const all = inAcme + "/questions/?all=true"
 	s.play([]exchange{
-		{"PUT", hostDrift + "_ask", `{"resource": "site.conf", "to": "ops", "message": "keep?", "remind": "1h"}`, 200, ""},
-		{"GET", inAcme + "/questions/?to=dev", "", 200, `"count":0`},
-		{"GET", inAcme + "/questions/?to=ops", "", 200, `"message":"keep?","by":"admin"`},
 		{"GET", inAcme + "/drift/", "", 200, `"likelyCause":"a login of root"`},
 		{"PUT", hostDrift + "_reapply", "", 200, "Reapply"},
-		{"GET", all, "", 200, `"answer":"reapply"`},
-		{"GET", inAcme + "/questions/", "", 200, `"count":0`},
 	})
 }
 
@@ -125,17 +119,14 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.editSiteConf("listen 80;\nmore\n")
 	expect("local", "PUT", propose, siteConf, "edits the application")
 
-	s.write("PUT", hostDrift+"_ask", siteConf)
 	s.write("PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`)
-	for _, list := range []string{"/waivers/", "/questions/"} {
-		expect("local", "GET", inAcme+list, "", `"count":1`)
-		expect("neighbor", "GET", inAcme+list, "", `"count":0`)
-	}
+	expect("local", "GET", inAcme+"/waivers/", "", `"count":1`)
+	expect("neighbor", "GET", inAcme+"/waivers/", "", `"count":0`)
 
 	s.report("packages/nginx", `{"installed": false}`)
-	expect("local", "PUT", hostDrift+"_ask", `{"resource": "nginx"}`, "names several resources")
+	expect("local", "PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`, "names several resources")
 	s.write("DELETE", driftedHost+"/applications/web", "")
-	if left := s.rowsLeft(); left["waiver"]+left["question"] > 0 {
+	if left := s.rowsLeft(); left["waiver"] > 0 {
 		t.Errorf("rows are left: %v", left)
 	}
 }
@@ -148,14 +139,15 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 	s.user("outsider", "", "")
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.Report("h01", "web", "files/site.conf", `{"mode": "0666"}`, model.Correction{})
-	s.write("PUT", waveEnv+"/hosts/h01/drift/_ask", siteConf)
+	s.write("PUT", waveEnv+"/hosts/h01/drift/_waive", `{"resource": "site.conf", "for": "1h", "reason": "r"}`)
+	s.Report("h01", "web", "services/nginx", `{"running": false}`, model.Correction{})
 	other := func() string {
 		return s.raw("GET", waveEnv+"/hosts/h01/timeline", "").body + s.raw("GET", waveEnv+"/hosts/h01/compliance/", "").body
 	}
 	before := other()
 	const resource = `, "resource": "applications/web/files/site.conf"`
 	for _, action := range []string{
-		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource,
+		`"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource,
 		`"reapply-drift"`, `"pause", "for": "1h"`, `"resume"`,
 	} {
 		for _, c := range []struct {
@@ -190,6 +182,10 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 	s.write("PUT", inAcme, `{"drift": "enforce"}`)
 	s.setTemplate("key ${tls_key?upper_case};\n", "")
 	s.Settle()
+
+	// The second report exceeds the waiver, so the resource appears among both the waivers and the drift.
+	s.report("files/site.conf", `{"mode": "0666"}`)
+	s.write("PUT", hostDrift+"_waive", `{"resource": "site.conf", "for": "1h", "reason": "r"}`)
 	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{
 		Attempts: 5,
 		GaveUp:   true,
@@ -197,10 +193,9 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 	})
 
 	s.report("services/nginx", `{"error": "status printed S3CRET-2"}`)
-	s.write("PUT", hostDrift+"_ask", siteConf)
 	for _, path := range []string{
 		compliance, driftedHost + "/sync", driftedHost + "/enforcement", driftedHost + "/timeline",
-		inAcme + "/drift/", inAcme + "/questions/", inAcme + "/notification/", inAcme + "/events/?limit=1000",
+		inAcme + "/drift/", inAcme + "/waivers/", inAcme + "/notification/", inAcme + "/events/?limit=1000",
 	} {
 		if a := s.site.act("rita", "GET", path, ""); a.status != 200 || strings.Contains(a.body, "S3CRET") {
 			t.Errorf("%s: %d %.300s", path, a.status, a.body[max(strings.Index(a.body, "S3CRET")-100, 0):])

@@ -213,7 +213,7 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "", "share": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine,
 		"alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
-		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
+		"hostsession": work, "applied": work, "notapplied": work, "waiver": work,
 		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work,
 		"storedrequest": work, "gateuse": work, "once": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work,

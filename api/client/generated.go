@@ -4267,13 +4267,6 @@ func (c *Client) RevokeWaiver(ctx context.Context, org string, env string, host 
 	return result[model.HostWaiver](ctx, c.request("host.drift.revoke", "", opts, org, env, host).json(body))
 }
 
-// AskAboutDrift asks a person about the drift of a resource. It uses the fields resource, to, message and remind.
-//
-//	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_ask
-func (c *Client) AskAboutDrift(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.HostQuestion, error) {
-	return result[model.HostQuestion](ctx, c.request("host.drift.ask", "", opts, org, env, host).json(body))
-}
-
 // ListWaivers returns the waivers of an organization's hosts.
 //
 //	GET /organizations/{org}/waivers
@@ -4282,18 +4275,6 @@ func (c *Client) AskAboutDrift(ctx context.Context, org string, env string, host
 //   - [WithQ]: Only the hosts that this selector matches.
 func (c *Client) ListWaivers(ctx context.Context, org string, opts ...Option) ([]model.HostWaiver, error) {
 	return items[model.HostWaiver](ctx, c.request("waivers.list", "", opts, org))
-}
-
-// ListQuestions returns the open questions about drift.
-//
-//	GET /organizations/{org}/questions
-//
-// Options:
-//   - [WithQ]: Only the hosts that this selector matches.
-//   - [WithTo]: Only questions to this person.
-//   - [WithAll]: Include closed questions.
-func (c *Client) ListQuestions(ctx context.Context, org string, opts ...Option) ([]model.HostQuestion, error) {
-	return items[model.HostQuestion](ctx, c.request("questions.list", "", opts, org))
 }
 
 // SelectHosts returns summaries of the hosts that a selector matches, in all environments.

@@ -2,8 +2,8 @@ package spec
 
 import "github.com/muster-hq/muster/fsm/model"
 
-// driftResponses returns the routes for responding to drift: adopting it into the desired state, tolerating it for a
-// while (a waiver), or asking a person about it.
+// driftResponses returns the routes for responding to drift: adopting it into the desired state, or tolerating it for
+// a while (a waiver).
 func driftResponses() []Section {
 	return []Section{{Own, "Answers to drift", []Row{
 		{
@@ -38,16 +38,6 @@ func driftResponses() []Section {
 			Doc:      "ends the waiver for a resource. It only uses the field resource.",
 		},
 		{
-			Name:     "host.drift.ask",
-			Method:   PUT,
-			Path:     "{H}/drift/_ask",
-			Status:   200,
-			Body:     jsonOf[model.HostAction](),
-			Response: jsonOf[model.HostQuestion](),
-			Func:     "AskAboutDrift",
-			Doc:      "asks a person about the drift of a resource. It uses the fields resource, to, message and remind.",
-		},
-		{
 			Name:     "waivers.list",
 			Method:   GET,
 			Path:     "{O}/waivers/",
@@ -56,20 +46,6 @@ func driftResponses() []Section {
 			Query:    []Param{selectorParam()},
 			Func:     "ListWaivers",
 			Doc:      "returns the waivers of an organization's hosts.",
-		},
-		{
-			Name:     "questions.list",
-			Method:   GET,
-			Path:     "{O}/questions/",
-			Status:   200,
-			Response: listOf[model.HostQuestion](),
-			Query: []Param{
-				selectorParam(),
-				param[string]("to", "Only questions to this person."),
-				param[bool]("all", "Include closed questions."),
-			},
-			Func: "ListQuestions",
-			Doc:  "returns the open questions about drift.",
 		},
 	}}}
 }

@@ -65,7 +65,7 @@ func SortKey(item any) string {
 		return ""
 	}
 
-	// Waivers and questions have a Subject: the drifted resource of a host that they are about.
+	// Waivers have a Subject: the drifted resource of a host that they are about.
 	if subject := v.FieldByName("Subject"); subject.Kind() == reflect.Struct {
 		return sortable(subject, "Environment") + "\x00" + sortable(subject, "Host") + "\x00" + sortable(subject, "Resource")
 	}

@@ -28,9 +28,6 @@ type HostAction struct {
 	Reason   string `json:"reason,omitempty"`   // reason for the pause or waiver
 	Until    string `json:"until,omitempty"`    // end of a waiver: a date or a time
 	Any      bool   `json:"any,omitempty"`      // the waiver covers every deviation
-	To       string `json:"to,omitempty"`       // who should answer a question
-	Message  string `json:"message,omitempty"`  // text of the question
-	Remind   string `json:"remind,omitempty"`   // time between its reminders
 	Security bool   `json:"security,omitempty"` // patching installs only security updates
 	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
 	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services

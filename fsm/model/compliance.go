@@ -15,7 +15,6 @@ type ComplianceError struct {
 	Name          string          `json:"name"`
 	Resource      string          `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
 	Waiver        *Waiver         `json:"waiver,omitempty"`
-	Question      *Question       `json:"question,omitempty"`    // while it is open
 	CurrentState  json.RawMessage `json:"currentState"`          // an object, never null
 	ExpectedState json.RawMessage `json:"expectedState"`         // an object, never null
 	Since         string          `json:"since,omitempty"`       // when the drift began

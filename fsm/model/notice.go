@@ -22,7 +22,6 @@ const (
 	NoticeError       = "NOTIFY_ERROR"        // a job, a change or the work on a machine failed
 	NoticeAgent       = "AGENT_MESSAGE"       // an agent has enrolled or reported a problem
 	NoticeOffline     = "offline"             // a host has been silent for too long, or is back; not in the contract
-	NoticeQuestion    = "compQuestion"        // a question about drift, a reminder or the answer; not in the contract
 	NoticeGate        = "gate"                // an emergency, or a request that waits or was not run; not in the contract
 	NoticeTest        = "test"                // a test of the channel; not in the contract
 )
@@ -46,7 +45,6 @@ func NoticeEvents() []NoticeEvent {
 		{"failed", NoticeError, "a change, rollout, workflow or machine operation has failed", ""},
 		{"repaired", NoticeCompliant, "a resource that had drifted is in sync again", ""},
 		{"approval", NoticeGate, "a request needs approval, or an emergency has bypassed a gate", "failed"},
-		{"question", NoticeQuestion, "someone has asked or answered a question about drift", "drift"},
 		{"provisioned", NoticeProvisioned, "a new machine is ready", ""},
 		{"machine", NoticeExecute, "a machine is created, started, stopped or destroyed", ""},
 		{"handler", NoticeCustom, "someone has run a handler", ""},

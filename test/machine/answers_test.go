@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestDriftGetsAllFourAnswers(t *testing.T) {
+func TestDriftIsAdoptedWaivedAndReapplied(t *testing.T) {
 	r := start(t)
 	r.write("/etc/systemd/system/shop.service",
 		"[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
@@ -40,19 +40,19 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 
 	r.sh("chmod 600 /etc/shop.conf; ln -sfn 3 /srv/current; rm /srv/t/page")
 	r.waitMuster([]string{"drift", "list"}, "mode 0600", "target 3", "page: missing")
-	r.muster("drift", "ask", host, "conf", "--to", "ops", "-m", "Keep it?")
+	r.muster("drift", "waive", host, "conf", "--for", "1d", "--reason", "an audit")
 	r.muster("drift", "waive", "applications/shop/links/current", "-l", "name:"+host, "--for",
 		"7d", "--reason", "a trial")
 	r.contains(r.muster("drift", "list", "--waived"), "links/current", "a trial")
 	r.muster("drift", "mode", "enforce", "--host", host)
 	r.waitSh("test -e /srv/t/page")
 	r.expect("stat -c %a /etc/shop.conf; readlink /srv/current", "600\n3")
-	r.contains(r.muster("drift", "list"), "admin asks ops: Keep it?", "waived by admin until", "a trial")
-	r.contains(r.muster("drift", "list", host), "Keep it?", "a trial", "its drift mode is enforce")
+	r.contains(r.muster("drift", "list"), "an audit", "waived by admin until", "a trial")
+	r.contains(r.muster("drift", "list", host), "an audit", "a trial", "its drift mode is enforce")
 
 	r.muster("drift", "reapply", host, "conf")
 	r.expect("stat -c %a /etc/shop.conf", "644")
-	r.contains(r.muster("drift", "list", "--questions", "--all"), "reapply")
+	r.contains(r.muster("host", "timeline", host, "-o", "json"), "chose to reapply")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 	r.muster("drift", "waive", host, "current", "--for", "1s", "--reason", "the trial ends")
 	r.waitSh(`test "$(readlink /srv/current)" = 2`)

@@ -295,7 +295,7 @@ func deliverTests(p *Page) {
 	submit(p)
 	p.Click("Send test")
 	submit(p)
-	p.See("offline, drift, failed, repaired, approval, question", "Succeeded")
+	p.See("offline, drift, failed, repaired, approval", "Succeeded")
 	p.Screenshots("notification")
 	p.Visit("{O}/notifications")
 	inspect(p, "notifications")

@@ -7,22 +7,11 @@ import (
 	"testing"
 )
 
-func TestDriftIsAskedAboutWaivedAndAdopted(t *testing.T) {
+func TestDriftIsWaivedAndAdopted(t *testing.T) {
 	t.Parallel()
 	m := startMachines(lab.Organization(t, "Answers"), "web1", "web2")
 	m.edit("web1")
 	p := m.Open("{O}/hosts/Production/web1/drift")
-	p.Click("Ask")
-	p.Fill("Question", "Is this limit to stay?")
-	p.Fill("For", "web-team")
-	submit(p)
-	p.See("asks web-team: Is this limit to stay?")
-	inspect(p, "drift-question")
-	p.Go("{O}")
-	p.See("Open questions", "Is this limit to stay?")
-	inspect(p, "overview-question")
-
-	p.Click("css:[aria-label='Open questions'] a.link")
 	p.Click("Waive")
 	p.Fill("Until", "7d")
 	p.Fill("Reason", "Large uploads")

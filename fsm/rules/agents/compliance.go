@@ -80,9 +80,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 
 	fillComplianceRow(tx, row, o, by)
 
-	// The resource may have moved to another application. Its waiver (a user's acceptance of the drift) or open question
-	// must follow it.
-	if err := moveAnswers(tx, row); err != nil {
+	// The resource may have moved to another application. Its waiver must follow it.
+	if err := moveWaiver(tx, row); err != nil {
 		return err
 	}
 
@@ -268,12 +267,6 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 
 	row := complianceRow(tx, h, o.Origin)
 	row.Resource = by.Resource
-	if q := openQuestion(tx, row); q != nil {
-		if err := CloseQuestion(tx, *q, model.AnswerNone); err != nil {
-			return err
-		}
-	}
-
 	last := lastReported(tx, row)
 	if last == nil {
 		return nil
@@ -335,9 +328,10 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, showSecrets bool) mod
 	}
 
 	doc.Resource = model.Origin{Application: doc.Application, Type: c.Type, Name: c.Name}.ID()
+	if w := waiverOf(r, c); w != nil {
+		doc.Waiver = &w.Waiver
+	}
 
-	// Add the waiver or open question, if a user has responded to the drift.
-	addAnswers(r, c, &doc)
 	return doc
 }
 
@@ -404,21 +398,20 @@ func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name strin
 		return err
 	}
 
-	if awaitsAnswer(tx, c) {
-		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it",
-			name)
+	if c.Sync == model.SyncWaived {
+		return model.Errorf(model.Conflict, "%s is waived, so its error stays: reapply or adopt it", name)
 	}
 
 	return Dismiss(tx, c)
 }
 
-// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open
-// question. It returns a NotFound error if the host does not exist.
+// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived. It returns a NotFound
+// error if the host does not exist.
 func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
 
 	errs := slices.Clone(state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
-	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return awaitsAnswer(tx, c) })...)
+	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })...)
 }

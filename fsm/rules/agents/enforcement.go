@@ -90,7 +90,7 @@ func enforcedResources(r state.Reader, h *model.HostRow, hostRule model.Effectiv
 	}
 
 	for _, s := range Suspensions(r, h.ID) {
-		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, asked about or being adopted"
+		notes[resourceID(s.Collection, s.ID)] = "its drift is waived or being adopted"
 	}
 
 	resources := []model.EnforcedResource{}

@@ -168,7 +168,7 @@ func endsInFailure(tasks []model.Task) bool {
 	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
 }
 
-// deleteUnwatched deletes the compliance errors, waivers and open questions of resources that the agent no longer
+// deleteUnwatched deletes the compliance errors and waivers of resources that the agent no longer
 // watches, because no report would ever clear them. It lists the host's errors instead of looking up each resource,
 // because thousands of tracked reads would not fit in the commit.
 func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
@@ -183,7 +183,7 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 		origins[t.Origin] = true
 	}
 
-	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
+	DeleteWaivers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{
 			Application: c.Application,

@@ -296,7 +296,7 @@ func escapeInvisible(text string) string {
 // Apply writes the proposal, and queues the changes that follow from it. It returns a Conflict error if something is
 // locked, or the result is invalid.
 func (p *Proposal) Apply() error {
-	if err := agents.RecordAnswer(p.tx, p.Drift, model.AnswerAdopt); err != nil {
+	if err := agents.SupersedeWaiver(p.tx, p.Drift, "adopt"); err != nil {
 		return err
 	}
 

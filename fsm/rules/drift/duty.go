@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -24,8 +23,7 @@ type Store interface {
 	Update(ctx context.Context, fn func(*state.Tx) error) error
 }
 
-// Run is the leader's duty that ends expired waivers, sends reminders and deletes old questions. It works until ctx
-// ends.
+// Run is the leader's duty that ends expired waivers. It works until ctx ends.
 func Run(ctx context.Context, store Store) error {
 	for {
 		ws := state.NewWatchSet()
@@ -45,10 +43,9 @@ func Run(ctx context.Context, store Store) error {
 	}
 }
 
-// Step handles the waivers (temporary acceptances of drift) that have expired, and the questions to users about drift
-// that are due for a reminder or for deletion. It makes one commit per organization, and leaves whatever does not fit
-// for the next step. It returns the time until the next deadline, at most maxIdle, and adds the waivers and questions
-// to ws so that the caller can wake up earlier.
+// Step ends the waivers that have expired. It makes one commit per organization, and leaves whatever does not fit for
+// the next step. It returns the time until the next deadline, at most maxIdle, and adds the waivers to ws so that the
+// caller can wake up earlier.
 func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, error) {
 	view, err := store.View(ctx)
 	if err != nil {
@@ -57,20 +54,12 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 
 	idle := maxIdle
 	due := map[string][]string{} // row keys by organization id
-	add := func(res *model.HostResource, at time.Time) {
-		left := at.Sub(view.Now())
+	for _, w := range state.List[model.WaiverRow](view.Watched(ws), model.AllWaivers) {
+		left := w.Until.Sub(view.Now())
 		idle = min(idle, left)
-		if left <= 0 && lookup.IsOrganizationReady(view, res.OrgID) {
-			due[res.OrgID] = append(due[res.OrgID], res.Key())
+		if left <= 0 && lookup.IsOrganizationReady(view, w.OrgID) {
+			due[w.OrgID] = append(due[w.OrgID], w.Key())
 		}
-	}
-
-	for _, w := range state.List[model.WaiverRow](view.Watched(ws), model.AllAnswers) {
-		add(&w.HostResource, w.Until)
-	}
-
-	for _, q := range state.List[model.QuestionRow](view.Watched(ws), model.AllAnswers) {
-		add(&q.HostResource, q.Due)
 	}
 
 	for _, keys := range due {
@@ -79,7 +68,7 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 			tx.SetActor("")
 			for _, key := range keys {
 				// If the commit is full, err is nil, and what was done so far is committed.
-				if err := handleDeadline(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
+				if err := expireWaiver(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
 					return err
 				}
 			}
@@ -91,29 +80,13 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	return idle, err
 }
 
-// handleDeadline handles the deadline of the resource with a key: it ends an expired waiver, deletes an old answered
-// question, or sends a reminder for an open one. It checks the deadline again, because the row may have changed since
-// Step read it.
-func handleDeadline(tx *state.Tx, key string, now time.Time) error {
-	if w, ok := state.Get[model.WaiverRow](tx, key); ok && !w.Until.After(now) {
-		return endWaiver(tx, w, "has expired")
-	}
-
-	q, ok := state.Edit[model.QuestionRow](tx, key)
-	if !ok || q.Due.After(now) {
+// expireWaiver ends the waiver with a key. It checks the deadline again, because the row may have changed since Step
+// read it.
+func expireWaiver(tx *state.Tx, key string, now time.Time) error {
+	w, ok := state.Get[model.WaiverRow](tx, key)
+	if !ok || w.Until.After(now) {
 		return nil
 	}
 
-	if q.Answer != "" {
-		state.Delete[model.QuestionRow](tx, key)
-		return nil
-	}
-
-	c := agents.DriftOf(tx, &q.HostResource)
-	if c == nil { // the agent did not report it again after a restore or a new enrollment
-		return agents.CloseQuestion(tx, *q, model.AnswerNone)
-	}
-
-	q.Reminders++
-	return send(tx, q, c)
+	return endWaiver(tx, w, "has expired")
 }

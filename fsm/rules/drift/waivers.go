@@ -1,9 +1,7 @@
 package drift
 
 import (
-	"cmp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,15 +11,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of waivers and questions.
+// Limits of waivers.
 const (
-	maxPerHost   = 100 // waivers per host, and questions per host
-	maxText      = 300 // bytes of a reason or a message
-	maxAddressee = 100 // bytes
-	day          = 24 * time.Hour
-	maxWaiver    = 3650 * day
-	minRemind    = time.Minute
-	maxRemind    = 30 * day
+	maxPerHost = 100 // waivers per host
+	maxReason  = 300 // bytes
+	day        = 24 * time.Hour
+	maxWaiver  = 3650 * day
 )
 
 // Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its
@@ -67,7 +62,7 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 }
 
 // Waive accepts the drift (deviation from the desired state) of the resource a.Resource on host h until a deadline, and
-// logs the decision. The waiver replaces an earlier one and closes an open question about the resource.
+// logs the decision. The waiver replaces an earlier one.
 //
 // It returns an Invalid error if the deadline or reason is missing or invalid, a NotFound error if the resource has no
 // drift, and a Conflict error if the host has too many waivers.
@@ -77,8 +72,8 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		return nil, err
 	}
 
-	if err := checkLength("reason", a.Reason, maxText); err != nil {
-		return nil, err
+	if len(a.Reason) > maxReason {
+		return nil, model.Errorf(model.Invalid, "reason has %d bytes: specify at most %d", len(a.Reason), maxReason)
 	}
 
 	reason := strings.TrimSpace(model.PlainText(a.Reason))
@@ -97,17 +92,10 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		Waiver:       model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
 	}
 
-	// An existing waiver is simply overwritten below, so it does not count toward the limit. For a new one, RecordAnswer
-	// closes the open question about the resource, if there is one, with the answer "waive".
-	if !agents.HasWaiver(tx, drifted) {
-		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
-			return nil, model.Errorf(model.Conflict,
-				"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
-		}
-
-		if err := agents.RecordAnswer(tx, drifted, model.AnswerWaive); err != nil {
-			return nil, err
-		}
+	// An existing waiver is simply overwritten below, so it does not count toward the limit.
+	if !agents.HasWaiver(tx, drifted) && len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
+		return nil, model.Errorf(model.Conflict,
+			"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
 	}
 
 	// Rows that were read must not be modified, so mark a copy of the drift as waived.
@@ -161,14 +149,6 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	return until, nil
 }
 
-func checkLength(field, text string, limit int) error {
-	if len(text) > limit {
-		return model.Errorf(model.Invalid, "%s has %d bytes: specify at most %d", field, len(text), limit)
-	}
-
-	return nil
-}
-
 // Revoke ends the waiver of a resource, which is named as for Find. It can return a NotFound error or an Invalid error.
 func Revoke(tx *state.Tx, h *model.HostRow, name string) (*model.WaiverRow, error) {
 	all := state.List[model.WaiverRow](tx, model.ObjectsOf(h.ID))
@@ -196,90 +176,6 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 	return notify.Host(tx, nil, model.NoticeDrift, w.HostID, text)
 }
 
-// Ask opens a question about the drift of the resource a.Resource on host h, and sends it to the notification channels.
-// Reminders follow, daily by default, until the question is answered. It replaces an earlier question or waiver for the
-// resource.
-//
-// It returns an Invalid error for a bad interval or overlong text, a NotFound error if the resource has no drift, and a
-// Conflict error if the host has too many open questions.
-func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
-	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
-	if remind < minRemind || remind > maxRemind {
-		return nil, model.Errorf(model.Invalid, "remind is %.40q: specify the time between reminders, from 1m to 30d",
-			a.Remind)
-	}
-
-	if err := checkLength("message", a.Message, maxText); err != nil {
-		return nil, err
-	}
-
-	if err := checkLength("to", a.To, maxAddressee); err != nil {
-		return nil, err
-	}
-
-	drifted, err := Find(tx, h, a.Resource)
-	if err != nil {
-		return nil, err
-	}
-
-	question := &model.QuestionRow{
-		HostResource: agents.ResourceOf(tx, drifted),
-		Remind:       int(remind.Seconds()),
-		Question: model.Question{
-			To:      model.PlainText(a.To),
-			Message: model.PlainText(a.Message),
-			By:      tx.Actor(),
-			Since:   tx.Now().UTC(),
-		},
-	}
-
-	if err := makeRoom(tx, question); err != nil {
-		return nil, err
-	}
-
-	// Recording an answer deletes the waiver.
-	if agents.HasWaiver(tx, drifted) {
-		if err := agents.RecordAnswer(tx, drifted, "ask"); err != nil {
-			return nil, err
-		}
-	}
-
-	// send also stores the question.
-	return question, send(tx, question, drifted)
-}
-
-// makeRoom deletes a closed question if the host has no room for a new one.
-func makeRoom(tx *state.Tx, q *model.QuestionRow) error {
-	all := state.List[model.QuestionRow](tx, model.ObjectsOf(q.HostID))
-	if _, replaces := state.Get[model.QuestionRow](tx, q.Key()); replaces || len(all) < maxPerHost {
-		return nil
-	}
-
-	i := slices.IndexFunc(all, func(old *model.QuestionRow) bool { return old.Answer != "" })
-	if i < 0 {
-		return model.Errorf(model.Conflict, "the host has %d open questions, which is the limit: answer some", maxPerHost)
-	}
-
-	state.Delete[model.QuestionRow](tx, all[i].Key())
-	return nil
-}
-
-// send stores a question with the time of its next reminder, and sends it to the channels.
-func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
-	q.Due = tx.Now().Add(time.Duration(q.Remind) * time.Second)
-	if err := state.Put(tx, q); err != nil {
-		return err
-	}
-
-	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift list --questions): " +
-		q.String() + " (" + c.Message + ")"
-	if q.Reminders > 0 {
-		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text
-	}
-
-	return notify.Resource(tx, model.NoticeQuestion, q.HostID, text)
-}
-
 // DescribeWaiver returns the document of a waiver.
 func DescribeWaiver(r state.Reader, w *model.WaiverRow) model.HostWaiver {
 	c := agents.DriftOf(r, &w.HostResource)
@@ -287,14 +183,6 @@ func DescribeWaiver(r state.Reader, w *model.WaiverRow) model.HostWaiver {
 		Subject:  subjectOf(r, &w.HostResource, c),
 		Waiver:   w.Waiver,
 		Exceeded: c != nil && c.Sync != model.SyncWaived,
-	}
-}
-
-// DescribeQuestion returns the document of a question.
-func DescribeQuestion(r state.Reader, q *model.QuestionRow) model.HostQuestion {
-	return model.HostQuestion{
-		Subject:  subjectOf(r, &q.HostResource, agents.DriftOf(r, &q.HostResource)),
-		Question: q.Question,
 	}
 }
 

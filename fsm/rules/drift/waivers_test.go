@@ -1,7 +1,6 @@
 package drift_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -43,21 +42,9 @@ func (s *site) waive(a model.HostAction) rulestest.Write {
 	return rulestest.As(func(tx *state.Tx) error { return rulestest.Err(drift.Waive(tx, s.host(), a)) })
 }
 
-func (s *site) ask(a model.HostAction) rulestest.Write {
-	return rulestest.As(func(tx *state.Tx) error { return rulestest.Err(drift.Ask(tx, s.host(), a)) })
-}
-
 func (s *site) waivers() (docs []model.HostWaiver) {
 	for _, w := range state.List[model.WaiverRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
 		docs = append(docs, drift.DescribeWaiver(s.DB.Local(), w))
-	}
-
-	return docs
-}
-
-func (s *site) questions() (docs []model.HostQuestion) {
-	for _, q := range state.List[model.QuestionRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
-		docs = append(docs, drift.DescribeQuestion(s.DB.Local(), q))
 	}
 
 	return docs
@@ -86,7 +73,7 @@ func (s *site) expectHost(want model.HostState, suspended, notices int) {
 	}
 }
 
-func TestInvalidWaiversAndQuestionsAreRefused(t *testing.T) {
+func TestInvalidWaiversAreRefused(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
@@ -99,8 +86,7 @@ func TestInvalidWaiversAndQuestionsAreRefused(t *testing.T) {
 	}))
 
 	s.Refused(model.NotFound, `host "h00" has no`, s.waive(model.HostAction{Resource: "nginx", For: "1h", Reason: "r"}))
-	s.Refused(model.Invalid, "from 1m", s.ask(model.HostAction{Resource: "site.conf", Remind: "1s"}))
-	s.Refused(model.Invalid, "resource is missing", s.ask(model.HostAction{}))
+	s.Refused(model.Invalid, "resource is missing", s.waive(model.HostAction{For: "1h", Reason: "r"}))
 }
 
 func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
@@ -132,70 +118,28 @@ func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
 	s.expectHost(model.HostError, 0, 4)
 }
 
-func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
+func TestWaivedDriftIsNotDismissed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
-	s.Do(s.ask(model.HostAction{Resource: "site.conf", To: "ops", Message: "keep?", Remind: "1h"}))
+	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "an audit"}))
 	s.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, s.Org, s.IDs["h00"]) })
-	s.pass(time.Hour)
-	s.pass(time.Minute)
-	s.expectHost(model.HostError, 1, 3)
-	events, _, err := state.Events(s.DB.Local(), state.EventsStart(s.DB.Local()), 10, func(e *state.Event) bool {
-		return e.Kind == "question.updated"
-	})
-	if err != nil || len(events) != 1 || !strings.Contains(events[0].Note, "admin asks ops: keep?") {
-		t.Errorf("events of reminders: %v, %v", events, err)
-	}
-
-	s.ExpectJSON(s.questions(), `"reminders":1`)
-	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll),
-		"; admin asks ops: keep?; likely cause: a login of root")
-
-	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "r"}))
-	s.ExpectJSON(s.questions(), `"answer":"waive","answeredBy":"admin"`)
-	s.Do(s.ask(model.HostAction{Resource: "site.conf"}))
-	s.Do(func(tx *state.Tx) error { return rulestest.Err(orchestrate.FixDrift(tx, s.host(), "")) })
-	s.ExpectJSON(s.questions(), `"answer":"reapply"`)
-	s.Do(s.ask(model.HostAction{Resource: "site.conf"}))
-	s.report("files/site.conf", "")
-	s.ExpectJSON(s.questions(), `"answer":"none"`)
-	s.pass(8 * 24 * time.Hour)
-	if len(s.questions()) > 0 {
-		t.Errorf("closed questions are kept: %v", s.questions())
-	}
-}
-
-// answerThenUninstall answers the drift of a package that two applications declare, and uninstalls the one for which it
-// was answered.
-func (s *site) answerThenUninstall(answer rulestest.Write) {
-	s.T.Helper()
-	s.App(`{"name": "proxy", "packages": [{"name": "nginx"}]}`)
-	s.Do(s.Install(s.IDs["h00"], "proxy"))
-	s.report("packages/nginx", `{"installed": false}`)
-	s.Do(answer)
-	s.Report("h00", "proxy", "packages/nginx", `{"installed": false}`, model.Correction{})
-	s.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", orchestrate.Trigger{Handlers: true})
-	})
-	s.Settle()
+	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll), ": an audit; likely cause: a login of root")
 }
 
 func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.answerThenUninstall(s.waive(model.HostAction{Resource: "packages/nginx", For: "1h", Reason: "r"}))
+	s.App(`{"name": "proxy", "packages": [{"name": "nginx"}]}`)
+	s.Do(s.Install(s.IDs["h00"], "proxy"))
+	s.report("packages/nginx", `{"installed": false}`)
+	s.Do(s.waive(model.HostAction{Resource: "packages/nginx", For: "1h", Reason: "r"}))
+	s.Report("h00", "proxy", "packages/nginx", `{"installed": false}`, model.Correction{})
+	s.Do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", orchestrate.Trigger{Handlers: true})
+	})
+	s.Settle()
 	s.expectHost(model.HostReady, 1, 1)
 	s.pass(time.Hour)
 	s.expectHost(model.HostError, 0, 2)
-}
-
-func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	s.answerThenUninstall(s.ask(model.HostAction{Resource: "packages/nginx"}))
-	if got := s.questions(); len(got) != 1 || got[0].Answer != "" ||
-		got[0].Resource != "applications/proxy/packages/nginx" {
-		t.Errorf("the questions are %+v", got)
-	}
 }

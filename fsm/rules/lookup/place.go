@@ -104,8 +104,6 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return string(model.LevelDistribution)
 	case *model.WaiverRow:
 		return collection + row.Type + "/" + row.Name
-	case *model.QuestionRow:
-		return collection + row.Type + "/" + row.Name
 	case *model.ComplianceRow:
 		return row.Table() + strings.TrimSuffix("/"+row.Type+"/"+row.Name, "/")
 	}

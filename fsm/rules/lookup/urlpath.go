@@ -45,7 +45,7 @@ func urlPart(row state.Row, readers []state.Reader) string {
 		return "/instance"
 	case *model.NotAppliedRow:
 		return "/sync"
-	case *model.WaiverRow, *model.QuestionRow:
+	case *model.WaiverRow:
 		return "/compliance/"
 	case *model.BusRow:
 		return "/cluster"

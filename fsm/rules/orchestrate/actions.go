@@ -242,9 +242,8 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 }
 
 // FixDrift queues a change that reapplies a host's drifted resources, or only the one with the given id. It skips
-// resources whose drift is waived, and records "reapply" as the answer to open questions about the others. The change
-// is nil if there is nothing to fix. It returns an Invalid error if the id is invalid, and a Conflict error if the host
-// has no agent.
+// resources whose drift is waived. The change is nil if there is nothing to fix. It returns an Invalid error if the id
+// is invalid, and a Conflict error if the host has no agent.
 func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err
@@ -260,10 +259,6 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 
 		if (id != "" && id != o.ID()) || agents.HasWaiver(tx, c) {
 			continue
-		}
-
-		if err := agents.RecordAnswer(tx, c, model.AnswerReapply); err != nil {
-			return nil, err
 		}
 
 		drifted = append(drifted, o)

@@ -436,7 +436,7 @@ func (p *hostPlanner) recordEffects(transition plan.Transition) error {
 			}
 		}
 
-		agents.DeleteAnswers(p.tx, p.hostID, func(res *model.HostResource) bool { return res.AppID == removed.AppID })
+		agents.DeleteWaivers(p.tx, p.hostID, func(res *model.HostResource) bool { return res.AppID == removed.AppID })
 	}
 
 	return nil

@@ -86,7 +86,7 @@ func PutProperties(tx *state.Tx, instance *model.InstanceRow) error {
 // InstallAll forgets what was applied to a host before, and queues the installation of all its applications.
 func InstallAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
-	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
+	agents.DeleteWaivers(tx, hostID, func(*model.HostResource) bool { return true })
 	view, err := currentView(tx, hostID)
 	if err != nil {
 		return err

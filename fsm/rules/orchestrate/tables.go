@@ -60,7 +60,7 @@ func tables() []state.TableDef {
 		ofOrganization(plaintext, state.AuditContent, func(t *model.EnrollToken) string { return t.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(d *model.DiscoveryRow) string { return d.OrgID }),
 		quotas(),
-		complianceErrors(), notApplied(), waivers(), questions(),
+		complianceErrors(), notApplied(), waivers(),
 		ofOrganization(plaintext, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
@@ -255,16 +255,6 @@ func waivers() state.TableDef {
 	o.Masked = []string{"covers"}
 	o.Note = func(r state.Reader, w *model.WaiverRow) string {
 		return document.EventNote(r, w.HostID, model.SyncWaived, agents.TitleOf(r, &w.HostResource)+": "+w.String())
-	}
-	return state.Define(o)
-}
-
-// questions defines the table of questions about drift. Their events include the question or its answer.
-func questions() state.TableDef {
-	o := organizationOptions[model.QuestionRow](plaintext, state.AuditContent,
-		func(q *model.QuestionRow) string { return q.OrgID })
-	o.Note = func(r state.Reader, q *model.QuestionRow) string {
-		return document.EventNote(r, q.HostID, "", agents.TitleOf(r, &q.HostResource)+": "+q.String())
 	}
 	return state.Define(o)
 }

@@ -84,8 +84,8 @@ type target struct {
 // Do runs an action on one host immediately, without a rollout. Unlike a rollout, it does not skip a host where the
 // action is impossible, but returns an error.
 //
-// Depending on the action, the result is a *model.Change, *model.WaiverRow, *model.QuestionRow or nil. The
-// *model.Change is nil if there was nothing to do.
+// Depending on the action, the result is a *model.Change, *model.WaiverRow or nil. The *model.Change is nil if there
+// was nothing to do.
 func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (any, error) {
 	def, err := ActionNamed(action.Action)
 
@@ -410,7 +410,7 @@ func (t *target) reapply() error {
 
 // reapplyDrift applies the host's drifted resources (ones that were changed on the machine) again. It skips resources
 // whose drift a user has accepted with a waiver, unless the request names one resource on one host, in which case that
-// resource's waiver or open question ends.
+// resource's waiver ends.
 func (t *target) reapplyDrift() error {
 	if !t.singleHost || t.Resource == "" {
 		return t.queued(orchestrate.FixDrift(t.tx, t.host, t.Resource))
@@ -424,8 +424,8 @@ func (t *target) reapplyDrift() error {
 	res := agents.ResourceOf(t.tx, drifted)
 	id := agents.OriginOf(t.tx, &res).ID()
 
-	// End the waiver or question first, because FixDrift would skip a waived resource.
-	if err := agents.RecordAnswer(t.tx, drifted, model.AnswerReapply); err != nil {
+	// End the waiver first, because FixDrift would skip a waived resource.
+	if err := agents.SupersedeWaiver(t.tx, drifted, "reapply"); err != nil {
 		return err
 	}
 
@@ -444,11 +444,6 @@ func (t *target) waive() (err error) {
 
 func (t *target) revoke() (err error) {
 	t.result, err = drift.Revoke(t.tx, t.host, t.Resource)
-	return err
-}
-
-func (t *target) ask() (err error) {
-	t.result, err = drift.Ask(t.tx, t.host, t.HostAction)
 	return err
 }
 

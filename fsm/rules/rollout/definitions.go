@@ -285,16 +285,6 @@ func driftActions() []Action {
 		machine:          true,
 		noAgent:          true,
 		harmless:         true,
-	}, {
-		ActionDefinition: operate("ask", "Ask about the drift of a resource", resource, optional("to", "who should answer"),
-			optional("message", "the question"), optional("remind", "time between reminders")),
-		Routes:   []Route{{Name: "host.drift.ask", Body: true}},
-		title:    "Ask about drift",
-		run:      (*target).ask,
-		absent:   notDrifted,
-		machine:  true,
-		noAgent:  true,
-		harmless: true,
 	}}
 }
 

@@ -15,7 +15,7 @@ import { FileDiff, parseResource } from "../parts/resource.js";
 import { openScreenDialog } from "../parts/screen.js";
 import { cell, headerCell } from "../parts/table.js";
 import { Time } from "../parts/time.js";
-import Questions, { Waivers } from "./drift-answers.js";
+import Waivers from "./drift-waivers.js";
 import { hostFacets, HostQuery } from "./hosts.js";
 
 const diffsShownAtOnce = 3;
@@ -92,15 +92,11 @@ function columnsOf(org, group) {
   ];
 }
 
-/** OtherAnswers waives, or asks about, one resource on all hosts of its group. */
-function OtherAnswers({ org, item }) {
+/** WaiveButton waives one resource on all hosts of its group. */
+function WaiveButton({ org, item }) {
   if (!item.application || !item.environments.every((env) => may("operate", org, env))) return null;
-  const button = (action) => html`
-    <button class="btn s" onClick=${() => openScreenDialog("host-action", { org, action, q: item.q, preset: { resource: item.id } })}>
-      ${sentence(action)} on ${count(item.hosts, "host")}
-    </button>
-  `;
-  return html`<div class="footer-actions">${["waive", "ask"].map(button)}</div>`;
+  const waive = () => openScreenDialog("host-action", { org, action: "waive", q: item.q, preset: { resource: item.id } });
+  return html`<div class="footer-actions"><button class="btn s" onClick=${waive}>Waive on ${count(item.hosts, "host")}</button></div>`;
 }
 
 function Group({ org, item, columns }) {
@@ -118,7 +114,7 @@ function Group({ org, item, columns }) {
         <td colspan=${columns.length}>
           ${item.differences.map(detail)}
           ${hidden > 0 && html`<a class="more" href=${hostsURL(org, item.q)}>${count(hidden, "more difference")}: view the hosts</a>`}
-          <${OtherAnswers} org=${org} item=${item} />
+          <${WaiveButton} org=${org} item=${item} />
         </td>
       </tr>
     `
@@ -149,8 +145,8 @@ export default function Drift({ org }) {
       ${note && html`<${CopyButton} label="Copy as CSV" text=${() => driftCSV(org, q)} />`}
     <//>
   `;
-  const answers = !error && html`<div class="stack answers"><${Questions} org=${org} q=${q} /><${Waivers} org=${org} q=${q} /></div>`;
-  if (data?.total === 0 && !q && !loading && !error) return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />${answers}`;
+  const waivers = !error && html`<div class="stack waivers"><${Waivers} org=${org} q=${q} /></div>`;
+  if (data?.total === 0 && !q && !loading && !error) return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />${waivers}`;
   const groupings = ["resource", "host", "environment"].map(
     (name) => html`
       <button class="tag ${name === group ? "on" : ""}" aria-pressed=${name === group} onClick=${() => setParams({ group: name, open: "" })}>
@@ -176,6 +172,6 @@ export default function Drift({ org }) {
         ${data?.cursor && html`<button class="more" onClick=${() => setLimit(limit + 300)}>Show more</button>`}
       </section>
     </div>
-    ${answers}
+    ${waivers}
   `;
 }

@@ -77,16 +77,6 @@ const actions = {
     body: ({ until, ...rest }) => ({ ...rest, ...waiverEnd(until) }),
     words: ({ resource, until, ...flags }) => ["drift", "waive", resource, { ...waiverEnd(until), ...flags }],
   },
-  ask: {
-    verb: "Ask",
-    title: "Ask about drift",
-    text: "Sends a drift notification every day until someone reapplies, adopts or waives. The resource is not enforced in the meantime.",
-    fields: () => [
-      { name: "message", label: "Question", placeholder: "Reapply, adopt or waive?", optional: true },
-      { name: "to", label: "For", help: "A user or a team. The notification mentions them.", optional: true },
-    ],
-    words: ({ resource, ...flags }) => ["drift", "ask", resource, flags],
-  },
   install: {
     verb: "Install",
     title: "Install application",

@@ -13,7 +13,7 @@ import { PlaybookDiffs } from "../parts/playbook.js";
 import { FileDiff, parseResource } from "../parts/resource.js";
 import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
-import { revokeWaiver } from "./drift-answers.js";
+import { revokeWaiver } from "./drift-waivers.js";
 
 const icons = { services: "rollouts", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
 const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
@@ -92,16 +92,15 @@ function Reapply({ host, path, item, online, children }) {
 /** withCode shows the parts of a text between backquotes as code. */
 const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? html`<span class="mono">${part}</span>` : part));
 
-/** Handling says what happens about a drifted resource: its question or waiver, its mode, and its likely cause. */
+/** Handling says what happens about a drifted resource: its waiver, its mode, and its likely cause. */
 function Handling({ path, found }) {
-  const { question, waiver, likelyCause, correction } = found;
+  const { waiver, likelyCause, correction } = found;
   const { data } = useData(`${path}/enforcement?resources=true`);
   const rule = data?.resources.find(({ id }) => id === found.resource);
   const paused = rule?.drift === "enforce" && (data.pause || data.localPause) && "the host is in a maintenance window";
   const obstacle = rule?.note || paused;
   const exceeded = found.sync !== "WAIVED" && "It has changed again, so the waiver no longer applies. ";
   return html`
-    ${question && html`<p class="notice drift anywhere">${question.by} asks${question.to && ` ${question.to}`}: ${question.message ?? "reapply, adopt or waive?"}</p>`}
     ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
     ${likelyCause && html`<p class="anywhere">Likely cause: ${withCode(likelyCause)}</p>`}
     <p class="anywhere ${correction ? "removed" : "muted"}">
@@ -128,7 +127,6 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
     ${adopt}
     <button class="btn" onClick=${() => act("waive", { resource: id })}>Waive</button>
     ${found?.waiver && html`<button class="btn" onClick=${() => revokeWaiver(org, { environment: env, host, resource: id })}>Revoke waiver</button>`}
-    <button class="btn" onClick=${() => act("ask", { resource: id })}>Ask</button>
   `;
   return html`
     <div class="split-detail">
@@ -184,7 +182,7 @@ function NoDrift({ summary }) {
 export default function HostDrift(props) {
   const { path, summary, act } = props;
   const sync = useData(`${path}/sync`);
-  const errors = useData(`${path}/compliance/`, { on: ["drift", "host", "application", "waiver", "question"] });
+  const errors = useData(`${path}/compliance/`, { on: ["drift", "host", "application", "waiver"] });
   const failure = html`<${ErrorMessage} error=${sync.error ?? errors.error} />`;
   if (!sync.data || !errors.data) return failure;
   const items = sync.data.resources.map((resource) => describe(resource, errors.data.items));
@@ -201,7 +199,7 @@ export default function HostDrift(props) {
       <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>
         <${Icon} name=${icons[item.type] ?? "file"} /><b class="truncate">${item.title.split("/").at(-1)}</b>
         <span class="muted"><${Time} value=${item.found?.since} form="age" /></span>
-        <small>${item.sync === "WAIVED" && "Waived · "}${item.found?.question && "Open question · "}${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
+        <small>${item.sync === "WAIVED" && "Waived · "}${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
       </a>
     </li>
   `;

@@ -12,7 +12,6 @@ const events = [
   { name: "failed", actionType: "NOTIFY_ERROR", label: "Failures" },
   { name: "repaired", actionType: "compOk", label: "Repaired drift" },
   { name: "approval", actionType: "gate", label: "Approvals", partOf: "failed" },
-  { name: "question", actionType: "compQuestion", label: "Drift questions", partOf: "drift" },
   { name: "provisioned", actionType: "provisioned", label: "New machines" },
   { name: "machine", actionType: "execute", label: "Machine operations" },
   { name: "handler", actionType: "triggerCustomAction", label: "Handlers" },
@@ -65,7 +64,7 @@ const form = {
     addresses: lines("Email addresses", { description: "One per line. Leave it empty to keep the current destination." }),
     codes: lines("Confirmation codes", { description: "The codes from the test emails, one per line. Enter all addresses again, too." }),
   },
-  initial: { destination: "url", on: ["offline", "drift", "failed", "approval", "question"] },
+  initial: { destination: "url", on: ["offline", "drift", "failed", "approval"] },
   toForm: (doc) => ({ ...doc, destination: doc.channel === "email" ? "email" : "url", on: eventsOf(doc) }),
   toDocument: (value) => ({
     name: value.name,

@@ -240,7 +240,6 @@ export default function Overview({ org }) {
       <div class="cols aside">
         <div class="stack">
           <${Attention} org=${org} states=${fleet.states} />
-          <${Screen} file="drift-answers" props=${{ org }} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
         <div class="stack">

@@ -57,8 +57,8 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 		return settingAction(s, a)
 	case "label":
 		return labelAction(s, a)
-	case "waive", "revoke", "ask":
-		return answerAction(s, a)
+	case "waive", "revoke":
+		return waiverAction(s, a)
 	case "remove":
 		a.Application = s.args[1]
 		a.Purge = s.on("purge")

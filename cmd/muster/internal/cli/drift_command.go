@@ -31,7 +31,7 @@ To show a diff, Muster reads the file from the agent. This requires the shell pe
 recorded in the audit log. Secrets are masked unless you pass --show-secrets.`
 
 const driftListHelp = `List the drift on all hosts, or on the hosts that match --selector. Identical differences are
-shown once with their hosts, followed by open questions and waivers. For one row per host and
+shown once with their hosts, followed by waivers. For one row per host and
 resource, pass -o csv or -o wide.
 
 With HOST, list the resources on that host that have drifted, can't be checked or have not been
@@ -47,9 +47,8 @@ func driftCommand() command {
 		long: `Find and resolve drift. Drift is a difference between a host and its desired state, such as a file
 that someone edited by hand. Agents watch for drift continuously.
 
-You can restore the desired state (reapply), keep the change (adopt), tolerate it temporarily
-(waive), or ask someone to decide (ask). To have agents correct drift automatically, see
-muster drift mode --help.`,
+You can restore the desired state (reapply), keep the change (adopt), or tolerate it temporarily
+(waive). To have agents correct drift automatically, see muster drift mode --help.`,
 		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1",
 		sub: append(answerCommands(), driftModeCommand(),
 			command{
@@ -59,7 +58,7 @@ muster drift mode --help.`,
 				long:     driftListHelp,
 				run:      listDrift,
 				secrets:  true,
-				variants: answerLists(),
+				variants: []command{{when: "waived", short: "list the waivers instead", flags: selectorFlag, run: listWaivers}},
 				example: "  muster drift list\n" +
 					"  muster drift list -l env:prod --by host\n  muster drift list -o csv\n" +
 					"  muster drift list web1 --diff",

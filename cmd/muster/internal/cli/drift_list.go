@@ -13,7 +13,7 @@ import (
 )
 
 // listFleetDrift prints the drift of the selected hosts, grouped as --by specifies. The default table shows each
-// distinct difference with its hosts, followed by open questions and waivers.
+// distinct difference with its hosts, followed by waivers.
 func listFleetDrift(s *session) error {
 	op, err := s.fleetOperation("fleet.drift.list", s.givenSelector())
 	if err != nil {
@@ -49,7 +49,7 @@ func listFleetDrift(s *session) error {
 		}
 
 		if err == nil {
-			err = s.printOpenAnswers()
+			err = printWaivedDrift(s)
 		}
 	}
 

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -34,12 +33,7 @@ const waiveHelp = `Tolerate drift temporarily. Waived drift stays visible, but i
 notifications and doesn't affect the host's status. It counts as drift again when the waiver ends,
 or as soon as the resource changes again, unless you pass --any.`
 
-const askHelp = `Ask someone what to do about drift. Muster sends the question to the notifications that subscribe to
-drift, and to webhooks for question.* events. It repeats the question until someone reapplies,
-adopts or waives the resource, or the drift goes away. Until then, the agent doesn't correct the
-resource.`
-
-// answerCommands declares the subcommands of "muster drift" that resolve drift, waive it, or ask someone what to do.
+// answerCommands declares the subcommands of "muster drift" that resolve or waive drift.
 func answerCommands() []command {
 	return []command{
 		{
@@ -73,8 +67,8 @@ waived resource is restored only if you specify both the host and the resource.`
 			route:   "host.drift.waive",
 			extra:   1,
 			flags:   waiveFlags,
-			request: answerRequest,
-			send:    printAnswered(waiverColumns(), "waived"),
+			request: waiverRequest,
+			send:    printWaiver("waived"),
 			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'migration banner'\n" +
 				"  muster drift waive applications/web/services/nginx -l env:Dev --for 12h --reason 'load test'",
 			variants: []command{
@@ -83,25 +77,10 @@ waived resource is restored only if you specify both the host and the resource.`
 					short:   "end the waiver, so that the drift counts again",
 					route:   "host.drift.revoke",
 					extra:   1,
-					request: answerRequest,
-					send:    printAnswered(waiverColumns(), "revoked the waiver for"),
+					request: waiverRequest,
+					send:    printWaiver("revoked the waiver for"),
 					verb:    "revoke",
 				},
-			},
-		},
-		{
-			use:     "ask HOST RESOURCE",
-			short:   "Ask someone what to do about drift",
-			long:    askHelp + resourceHelp,
-			route:   "host.drift.ask",
-			extra:   1,
-			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Should we keep this edit?'",
-			request: answerRequest,
-			send:    printAnswered(questionColumns(), "asked about"),
-			flags: func(f *pflag.FlagSet) {
-				f.String("to", "", "`NAME` of the person or team who should answer; it appears in the notification")
-				f.StringP("message", "m", "", "`TEXT` of the question")
-				f.String("remind", "1d", "`DURATION` between reminders, from 1m to 30d")
 			},
 		},
 	}
@@ -125,21 +104,13 @@ func waiverColumns() []column {
 		"UNTIL", "until", "BY", "by", "REASON", "reason")
 }
 
-func questionColumns() []column {
-	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "SINCE", "since",
-		"BY", "by", "TO", "to", "MESSAGE", "message")
-}
-
-// answerAction fills in a from the command line, to waive drift, revoke a waiver, or ask a question about drift.
-func answerAction(s *session, a *model.HostAction) error {
+// waiverAction fills in a from the command line, to waive drift or revoke a waiver.
+func waiverAction(s *session, a *model.HostAction) error {
 	a.Resource = s.args[1]
 	a.Until = s.text("until")
 	a.For = s.text("for")
 	a.Reason = s.text("reason")
 	a.Any = s.on("any")
-	a.To = s.text("to")
-	a.Message = s.text("message")
-	a.Remind = s.text("remind")
 	if s.verb == "waive" && (a.Reason == "" || (a.Until == "") == (a.For == "")) {
 		return usagef("a waiver needs --reason, and either --until DATE or --for DURATION")
 	}
@@ -147,15 +118,15 @@ func answerAction(s *session, a *model.HostAction) error {
 	return nil
 }
 
-func answerRequest(s *session, op *client.Op) error {
+func waiverRequest(s *session, op *client.Op) error {
 	a := new(model.HostAction)
 	op.Body = a
-	return answerAction(s, a)
+	return waiverAction(s, a)
 }
 
-// printAnswered returns a send function for a waiver or a question about drift. The function prints the response, and
-// confirms the request with the phrase did, such as "waived".
-func printAnswered(cols []column, did string) func(*session, client.Op) error {
+// printWaiver returns a send function for a waiver. The function prints the response, and confirms the request with the
+// phrase did, such as "waived".
+func printWaiver(did string) func(*session, client.Op) error {
 	return func(s *session, op client.Op) error {
 		var doc json.RawMessage
 		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
@@ -163,7 +134,7 @@ func printAnswered(cols []column, did string) func(*session, client.Op) error {
 		}
 
 		s.noteAnswered(op, did, field(parse(doc), "resource"))
-		return s.printOne(doc, cols)
+		return s.printOne(doc, waiverColumns())
 	}
 }
 
@@ -175,63 +146,47 @@ func (s *session) noteAnswered(op client.Op, did, resource string) {
 	}
 }
 
-func listAnswers(route string, cols []column) func(*session) error {
-	return func(s *session) error {
-		items, err := readAnswers[json.RawMessage](s, route)
-		if err != nil {
-			return err
-		}
-
-		if s.on("all") {
-			return s.printList(items, slices.Concat(cols, columns("ANSWER", "answer", "ANSWERED BY", "answeredBy")))
-		}
-
-		return s.printList(items, cols)
+func listWaivers(s *session) error {
+	waivers, err := readWaivers(s)
+	if err != nil {
+		return err
 	}
+
+	return printStructs(s, waivers, waiverColumns())
 }
 
-// readAnswers returns the waivers or the questions of the selected hosts.
-func readAnswers[T any](s *session, route string) ([]T, error) {
+// readWaivers returns the waivers of the selected hosts.
+func readWaivers(s *session) ([]model.HostWaiver, error) {
 	query, err := s.hostSelector()
 	if err != nil {
 		return nil, err
 	}
 
-	op, err := s.fleetOperation(route, query)
+	op, err := s.fleetOperation("waivers.list", query)
 	if err != nil {
 		return nil, err
 	}
 
-	return client.List[T](s.ctx, s.cl, op)
+	return client.List[model.HostWaiver](s.ctx, s.cl, op)
 }
 
-// printOpenAnswers prints the open questions about drift and the waivers of the selected hosts, limited to --resource
-// if that is set. It is called below the list of drift.
-func (s *session) printOpenAnswers() error {
-	questions, err := readAnswers[model.HostQuestion](s, "questions.list")
-	if err != nil {
-		return err
-	}
-
-	waivers, err := readAnswers[model.HostWaiver](s, "waivers.list")
+// printWaivedDrift prints the waivers of the selected hosts, limited to --resource if that is set. It is called below
+// the list of drift.
+func printWaivedDrift(s *session) error {
+	waivers, err := readWaivers(s)
 	if err != nil {
 		return err
 	}
 
 	var b strings.Builder
-	write := func(kind string, about model.Subject, text string) {
-		if only := s.text("resource"); only == "" || strings.HasSuffix("/"+about.Resource, "/"+only) {
-			fmt.Fprintf(&b, "%s on %s\n", kind, oneLine(about.Environment+"/"+about.Host+" ("+about.Resource+")"))
-			fmt.Fprintf(&b, "  %s\n  %s\n", oneLine(cmp.Or(about.Drift, "it does not differ now")), oneLine(text))
-		}
-	}
-
-	for _, q := range questions {
-		write("open question", q.Subject, q.String())
-	}
-
 	for _, w := range waivers {
-		write("waiver", w.Subject, waiverText(&w.Waiver, w.Exceeded))
+		if only := s.text("resource"); only != "" && !strings.HasSuffix("/"+w.Resource, "/"+only) {
+			continue
+		}
+
+		fmt.Fprintf(&b, "waiver on %s\n", oneLine(w.Environment+"/"+w.Host+" ("+w.Resource+")"))
+		fmt.Fprintf(&b, "  %s\n", oneLine(cmp.Or(w.Drift, "it does not differ now")))
+		fmt.Fprintf(&b, "  %s\n", oneLine(waiverText(&w.Waiver, w.Exceeded)))
 	}
 
 	_, err = io.WriteString(s.w, b.String())
@@ -342,28 +297,5 @@ func writeAdoption(b *strings.Builder, a *model.Adoption) {
 
 	for line := range strings.Lines("\n" + a.Diff + "\n") {
 		fmt.Fprintln(b, oneLine(strings.TrimSuffix(line, "\n")))
-	}
-}
-
-// answerLists declares the variants of "muster drift list" for waivers and questions.
-func answerLists() []command {
-	return []command{
-		{
-			when:  "waived",
-			short: "list the waivers instead",
-			flags: selectorFlag,
-			run:   listAnswers("waivers.list", waiverColumns()),
-		},
-		{
-			when:  "questions",
-			short: "list the open questions instead",
-			run:   listAnswers("questions.list", questionColumns()),
-			flags: func(f *pflag.FlagSet) {
-				selectorFlag(f)
-				f.String("to", "", "with --questions, list only the questions for this `NAME`")
-				f.Bool("all", false,
-					"with --questions, also list the questions that were closed in the last 7 days, with their answers")
-			},
-		},
 	}
 }

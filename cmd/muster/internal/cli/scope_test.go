@@ -85,7 +85,7 @@ func TestFlagOfAnotherVariantIsRefused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.expect("app edit web --locked --description x", exitUsage, "--description cannot be combined with --locked")
-	sh.expect("drift list --to ops", exitUsage, "--to requires --questions")
+	sh.expect("host list --since 1h", exitUsage, "--since requires --deleted")
 	sh.expect("setting set a=1 --role web --env Dev", exitUsage, "two levels")
 	sh.expect("apply --check --prune", exitUsage, "pass --dry-run")
 	sh.ok("app edit web --locked")

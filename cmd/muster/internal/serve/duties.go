@@ -102,7 +102,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
 		{
-			Name: "waivers and questions",
+			Name: "waivers",
 			Run:  func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) },
 		},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},

@@ -25,12 +25,14 @@ export async function revokeWaiver(org, { environment: env, host, resource, path
   });
 }
 
-/** Answers lists the questions or the waivers of the hosts that match q. It shows nothing if there are none. */
-function Answers({ org, q, kind, title, columns }) {
+/** Waivers lists the waivers of the hosts that match q. It shows nothing if there are none. */
+export default function Waivers({ org, q }) {
   const [limit, setLimit] = useState(firstRows);
-  const rows = useData(withQuery(orgPath(org, `${kind}s`, ""), { q }), { on: [kind, "environment", "application"] }).data?.items;
+  const rows = useData(withQuery(orgPath(org, "waivers", ""), { q }), { on: ["waiver", "environment", "application"] }).data?.items;
   if (!rows?.length) return null;
-  const subject = [
+  const revoke = (row) =>
+    may("operate", org, row.environment, row.host) && html`<button class="btn s" onClick=${() => revokeWaiver(org, row)}>Revoke</button>`;
+  const columns = [
     {
       title: "Resource",
       class: "truncate",
@@ -38,35 +40,15 @@ function Answers({ org, q, kind, title, columns }) {
       href: (row) => resourceURL(org, row),
     },
     { title: "Host", class: "truncate", width: 112, value: (row) => row.host },
-  ];
-  return html`
-    <${Card} title=${title} note=${number(rows.length)}>
-      <${Table} label=${title} rows=${rows.slice(0, limit)} columns=${[...subject, ...columns]} rowKey=${(row) => resourceURL(org, row)} />
-      ${rows.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more</button>`}
-    <//>
-  `;
-}
-
-/** Waivers lists the drift that is accepted for a time. */
-export function Waivers({ org, q }) {
-  const revoke = (row) =>
-    may("operate", org, row.environment, row.host) && html`<button class="btn s" onClick=${() => revokeWaiver(org, row)}>Revoke</button>`;
-  const columns = [
     { title: "Reason", class: "truncate optional", value: (row) => row.reason },
     { title: "By", class: "muted truncate optional", width: 104, value: (row) => row.by },
     { title: "Ends", class: "num muted optional", width: 104, cell: (row) => html`<${Time} value=${row.until} form="age" />` },
     { title: "", class: "num", width: 92, cell: revoke },
   ];
-  return html`<${Answers} org=${org} q=${q} kind="waiver" title="Waivers" columns=${columns} />`;
-}
-
-/** Questions lists the drift that waits for an answer. */
-export default function Questions({ org, q }) {
-  const columns = [
-    { title: "Question", class: "truncate optional", value: (row) => row.message ?? "Reapply, adopt or waive?" },
-    { title: "For", class: "muted truncate optional", width: 104, value: (row) => row.to ?? "Anyone" },
-    { title: "Age", class: "num muted optional", width: 68, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
-    { title: "", class: "num", width: 76, cell: (row) => html`<a class="link" href=${resourceURL(org, row)}>Answer</a>` },
-  ];
-  return html`<${Answers} org=${org} q=${q} kind="question" title="Open questions" columns=${columns} />`;
+  return html`
+    <${Card} title="Waivers" note=${number(rows.length)}>
+      <${Table} label="Waivers" rows=${rows.slice(0, limit)} columns=${columns} rowKey=${(row) => resourceURL(org, row)} />
+      ${rows.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more</button>`}
+    <//>
+  `;
 }

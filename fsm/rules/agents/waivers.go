@@ -15,27 +15,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// closedQuestionAge is how long a closed question is kept.
-const closedQuestionAge = 7 * 24 * time.Hour
-
 // Suspension identifies a resource whose drift the agent must not correct for now.
 type Suspension struct {
 	Collection, ID string
 	Until          time.Time // zero unless it is waived
 }
 
-// Suspensions returns the resources of a host that the agent must not correct because they have a waiver, an open
-// question, or an adoption in progress. The order is stable.
+// Suspensions returns the resources of a host that the agent must not correct because they have a waiver or an
+// adoption in progress. The order is stable.
 func Suspensions(r state.Reader, hostID string) []Suspension {
 	var out []Suspension
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
 		out = append(out, Suspension{Collection: w.Type, ID: w.ID, Until: w.Until})
-	}
-
-	for _, q := range state.List[model.QuestionRow](r, model.ObjectsOf(hostID)) {
-		if q.Answer == "" {
-			out = append(out, Suspension{Collection: q.Type, ID: q.ID})
-		}
 	}
 
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
@@ -110,35 +101,18 @@ func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
 	return nil
 }
 
-// openQuestion returns the open question about a drifted resource, or nil.
-func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
-	for _, q := range state.List[model.QuestionRow](r, model.ObjectsOf(c.HostID)) {
-		if q.Answer == "" && isAbout(c, &q.HostResource) {
-			return q
-		}
+// moveWaiver updates the application and name in the waiver of a drifted resource. If the resource has moved to another
+// application, the waiver would otherwise be deleted along with the old application.
+func moveWaiver(tx *state.Tx, c *model.ComplianceRow) error {
+	w := waiverOf(tx, c)
+	if w == nil || (w.AppID == c.AppID && w.Name == c.Name) {
+		return nil
 	}
 
-	return nil
-}
-
-// moveAnswers updates the application and name in the waiver or open question of a drifted resource. If the resource
-// has moved to another application, they would otherwise be deleted along with the old one.
-func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
-	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
-		moved := *w
-		moved.AppID = c.AppID
-		moved.Name = c.Name
-		return state.Put(tx, &moved)
-	}
-
-	if q := openQuestion(tx, c); q != nil && (q.AppID != c.AppID || q.Name != c.Name) {
-		moved := *q
-		moved.AppID = c.AppID
-		moved.Name = c.Name
-		return state.Put(tx, &moved)
-	}
-
-	return nil
+	moved := *w
+	moved.AppID = c.AppID
+	moved.Name = c.Name
+	return state.Put(tx, &moved)
 }
 
 // HasWaiver reports whether a drifted resource has a waiver, even one for another deviation.
@@ -192,87 +166,34 @@ func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.Complian
 	return &c, state.Put(tx, &c)
 }
 
-// RecordAnswer closes the open question about a drifted resource and deletes its waiver, since the answer replaces
-// both.
-func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
-	if w := waiverOf(tx, c); w != nil {
-		_, err := DeleteWaiver(tx, w, "has ended, since "+tx.Actor()+" chose to "+answer)
-		return err
+// SupersedeWaiver deletes the waiver of a drifted resource, if it has one, because the actor resolves the drift. verb
+// says how, such as "reapply".
+func SupersedeWaiver(tx *state.Tx, c *model.ComplianceRow, verb string) error {
+	w := waiverOf(tx, c)
+	if w == nil {
+		return nil
 	}
 
-	if q := openQuestion(tx, c); q != nil {
-		return CloseQuestion(tx, *q, answer)
-	}
-
-	return nil
+	_, err := DeleteWaiver(tx, w, "has ended, since "+tx.Actor()+" chose to "+verb)
+	return err
 }
 
-// CloseQuestion closes a question about drift with the answer of the transaction's actor, and sends a notification.
-func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
-	q.Answer = answer
-	q.Closed = tx.Now().UTC()
-	q.Due = tx.Now().Add(closedQuestionAge)
-	if answer != model.AnswerNone {
-		q.AnsweredBy = tx.Actor()
-	}
-
-	if err := state.Put(tx, &q); err != nil {
-		return err
-	}
-
-	return notify.Resource(tx, model.NoticeQuestion, q.HostID,
-		TitleOf(tx, &q.HostResource)+": "+q.String())
-}
-
-// DeleteAnswers deletes the waivers and questions about the host's matching resources.
-func DeleteAnswers(tx *state.Tx, hostID string, match func(*model.HostResource) bool) {
+// DeleteWaivers deletes the waivers of the host's matching resources.
+func DeleteWaivers(tx *state.Tx, hostID string, match func(*model.HostResource) bool) {
 	for _, w := range state.List[model.WaiverRow](tx, model.ObjectsOf(hostID)) {
 		if match(&w.HostResource) {
 			state.Delete[model.WaiverRow](tx, w.Key())
 		}
 	}
-
-	for _, q := range state.List[model.QuestionRow](tx, model.ObjectsOf(hostID)) {
-		if match(&q.HostResource) {
-			state.Delete[model.QuestionRow](tx, q.Key())
-		}
-	}
 }
 
-// awaitsAnswer reports whether a compliance error is waived or has an open question. Such an error cannot be dismissed.
-func awaitsAnswer(r state.Reader, c *model.ComplianceRow) bool {
-	return c.Sync == model.SyncWaived || openQuestion(r, c) != nil
-}
-
-// addAnswers adds the waiver or the open question to the document of a compliance error.
-func addAnswers(r state.Reader, c *model.ComplianceRow, doc *model.ComplianceError) {
-	if w := waiverOf(r, c); w != nil {
-		doc.Waiver = &w.Waiver
-	}
-
-	if q := openQuestion(r, c); q != nil {
-		doc.Question = &q.Question
-	}
-}
-
-// isAnswered reports whether a resource has a closed question and no waiver, so that only a record is left of it.
-func isAnswered(r state.Reader, res *model.HostResource) bool {
-	q, asked := state.Get[model.QuestionRow](r, res.Key())
-	_, waived := state.Get[model.WaiverRow](r, res.Key())
-	return asked && q.Answer != "" && !waived
-}
-
-// DriftText returns the message of a compliance error with its waiver, its open question and its likely cause.
+// DriftText returns the message of a compliance error with its waiver and its likely cause.
 func DriftText(r state.Reader, c *model.ComplianceRow) string {
 	text := c.Message
 	if w := waiverOf(r, c); w != nil && c.Sync == model.SyncWaived {
 		text += "; " + w.String()
 	} else if w != nil {
 		text += "; it has changed again since it was " + w.String()
-	}
-
-	if q := openQuestion(r, c); q != nil {
-		text += "; " + q.String()
 	}
 
 	if c.Cause != "" {
