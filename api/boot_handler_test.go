@@ -317,7 +317,7 @@ func TestPlanOfAMachineBindsForEveryFlavor(t *testing.T) {
 		machine := hosts + f.Name + "/instance/?"
 		reviewed := w.plan("POST", machine, "{}").ID
 		w.play([]exchange{{"POST", hosts + f.Name + "/platform/settings/", `{"key": "vm_memory", "value": "4096"}`, 201, ""}})
-		w.refused("POST", machine+"plan="+reviewed, "{}", "These hosts differ", "Dev/"+f.Name)
+		w.refused("POST", machine+"plan="+reviewed, "{}", "plan again")
 		w.play([]exchange{{"POST", machine + "plan=" + w.plan("POST", machine, "{}").ID, "{}", 201, ""}})
 	}
 }

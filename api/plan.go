@@ -1,14 +1,17 @@
 package api
 
 import (
-	"cmp"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -17,6 +20,9 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
+
+// planIDBytes is the length of a plan id before it is encoded in hexadecimal.
+const planIDBytes = 16
 
 // unplannedParams returns the query parameters that do not affect what a request does, and so may differ between the
 // request and its dry run.
@@ -28,9 +34,6 @@ func unplannedParams() []string {
 type triedPlan struct {
 	ID    string
 	Hosts orchestrate.Digests
-
-	key planKey
-	at  scope
 }
 
 // validatePlanParameter returns Invalid if the query parameter plan cannot bind the request. Ignoring it would make a
@@ -45,7 +48,7 @@ func validatePlanParameter(c *call) error {
 		return model.Errorf(model.Invalid, "plan: this request has no plan: leave the parameter out; nothing was done")
 	}
 
-	if _, ok := parsePlanID(given[0]); !ok || len(given) > 1 {
+	if id, err := hex.DecodeString(given[0]); err != nil || len(id) != planIDBytes || len(given) > 1 {
 		return model.Errorf(model.Invalid,
 			"plan: %.100q is not the id of a plan: specify the whole id that a dry run has returned, once; nothing was done",
 			given[0])
@@ -69,7 +72,7 @@ func checkPlan(c *call, tx *state.Tx) (orchestrate.Digests, error) {
 		return nil, err
 	}
 
-	return now.Hosts, comparePlan(c, tx.Before(), now)
+	return now.Hosts, comparePlan(c, now.ID)
 }
 
 // bindRollout makes the request's rollout compare each host with its digest from checkPlan when it reaches the host. It
@@ -107,15 +110,28 @@ func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, 
 		return p, err
 	}
 
-	p.at = at
 	terms := slices.Concat(plannedRequest(c), rollout.Terms(tx))
 	if c.site != "" {
 		terms = append(terms, orchestrate.OverwrittenVersions(tx)...)
 	}
 
-	p.key = keyedHash(planSecret(tx.Before(), at), terms...)
-	p.ID = p.key.id(p.Hosts).String()
+	for _, hostID := range slices.Sorted(maps.Keys(p.Hosts)) {
+		terms = append(terms, hostID, p.Hosts[hostID])
+	}
+
+	// The id is an HMAC, because a plain hash would confirm a guess at a secret in a host's files.
+	p.ID = hex.EncodeToString(keyedHash(planSecret(tx.Before(), at), terms...)[:planIDBytes])
 	return p, nil
+}
+
+// keyedHash returns the HMAC of a list of strings.
+func keyedHash(key []byte, texts ...string) []byte {
+	mac := hmac.New(sha256.New, key)
+	for _, s := range texts {
+		fmt.Fprintf(mac, "%d:%s", len(s), s)
+	}
+
+	return mac.Sum(nil)
 }
 
 // dryRunPlanID returns the plan id for a dry run's response, or "" if rendering all hosts takes too long. If the query
@@ -135,7 +151,7 @@ func dryRunPlanID(c *call, tx *state.Tx, at scope) (string, error) {
 	case errors.Is(err, context.DeadlineExceeded) && c.req.Context().Err() == nil && !given:
 		return "", nil
 	case err == nil && given:
-		err = comparePlan(c, tx.Before(), p)
+		err = comparePlan(c, p.ID)
 
 		// The author of a stored request may have planned it with masks, which can lead to other tasks.
 		if err != nil && c.gates.isReview {
@@ -202,55 +218,13 @@ func plannedBody(c *call) []byte {
 	return model.ToJSON(fields)
 }
 
-// comparePlan checks that a request still does what its reviewed dry run showed. The query parameter "plan" has the id
-// of that dry run's plan, and current is the plan as it is now. If the ids differ, it returns a Conflict error that
-// says whether the request itself or its effect on hosts has changed. The error lists the hosts that differ if the id
-// can locate them, and otherwise all hosts of the plan. Only hosts that the caller may read are named.
-func comparePlan(c *call, view *state.View, current triedPlan) error {
-	const again = "; nothing was done: review a new dry run"
-	reviewed, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated
-	if reviewed.String() == current.ID {
+// comparePlan returns a Conflict error unless the query parameter plan, which comes from a reviewed dry run, is the id
+// of the request's current plan.
+func comparePlan(c *call, currentID string) error {
+	if strings.EqualFold(c.query.Get(spec.ParamPlan), currentID) {
 		return nil
 	}
 
-	text := "the plan has changed" + again
-	hostIDs := slices.Collect(maps.Keys(current.Hosts))
-	listIntro := ". Too many hosts differ to tell which; the write would now change these"
-
-	// The first number of an id is a hash of the request alone.
-	if reviewed[0] != current.key.number("request") {
-		text = "the plan is out of date, or belongs to another request: it was already applied, someone has edited the " +
-			"same objects, or the files, arguments or waves have changed" + again
-		listIntro = ". This request would change these hosts"
-	} else if current.at.org != nil {
-		// The id also has checksums from which the differing hosts can be recovered. count includes deleted hosts, and is 0
-		// if too many differ.
-		differing, count := current.key.differences(reviewed, current.Hosts,
-			state.Keys[model.HostRow](view, model.HostsOfOrganization(current.at.org.ID)))
-		if count > len(differing) {
-			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(differing), again)
-		}
-
-		if count > 0 {
-			hostIDs = differing
-			listIntro = ". These hosts differ"
-		}
-	}
-
-	var hosts []*model.HostRow
-	for _, id := range hostIDs {
-		if h, ok := state.Get[model.HostRow](view, id); ok && current.at.org != nil {
-			hosts = append(hosts, h)
-		}
-	}
-
-	if !slices.ContainsFunc(hosts, current.at.mayRead) {
-		return model.Errorf(model.Conflict, "%s", text)
-	}
-
-	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
-	return withHostNames(view, current.at, &orchestrate.InUseError{
-		Hosts:   hosts,
-		Refused: model.Errorf(model.Conflict, "%s%s", text, listIntro),
-	})
+	return model.Errorf(model.Conflict,
+		"the plan has changed, or belongs to another request; nothing was done: plan again, and review the result")
 }

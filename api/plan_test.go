@@ -50,22 +50,22 @@ func (w *waveSite) editMotd(text string) {
 	w.write("POST", inAcme+"/applications/motd/files/motd/content", body, "Content-Type", kind)
 }
 
-func TestPlanRefusesAnEditAfterTheReviewAndNamesItsHosts(t *testing.T) {
+func TestPlanRefusesAnEditAfterTheReview(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 3)
 	bound := devSettings + "&plan=" + w.plan("PUT", devSettings, port8443).ID
-	w.refused("PUT", bound, strings.Replace(port8443, "8443", "1", 1), "another request", "Dev/h00", "Dev/h01", "Dev/h02")
-	w.refused("PUT", bound+"&batch=1", port8443, "another request", "Dev/h00", "Dev/h01", "Dev/h02")
+	w.refused("PUT", bound, strings.Replace(port8443, "8443", "1", 1), "another request")
+	w.refused("PUT", bound+"&batch=1", port8443, "another request")
 
 	w.write("POST", waveEnv+"/hosts/h01/settings/", `{"key": "port", "value": "1"}`)
-	w.refused("PUT", bound, port8443, "These hosts differ", "Dev/h01")
-	w.refused("PUT", bound+"&dry_run=true", port8443, "These hosts differ", "Dev/h01")
+	w.refused("PUT", bound, port8443, "plan again")
+	w.refused("PUT", bound+"&dry_run=true", port8443, "plan again")
 	w.write("DELETE", waveEnv+"/hosts/h01/settings/port", "")
 	w.Settle()
 
 	bound = devSettings + "&plan=" + w.plan("PUT", devSettings, port8443).ID
 	w.setTemplate("edited ${port}", "")
-	w.refused("PUT", bound, port8443, "These hosts differ", "Dev/h00", "Dev/h01", "Dev/h02")
+	w.refused("PUT", bound, port8443, "plan again")
 }
 
 func TestPlanHoldsAfterUnrelatedEditsAndForAnotherCaller(t *testing.T) {
@@ -85,7 +85,7 @@ func TestPlanHoldsAfterUnrelatedEditsAndForAnotherCaller(t *testing.T) {
 
 	w.Settle()
 	w.ExpectFiles("h01", "listen 8443;")
-	w.refused("PUT", bound, port8443, "These hosts differ", "Dev/h00", "Dev/h01")
+	w.refused("PUT", bound, port8443, "plan again")
 }
 
 func TestPlanCoversHostsThatItDoesNotShow(t *testing.T) {
@@ -99,7 +99,7 @@ func TestPlanCoversHostsThatItDoesNotShow(t *testing.T) {
 	}
 
 	w.write("PUT", waveEnv+"/hosts/h99", `{"description": "edited"}`)
-	w.refused("PUT", devSettings+"&plan="+shown.ID, port8443, "These hosts differ", "Dev/h99")
+	w.refused("PUT", devSettings+"&plan="+shown.ID, port8443, "plan again")
 	w.write("PUT", waveEnv+"/hosts/h99", `{"description": ""}`)
 	w.Settle()
 	w.expect(w.write("PUT", devSettings+"&plan="+shown.ID, port8443), "succeeded", hostCounts{Succeeded: 101})
@@ -112,7 +112,7 @@ func TestPlanOfADeletionCoversTheHostsInIt(t *testing.T) {
 	w.write("POST", inAcme+"/environments/", `{"name": "Lab"}`)
 	id := w.plan("DELETE", lab+"?", "").ID
 	w.write("POST", lab+"/hosts/", `{"name": "late"}`)
-	w.refused("DELETE", lab+"?plan="+id, "", "These hosts differ", "Lab/late")
+	w.refused("DELETE", lab+"?plan="+id, "", "plan again")
 }
 
 func TestRefusalOfAPlanNamesNoHiddenHost(t *testing.T) {
@@ -123,7 +123,7 @@ func TestRefusalOfAPlanNamesNoHiddenHost(t *testing.T) {
 	bound := devSettings + "&plan=" + w.plan("PUT", devSettings, port8443).ID
 	w.setTemplate("edited ${port}", "")
 	if a := w.raw("PUT", bound, port8443, "Authorization", basicAuth("ann", "ann-password")); a.status != 409 ||
-		!strings.Contains(a.body, "Dev/h00") || strings.Contains(a.body, "h01") {
+		!strings.Contains(a.body, "plan again") || strings.Contains(a.body, "h01") {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
@@ -170,8 +170,7 @@ func TestEditBetweenReviewAndTurnStopsAnAction(t *testing.T) {
 		}
 
 		w.editMotd("edited again")
-		w.refused("PUT", at+"/_resume?plan="+reviewed.ID, "", "These hosts differ",
-			[]string{"Dev/h00", "Dev/h01", "Dev/h02"}[stopped.Succeeded:]...)
+		w.refused("PUT", at+"/_resume?plan="+reviewed.ID, "", "plan again")
 		w.write("PUT", at+"/_resume?plan="+w.plan("PUT", at+"/_resume?", "").ID, "")
 		w.expect(at, "succeeded", hostCounts{Succeeded: 3})
 		w.play([]exchange{{"GET", waveEnv + "/hosts/h02/applications/motd/files/motd", "", 200, "edited again"}})
@@ -257,9 +256,9 @@ func TestPlanOfAnOrchestrationCoversItsCommandsAndStopsForAnEdit(t *testing.T) {
 	w.write("POST", inAcme+"/orchestrations/", `{"name": "bound", "query": "app:web", `+echo[1:])
 	run := roll + "/_run?plan=" + w.plan("PUT", roll+"/_run?", "").ID
 	w.write("PUT", waveEnv+"/hosts/h01", `{"labels": {"tier": "b"}}`)
-	w.refused("PUT", run, "", "These hosts differ", "Dev/h01")
+	w.refused("PUT", run, "", "plan again")
 	w.write("PUT", roll, `{"applicationsOperations": [{"position": 0, "application": "web", "handler": "reload"}]}`)
-	w.refused("PUT", run, "", "These hosts differ", "Dev/h00", "Dev/h01")
+	w.refused("PUT", run, "", "plan again")
 
 	at := w.write("PUT", roll+"/_run?plan="+w.plan("PUT", roll+"/_run?", "").ID, "")
 	w.Lead()

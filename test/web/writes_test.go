@@ -53,7 +53,7 @@ func TestEditAfterThePlanIsRefusedAndItsNewPlanIsShown(t *testing.T) {
 	p.See("Plan: 1 host", "reviewed")
 	m.Upload("{O}/applications/note/files/note/content", "edited meanwhile")
 	p.Click("css:dialog .primary")
-	p.See("The plan has changed", "Production/web1", "edited meanwhile")
+	p.See("The plan has changed", "plan again", "edited meanwhile")
 	if status, _ := m.Try("GET", "{O}/environments/Production/hosts/web1/applications/note", nil); status != 404 {
 		t.Errorf("after the refusal, the installation has status %d", status)
 	}
