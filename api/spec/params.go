@@ -213,7 +213,8 @@ func eventParams() []Param {
 
 // fleetParams returns the parameters of lists over all hosts.
 func fleetParams(more ...Param) []Param {
-	return pageParams(append(more, selectorParam(), param[string]("sort", "Key to sort by."),
+	return pageParams(append(more, selectorParam(),
+		param[string]("sort", "Key to sort by. To read every page, use name: other keys let items move between pages."),
 		param[string]("group", "Key to group by."),
 		param[int]("offset", "Skip this many items."))...)
 }

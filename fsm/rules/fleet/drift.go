@@ -84,19 +84,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		}
 	}
 
-	// Each group's key serves as both its name, which breaks ties, and its ID for the page cursor.
 	all := make([]placed[[]finding], 0, len(groups))
 	for group, findings := range groups {
-		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, group, findings})
+		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, findings})
 	}
 
-	shown, next, exact := page(all, req)
-
-	// Too many groups changed their position since the previous page. That cannot happen when sorting by name.
-	if !exact && order != "name" {
-		list.Warnings = append(list.Warnings, movedWarning)
-	}
-
+	shown, next := page(all, req)
 	for _, findings := range shown {
 		list.Items = append(list.Items, s.describeDrift(by, findings))
 	}

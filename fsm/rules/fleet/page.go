@@ -18,22 +18,19 @@ type PageRequest struct {
 	Limit  int
 }
 
-// placed is an item with its sort position. Items are sorted by value and then by name, which is unique. id identifies
-// the item even if its value or name changes between two pages.
+// placed is an item with its sort position. Items are sorted by value and then by name, which is unique.
 type placed[T any] struct {
-	value, name, id string
-	item            T
+	value, name string
+	item        T
 }
 
 // page sorts the items and returns the page that req asks for. If more items follow, next is the cursor for the next
 // page. It overwrites all.
 //
-// The cursor contains the sort position of the last item, so adding or deleting items does not shift the others. But
-// items can also move across that position between two requests, for example when a host's state changes. The cursor
-// therefore also contains a sketch of all items returned so far, from which remaining finds the ones that moved. An
-// item that moved before the position without being returned appears at the start of the next page, and one that moved
-// after it is not repeated. exact is false if too many items moved for the sketch to identify them.
-func page[T any](all []placed[T], req PageRequest) (items []T, next string, exact bool) {
+// The cursor contains the sort position of the last item, so adding or deleting items does not shift the others. An
+// item whose sort value changes between two requests can be skipped or repeated, so a caller that needs every item
+// sorts by name.
+func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
 	sign := 1
 	if strings.HasPrefix(req.Sort, "-") {
 		sign = -1
@@ -47,32 +44,18 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 		return strings.Compare(a.name, b.name)
 	}
 
-	// A cursor consists of the sketch (a small summary of a set), the last sort value, a NUL, and the last name. It is
-	// empty for the first page.
-	returnedSet, rest := decodeSketch(req.After)
-	value, name, continued := strings.Cut(rest, "\x00")
-	last := placed[T]{value: value, name: name}
-	exact = true
-	if continued {
-		all, returnedSet, exact = remaining(all, returnedSet, func(p placed[T]) bool { return compare(p, last) <= 0 })
+	// A cursor consists of the last sort value, a NUL, and the last name. It is empty for the first page.
+	if value, name, ok := strings.Cut(req.After, "\x00"); ok {
+		last := placed[T]{value: value, name: name}
+		all = slices.DeleteFunc(all, func(p placed[T]) bool { return compare(p, last) <= 0 })
 	}
 
 	offset := min(req.Offset, len(all))
 	all = smallest(all, offset+req.Limit+1, compare) // The extra item shows whether another page follows.
 	if len(all) > offset+req.Limit {
 		all = all[:offset+req.Limit]
-
-		// A page that consists only of moved items must not move the position backward.
-		if end := all[len(all)-1]; !continued || compare(end, last) > 0 {
-			last = end
-		}
-
-		// Add this page's items to the sketch.
-		for _, p := range all {
-			returnedSet.toggle(tagOf(p.id))
-		}
-
-		next = returnedSet.encode() + last.value + "\x00" + last.name
+		last := all[len(all)-1]
+		next = last.value + "\x00" + last.name
 	}
 
 	items = make([]T, len(all)-offset)
@@ -80,40 +63,8 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 		items[i] = all[offset+i].item
 	}
 
-	return items, next, exact
+	return items, next
 }
-
-// remaining splits all into the items that earlier pages have not returned, and a new sketch of the others. returned is
-// the sketch from the cursor, and passed reports whether an item now sorts at or before the cursor's position.
-//
-// Toggling every passed item in the sketch cancels out the items that stayed in place, which leaves the ones that
-// crossed the position. If those are too many to decode, exact is false and passed alone decides.
-func remaining[T any](
-	all []placed[T], returned sketch, passed func(placed[T]) bool,
-) (rest []placed[T], others sketch, exact bool) {
-	for _, p := range all {
-		if passed(p) {
-			returned.toggle(tagOf(p.id))
-		}
-	}
-
-	moved, exact := returned.tags()
-	rest = slices.DeleteFunc(all, func(p placed[T]) bool {
-		tag := tagOf(p.id)
-		done := passed(p) != moved[tag]
-		if done {
-			others.toggle(tag)
-		}
-
-		return done
-	})
-
-	return rest, others, exact
-}
-
-// movedWarning is the warning for a page that is not exact.
-const movedWarning = "many items have changed since the last page, so some may be missing or repeated: " +
-	"sort by name, or raise the limit"
 
 // smallest returns the n smallest items in order, without sorting the others. It overwrites items.
 func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
@@ -137,7 +88,7 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 }
 
 // Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and
-// environment. It may add to s.Warnings. It returns an Invalid error for an unknown sort key or too much work.
+// environment. It returns an Invalid error for an unknown sort key or too much work.
 func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
 	value, err := s.sortValue(cmp.Or(strings.TrimPrefix(req.Sort, "-"), keyState))
 	if err != nil {
@@ -146,14 +97,10 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 
 	all := make([]placed[*Host], len(s.Hosts))
 	for i, h := range s.Hosts {
-		all[i] = placed[*Host]{value(h), h.sortName, h.Summary.UUID, h}
+		all[i] = placed[*Host]{value(h), h.sortName, h}
 	}
 
-	hosts, next, exact := page(all, req)
-	if !exact && canonicalKey(strings.TrimPrefix(req.Sort, "-")) != keyName {
-		s.Warnings = append(s.Warnings, movedWarning)
-	}
-
+	hosts, next = page(all, req)
 	return hosts, next, s.query.checkWork()
 }
 

@@ -67,7 +67,7 @@ func (f *Fleet) Search(
 	}
 
 	total = len(s.found)
-	results, next, _ = page(s.found, req)
+	results, next = page(s.found, req)
 	return results, total, next, s.checkWork()
 }
 
@@ -98,7 +98,7 @@ func (s *search) add(r model.SearchResult) {
 		rank++
 	}
 
-	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, r.Path, &r})
+	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, &r})
 }
 
 // addObject adds the search results for one of the organization's objects: the object itself, its settings, and its

@@ -17,6 +17,8 @@ export async function readHosts(org, query, most = Infinity) {
   const rows = [];
   for (let cursor; rows.length < most;) {
     const { data } = await send({ path: fleetPath(org, { ...query, cursor, limit: Math.min(most, 10_000) }) });
+    // A host can move between two pages, so a complete list with several pages is sorted by name.
+    if (data.cursor && most === Infinity && query.sort !== "name") return readHosts(org, { ...query, sort: "name" });
     rows.push(...data.items);
     cursor = data.cursor;
     if (!cursor) break;

@@ -26,7 +26,7 @@ async function driftCSV(org, q) {
   const rows = [["Environment", "Host", "Application", "Resource", "Difference", "Since"]];
   let cursor;
   do {
-    const { data } = await send({ path: driftPath(org, { q, group: "none", limit: 1000, cursor }) });
+    const { data } = await send({ path: driftPath(org, { q, group: "none", sort: "name", limit: 1000, cursor }) });
     rows.push(
       ...data.items.map((item) => [item.environment, item.host, item.application, item.path ?? item.name, item.message, item.since]),
     );

@@ -60,11 +60,14 @@ func listFleetDrift(s *session) error {
 	return err
 }
 
-// readDrift reads all pages of the drift in a grouping.
+// readDrift reads all pages of the drift in a grouping. The groups with the most hosts come first.
 func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 	op.Query = maps.Clone(op.Query)
 	op.Query.Set("group", by)
 	op.Query.Set("limit", fleetPage)
+
+	// In the server's default order, a group that gains hosts between two pages could be skipped.
+	op.Query.Set("sort", "name")
 	var groups []model.DriftGroup
 	for {
 		var page model.DriftList
@@ -74,6 +77,7 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 
 		groups = append(groups, page.Items...)
 		if page.Cursor == "" {
+			slices.SortStableFunc(groups, func(a, b model.DriftGroup) int { return cmp.Compare(b.Hosts, a.Hosts) })
 			page.Items = groups
 			return page, nil
 		}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -117,14 +118,34 @@ func (s *session) fleetOperation(route, query string) (client.Op, error) {
 	return op, nil
 }
 
-// selectedHosts returns the hosts that a selector matches, and prints the server's warnings. It reads all pages, unless
-// the user passed --limit.
+// selectedHosts returns the hosts that a selector matches, the most urgent first unless the user passed --sort.
 func (s *session) selectedHosts(query string) (spec.HostList, error) {
 	op, err := s.fleetOperation("fleet.hosts.list", query)
 	if err != nil {
 		return spec.HostList{}, err
 	}
 
+	if op.Query.Has("sort") || op.Query.Has("limit") {
+		return readHostPages(s, op)
+	}
+
+	// In the server's default order, a host whose status changes between two pages could be skipped.
+	op.Query.Set("sort", "name")
+	list, err := readHostPages(s, op)
+	if err != nil {
+		return list, err
+	}
+
+	byUrgency := model.HostStatuses()
+	slices.SortStableFunc(list.Items, func(a, b model.HostSummary) int {
+		return cmp.Compare(slices.Index(byUrgency, a.Status), slices.Index(byUrgency, b.Status))
+	})
+
+	return list, nil
+}
+
+// readHostPages reads a list of hosts, and prints the server's warnings. It reads all pages, unless op has a limit.
+func readHostPages(s *session, op client.Op) (spec.HostList, error) {
 	limited := op.Query.Has("limit")
 	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
 	hosts := []model.HostSummary{}
