@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -125,7 +126,7 @@ func (c *call) charge(r state.Reader, orgID string) error {
 	}
 
 	q := orchestrate.QuotaOf(r, orgID)
-	name, limit, wait := c.srv.rates.take(orgID, q, c.start)
+	name, limit, wait := c.srv.rates.take(orgID, q)
 	if wait > 0 {
 		e := model.Errorf(model.Unavailable,
 			"the organization's quota for %s is %d, and is used up for now: try again after the time in Retry-After",
@@ -145,65 +146,66 @@ func (c *call) chargeBytes(n int) {
 	}
 }
 
-// rates limits the requests and bytes of organizations at this node: each has a token bucket with the quota of a
-// second. It is safe for concurrent use.
+// rates limits the requests and bytes of organizations at this node: each may use the quota of one
+// second in a burst. It is safe for concurrent use.
 type rates struct {
 	mu sync.Mutex
-	of *simplelru.LRU[string, *bucket]
+	of *simplelru.LRU[string, limiters]
 }
 
-// bucket is what remains of a second's quota; bytes may be negative.
-type bucket struct {
-	at              time.Time
-	requests, bytes float64
+// limiters enforce the rates in an organization's quota.
+type limiters struct {
+	quota           model.Quota
+	requests, bytes *rate.Limiter
 }
 
 func newRates() *rates {
-	of, _ := simplelru.NewLRU[string, *bucket](10_000, nil) // it fails only for a size below 1
+	of, _ := simplelru.NewLRU[string, limiters](10_000, nil) // it fails only for a size below 1
 	return &rates{of: of}
 }
 
-// take refills an organization's bucket for the time that has passed, and takes one request from it. If the bucket has
-// no requests left or owes bytes, it instead returns the name and value of that quota, and how long to wait.
-func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, limit int, wait time.Duration) {
+// take counts one request of an organization. If the organization has no requests left or owes bytes, take instead
+// returns the name and value of that quota, and how long to wait. A changed quota starts with a full allowance.
+func (l *rates) take(orgID string, q model.Quota) (name string, limit int, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	requests := float64(q.RequestsPerSecond)
-	bytes := float64(q.BytesPerSecond)
-	b, ok := l.of.Get(orgID)
-	if !ok {
-		b = &bucket{now, requests, bytes}
-		l.of.Add(orgID, b)
+	org, ok := l.of.Get(orgID)
+	if !ok || org.quota != q {
+		org = limiters{
+			quota:    q,
+			requests: rate.NewLimiter(rate.Limit(q.RequestsPerSecond), q.RequestsPerSecond),
+			bytes:    rate.NewLimiter(rate.Limit(q.BytesPerSecond), q.BytesPerSecond),
+		}
+		l.of.Add(orgID, org)
 	}
 
-	// now is when the request arrived, so it can precede the last refill if a later request got here first.
-	if elapsed := now.Sub(b.at).Seconds(); elapsed > 0 {
-		b.at = now
-		b.requests += elapsed * requests
-		b.bytes += elapsed * bytes
+	// Reserving nothing tells how long it takes to pay for the bytes of earlier requests.
+	if delay := org.bytes.ReserveN(time.Now(), 0).Delay(); delay > 0 {
+		return "bytesPerSecond", q.BytesPerSecond, delay
 	}
 
-	b.requests = min(b.requests, requests)
-	b.bytes = min(b.bytes, bytes)
-	switch {
-	case b.requests < 1:
-		return "requestsPerSecond", q.RequestsPerSecond, seconds((1 - b.requests) / requests)
-	case b.bytes < 0:
-		return "bytesPerSecond", q.BytesPerSecond, seconds(-b.bytes / bytes)
+	// The smallest quota allows the next request within a second, which is also the unit of Retry-After.
+	if !org.requests.Allow() {
+		return "requestsPerSecond", q.RequestsPerSecond, time.Second
 	}
 
-	b.requests--
 	return "", 0, 0
 }
 
-func seconds(s float64) time.Duration { return time.Duration(s*float64(time.Second)) + 1 }
-
-// spend subtracts bytes, possibly below zero.
+// spend counts bytes that were already transferred, so the organization may go into debt.
 func (l *rates) spend(orgID string, n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b, ok := l.of.Get(orgID); ok {
-		b.bytes -= float64(n)
+
+	org, ok := l.of.Get(orgID)
+	if !ok {
+		return
 	}
+
+	// A limiter ignores a reservation that exceeds its burst, which would make the largest transfers free.
+	now := time.Now()
+	org.bytes.SetBurstAt(now, max(n, org.quota.BytesPerSecond))
+	org.bytes.ReserveN(now, n)
+	org.bytes.SetBurstAt(now, org.quota.BytesPerSecond)
 }
