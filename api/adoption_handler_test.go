@@ -124,7 +124,8 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	expect("neighbor", "GET", inAcme+"/waivers/", "", `"count":0`)
 
 	s.report("packages/nginx", `{"installed": false}`)
-	expect("local", "PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`, "names several resources")
+	expect("local", "PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`,
+		"names several resources")
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	if left := s.rowsLeft(); left["waiver"] > 0 {
 		t.Errorf("rows are left: %v", left)

@@ -413,5 +413,6 @@ func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	}
 
 	errs := slices.Clone(state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
-	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })...)
+	errs = slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })
+	return Dismiss(tx, errs...)
 }

@@ -178,7 +178,8 @@ func TestDriftThatCannotBeDescribedIsNotAdopted(t *testing.T) {
 		s.Refused(model.Conflict, c.why, s.adopt(c.resource, new(model.Adoption)))
 	}
 
-	s.Do(s.ask(model.HostAction{Resource: "/c"})) // an entry is also found by the path of its file
+	// An entry is also found by the path of its file.
+	s.Do(s.waive(model.HostAction{Resource: "/c", For: "1h", Reason: "r"}))
 	s.SetOnline("h00", false)
 	s.Refused(model.Conflict, "offline", s.adopt("data", new(model.Adoption)))
 }

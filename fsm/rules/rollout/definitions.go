@@ -256,7 +256,6 @@ func agentActions() []Action {
 // driftActions defines the actions that resolve drift: reapplying it, waiving it, revoking a waiver, and asking someone
 // about it. Only reapplying changes the machine, so the others wait for neither the agent nor a gate.
 func driftActions() []Action {
-	const notDrifted = "the resource has not drifted"
 	resource := required("resource", resourceHelp)
 	return []Action{{
 		ActionDefinition: operate("reapply-drift", "Reapply what has drifted", optional("resource", resourceHelp)),
@@ -272,7 +271,7 @@ func driftActions() []Action {
 		Routes:   []Route{{Name: "host.drift.waive", Body: true}},
 		title:    "Waive drift ({reason})",
 		run:      (*target).waive,
-		absent:   notDrifted,
+		absent:   "the resource has not drifted",
 		machine:  true,
 		noAgent:  true,
 		harmless: true,
