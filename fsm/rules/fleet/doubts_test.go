@@ -23,10 +23,10 @@ func (f *seededFleet) expectQuestions(cases map[string]string) {
 	}
 }
 
-func (f *seededFleet) save(name, selector string, labels model.Labels) {
+func (f *seededFleet) save(name, selector string) {
 	f.T.Helper()
 	f.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
+		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector}))
 	})
 }
 
@@ -38,46 +38,41 @@ func TestValuesThatMayBeVersionsAreNotComparedAsNumbersSilently(t *testing.T) {
 	}
 
 	f.expect(map[string]string{
-		"setting.python<v3.9":         "0",
-		`{setting.python >= "v3.10"}`: "12",
-		"{setting.python + 0 < 3.5}":  "12",
+		"setting.python<v3.9":   "0",
+		"setting.python>=v3.10": "12",
 	})
 
 	f.expectQuestions(map[string]string{
-		"setting.python<3.9":         "write v3.9 to compare versions",
-		"{3.9 <= setting.python}":    "write v3.9",
-		"setting.python<v3.9":        "",
-		"{setting.python + 0 < 3.9}": "",
-		"setting.python<4.0":         "",
-		"setting.python>3":           "",
+		"setting.python<3.9":  "write v3.9 to compare versions",
+		"setting.python>=3.9": "write v3.9",
+		"setting.python<v3.9": "",
+		"setting.python<4.0":  "",
+		"setting.python>3":    "",
 	})
 }
 
 func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
-	f.save("none", "name:nothing", nil)
-	f.save("careless", "-label.tier:bd", nil)
+	f.save("none", "name:nothing")
+	f.save("careless", "-label.tier:bd")
 	cases := map[string]string{
-		`{label.tier != "db"}`:       "",
-		`{not (label.tier != "bd")}`: "",
-		"-state:updating":            "",
-		"-document:facter":           "",
-		`{not (name matches "^db")}`: "",
+		"label.tier!=db":     "",
+		"not label.tier!=bd": "",
+		"-state:updating":    "",
+		"-document:facter":   "",
+		"not name:db*":       "",
 	}
 
 	for _, selector := range []string{
-		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`,
-		`{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
-		`{not (name startsWith "bd")}`, `-{label.tier == "bd"}`, "label.tier!=bd",
-		"{name != label.tier}", "-setting.port:8O", "-fact.cpus>999",
+		"label.tier!=bd", "-label.tier:db,bd", "!(label.tier:bd)", "not name:bd*", "-setting.port:8O", "-fact.cpus>999",
 		"-package:ngnix", "-role:none", "role:careless", "-(app:db label.tier:web)", "-label.hold:yes",
 	} {
 		cases[selector] = "excludes no host"
 	}
 
 	f.expectQuestions(cases)
-	if f.selection("-label.hold:yes").Unsafe || !f.selection(`{label.tier != "bd"}`).Unsafe {
+	if f.selection("-label.hold:yes").Unsafe || !f.selection("label.tier!=bd").Unsafe {
 		t.Error("a job may exclude a label that no host has, but not a value")
 	}
 }
@@ -85,21 +80,19 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 3)
-	f.save("databases", "document.role.kind:db", model.Labels{"kind": "db"})
+	f.save("databases", "document.role.kind:db")
 	f.putDocument(0, "role", `{"kind": "db"}`)
 	f.putDocument(1, "role", `{"kind": "web"}`)
 	exclusions := []string{
-		"-label.kind:db",
-		`{label.kind != "db"}`,
+		"-role:databases",
 		"-document.role.kind:db",
-		`{not (document.role.kind contains "db")}`,
 	}
 
 	for _, selector := range exclusions {
 		f.expectQuestions(map[string]string{selector: "have not reported", selector + " name:web*": ""})
 	}
 
-	f.expectQuestions(map[string]string{"label.kind:db": "", "-document:role": ""})
+	f.expectQuestions(map[string]string{"role:databases": "", "-document:role": ""})
 	f.putDocument(2, "role", `{"kind": "cache"}`)
 	for _, selector := range exclusions {
 		f.expectQuestions(map[string]string{selector: ""})
@@ -116,7 +109,6 @@ func TestAlternativeThatMatchesNoHostIsNamed(t *testing.T) {
 		"name:" + strings.Repeat(name+",", 50) + "wbe2": "name:wbe2",
 		"name:" + name + " or name:wbe2":                "name:wbe2",
 		"web* or bd*":                                   "bd* matches",
-		`{name in ["wbe2", "` + name + `"]}`:            "name:wbe2",
 		"id:" + id + ",0123":                            "id:0123",
 		"address:10.0.0.1,10.9.9.9":                     "10.9.9.9",
 		"id:" + strings.ToLower(id) + "," + id:          "",

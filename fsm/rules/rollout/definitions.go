@@ -256,7 +256,6 @@ func agentActions() []Action {
 // driftActions defines the actions that resolve drift: reapplying it, waiving it, revoking a waiver, and asking someone
 // about it. Only reapplying changes the machine, so the others wait for neither the agent nor a gate.
 func driftActions() []Action {
-	const notDrifted = "the resource has not drifted"
 	resource := required("resource", resourceHelp)
 	return []Action{{
 		ActionDefinition: operate("reapply-drift", "Reapply what has drifted", optional("resource", resourceHelp)),
@@ -272,7 +271,7 @@ func driftActions() []Action {
 		Routes:   []Route{{Name: "host.drift.waive", Body: true}},
 		title:    "Waive drift ({reason})",
 		run:      (*target).waive,
-		absent:   notDrifted,
+		absent:   "the resource has not drifted",
 		machine:  true,
 		noAgent:  true,
 		harmless: true,
@@ -285,16 +284,6 @@ func driftActions() []Action {
 		machine:          true,
 		noAgent:          true,
 		harmless:         true,
-	}, {
-		ActionDefinition: operate("ask", "Ask about the drift of a resource", resource, optional("to", "who should answer"),
-			optional("message", "the question"), optional("remind", "time between reminders")),
-		Routes:   []Route{{Name: "host.drift.ask", Body: true}},
-		title:    "Ask about drift",
-		run:      (*target).ask,
-		absent:   notDrifted,
-		machine:  true,
-		noAgent:  true,
-		harmless: true,
 	}}
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -117,14 +118,34 @@ func (s *session) fleetOperation(route, query string) (client.Op, error) {
 	return op, nil
 }
 
-// selectedHosts returns the hosts that a selector matches, and prints the server's warnings. It reads all pages, unless
-// the user passed --limit.
+// selectedHosts returns the hosts that a selector matches, the most urgent first unless the user passed --sort.
 func (s *session) selectedHosts(query string) (spec.HostList, error) {
 	op, err := s.fleetOperation("fleet.hosts.list", query)
 	if err != nil {
 		return spec.HostList{}, err
 	}
 
+	if op.Query.Has("sort") || op.Query.Has("limit") {
+		return readHostPages(s, op)
+	}
+
+	// In the server's default order, a host whose status changes between two pages could be skipped.
+	op.Query.Set("sort", "name")
+	list, err := readHostPages(s, op)
+	if err != nil {
+		return list, err
+	}
+
+	byUrgency := model.HostStatuses()
+	slices.SortStableFunc(list.Items, func(a, b model.HostSummary) int {
+		return cmp.Compare(slices.Index(byUrgency, a.Status), slices.Index(byUrgency, b.Status))
+	})
+
+	return list, nil
+}
+
+// readHostPages reads a list of hosts, and prints the server's warnings. It reads all pages, unless op has a limit.
+func readHostPages(s *session, op client.Op) (spec.HostList, error) {
 	limited := op.Query.Has("limit")
 	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
 	hosts := []model.HostSummary{}
@@ -262,14 +283,13 @@ It is a list of terms, and a host must match all of them:
   document.facter.a.b:x    a value in the output of an inventory command; document:facter matches any output
 
 To exclude hosts, write -TERM. To match either of two values, write key:a,b. You can combine terms
-with "or" and parentheses. Put values that contain spaces in double quotes. Braces enclose an
-expression that uses arithmetic, regular expressions or two keys. For details, see
+with "or" and parentheses. Put values that contain spaces in double quotes. For details, see
 docs/reference/hosts.md.
 
 A selector covers the whole organization unless you pass --env.`,
 		Example: `  muster host list tier=web
   muster host list 'app:nginx env:Prod -state:in-sync'
   muster host list 'package.openssl<3.0.15'
-  muster host list '(app:nginx or tier=web) {setting.nginx_workers > fact.cpus * 2}'`,
+  muster host list '(app:nginx or tier=web) fact.cpus>=4'`,
 	}
 }
