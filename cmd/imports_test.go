@@ -57,6 +57,7 @@ func rules() []rule {
 		{[]string{"library"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "the library is data"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
+		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
 		{[]string{"fsm/rules/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
 		{[]string{"fsm/rules/revision"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
@@ -182,7 +183,7 @@ func TestImportTable(t *testing.T) {
 
 			// check strings and values
 			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema",
-				"internal/pattern", "internal/selector", "internal/typo")
+				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
 
 			// judge the inventory by security advisories
 			if slices.Contains(may, "fsm/rules/inventory") || slices.Contains(may, "fsm") {
