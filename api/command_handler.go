@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // LiveOutput returns what the running commands of a rollout have printed after a cursor, with the ids of the hosts
@@ -132,7 +133,7 @@ func completeOutput(
 		return notImplemented(c.route)
 	}
 
-	text, size, err := readFullOutput(c, at, e, plan.SecretPiecesOf(r, e.RunsOn()))
+	text, size, err := readFullOutput(c, at, e, plan.KnownSecrets(r, e.RunsOn()))
 	if err != nil {
 		return err
 	}
@@ -168,7 +169,7 @@ const fullOutputTimeout = 55 * time.Second
 
 // readFullOutput returns the masked and escaped output of an execution from its machine, and its original size.
 func readFullOutput(
-	c *call, at scope, e *model.ExecutionRow, secrets plan.SecretPieces,
+	c *call, at scope, e *model.ExecutionRow, secrets *redact.Values,
 ) (text string, size int64, err error) {
 	// Limit how many large outputs the organization holds in memory at the same time.
 	c.endComputation()
@@ -181,7 +182,7 @@ func readFullOutput(
 	context.AfterFunc(c.conn, cancel)
 	c.req = c.req.WithContext(longer)
 
-	var mask plan.StreamMask
+	var mask redact.Stream
 	var out strings.Builder
 	var unescaped string
 	for isLast := false; !isLast && out.Len() < maxFullText; {

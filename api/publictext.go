@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // minRefusedSecret is the length of the shortest secret that checkPublicTexts looks for. A shorter one is too often a
@@ -83,14 +84,16 @@ func (at scope) knownSecrets(r state.Reader, settings []lookup.SecretSetting) (k
 // maskKnownSecrets returns a copy of texts without the secrets that the caller may know. Masking any others would
 // confirm a guess.
 func (at scope) maskKnownSecrets(r state.Reader, texts []string) []string {
-	masked := slices.Clone(texts)
+	var values []string
 	settings, _ := lookup.SecretSettings(r, at.org.ID)
 	for _, secret := range at.knownSecrets(r, settings) {
-		for _, value := range secret.values {
-			for i, text := range masked {
-				masked[i] = strings.ReplaceAll(text, value, model.MaskText)
-			}
-		}
+		values = append(values, secret.values...)
+	}
+
+	secrets := redact.New(values, redact.Options{Mask: redact.Mask})
+	masked := slices.Clone(texts)
+	for i, text := range texts {
+		masked[i] = secrets.Mask(text)
 	}
 
 	return masked

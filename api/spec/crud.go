@@ -114,7 +114,7 @@ func typeRows(name string, o objects) []Row {
 	o.noun = o.doc.Name()
 	o.title = t.Title
 	rows := o.rows()
-	if len(t.Secrets) > 0 {
+	if len(t.Secrets()) > 0 {
 		rows[3].Query = append(rows[3].Query, obfuscateParam())
 	}
 

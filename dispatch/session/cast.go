@@ -19,7 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // A stored recording is a series of records: a length of 4 bytes, and lines of asciicast that are encrypted with
@@ -94,7 +94,7 @@ const maxTracks = 1024
 // caster turns frames into lines of asciicast v2.
 type caster struct {
 	start   time.Time
-	secrets plan.SecretPieces
+	secrets *redact.Values
 	tracks  map[uint32]*track // the open ones, by number
 }
 
@@ -109,7 +109,7 @@ func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 
 		return c.partLines(kind, part)
 	case wire.FrameEvent: // also as output, since players do not show markers
-		text := printable(new(plan.StreamMask).Next(c.secrets, string(payload), true))
+		text := printable(new(redact.Stream).Next(c.secrets, string(payload), true))
 		return append(c.line("m", text), c.line("o", "["+text+"]\r\n")...), nil
 	case wire.FrameResize:
 		if columns, rows, ok := parseSize(string(payload)); ok {

@@ -276,7 +276,7 @@ func (s *session) readSecrets() (err error) {
 	}
 
 	// A host that was just deleted has no secrets in the state, but its last output may still show them.
-	if secrets := plan.SecretPiecesOf(view, s.row.HostID); secrets != nil {
+	if secrets := plan.KnownSecrets(view, s.row.HostID); secrets != nil {
 		s.caster.secrets = secrets
 	}
 

@@ -6,21 +6,21 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // track is one input or output of one program. It has everything that carries over from one part to the next, because
 // parts of other tracks can arrive in between.
 type track struct {
 	kind    wire.FrameKind
-	mask    plan.StreamMask
+	mask    redact.Stream
 	partial string // the start of a character whose rest is in the next part
 	inLine  bool   // whether the last input has ended in the middle of a line
 }
 
 // next returns the text to show for a part. Unless the part is the last one, it holds back the start of a character or
 // of a possible secret.
-func (t *track) next(secrets plan.SecretPieces, part string, isLast bool) string {
+func (t *track) next(secrets *redact.Values, part string, isLast bool) string {
 	text := t.partial + t.mask.Next(secrets, part, isLast)
 	if !isLast {
 		end := endOfWholeCharacters(text)

@@ -20,6 +20,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 const (
@@ -158,7 +159,7 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 
 	// EC2's errors quote invalid values, and the user data contains the enrollment token.
 	if secret := f["UserData"]; secret != "" {
-		data = bytes.ReplaceAll(data, []byte(secret), []byte("***"))
+		data = []byte(redact.Text(string(data), secret))
 	}
 
 	return s.decode(action, resp.StatusCode, data)

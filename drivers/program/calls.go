@@ -10,11 +10,11 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/userdata"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // request is the input of all calls but describe.
@@ -127,8 +127,8 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 	return resp, err
 }
 
-// masker returns a function that replaces the secrets of req with "***", in both their plain and their JSON-escaped
-// form, and truncates the result.
+// masker returns a function that masks the secrets of req, and truncates the result. It doesn't mask fragments,
+// because the user data shares names and addresses with the machine's properties.
 func (d *Driver) masker(req request) func(string) string {
 	secrets := []string{req.UserData, req.token}
 	for _, p := range d.about.Parameters {
@@ -137,15 +137,8 @@ func (d *Driver) masker(req request) func(string) string {
 		}
 	}
 
-	var pairs []string
-	for _, secret := range secrets {
-		if secret != "" {
-			pairs = append(pairs, secret, "***", strings.Trim(string(model.ToJSON(secret)), `"`), "***")
-		}
-	}
-
-	replacer := strings.NewReplacer(pairs...)
-	return func(text string) string { return model.CutText(replacer.Replace(text), 2000) }
+	values := redact.New(secrets, redact.Options{})
+	return func(text string) string { return model.CutText(values.Mask(text), 2000) }
 }
 
 func (d *Driver) checkState(verb string, state drivers.State) error {

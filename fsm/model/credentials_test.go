@@ -1,9 +1,11 @@
 package model_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 func TestCredentialNames(t *testing.T) {
@@ -15,7 +17,7 @@ func TestCredentialNames(t *testing.T) {
 		"Content-Type": false, "Accept": false, "X-Request-Id": false, "monkey": false, "author": false,
 		"keyboard": false, "": false, "X-Event": false,
 	} {
-		if got := model.CredentialName(name); got != want {
+		if got := redact.IsSecretHeader(name); got != want {
 			t.Errorf("%q: %v", name, got)
 		}
 
@@ -29,25 +31,17 @@ func TestCredentialNames(t *testing.T) {
 	}
 }
 
-func TestMaskedAddresses(t *testing.T) {
-	for text, want := range map[string]string{
-		"https://u:p4ss@example.org/x":               "https://u:***@example.org/x",
-		"https://:p4ss@example.org":                  "https://:***@example.org",
-		"https://u@example.org:8080/a:b@c":           "https://u@example.org:8080/a:b@c",
-		"https://example.org:8080/":                  "https://example.org:8080/",
-		`["amqp://a:p4ss@b","redis://:p4@ss@c:1/0"]`: `["amqp://a:***@b","redis://:***@c:1/0"]`,
-		"://":              "://",
-		"a://u:@b ://x":    "a://u:@b ://x",
-		"mail u:p@x.org":   "mail u:p@x.org",
-		"":                 "",
-		"a://b://c:p4ss@d": "a://b://c:***@d",
-	} {
-		if got := model.MaskedAddresses(text, "***"); got != want {
-			t.Errorf("%q: %q, want %q", text, got, want)
-		}
-
-		if again := model.MaskedAddresses(want, "***"); again != want {
-			t.Errorf("masked again: %q", again)
+func TestTypesTakeTheirSecretsFromTags(t *testing.T) {
+	want := map[string][]string{
+		"applicationkey": {"token", "secretKey"},
+		"git":            {"token"},
+		"job":            {"operation.arguments"}, // any argument may be a password
+		"notification":   {"value"},
+		"webhook":        {"token", "signingSecret"},
+	}
+	for _, kind := range append(model.Types(), model.WorkflowType()) {
+		if got := kind.Secrets(); !slices.Equal(got, want[kind.Name]) {
+			t.Errorf("the secrets of %s are %v, want %v", kind.Name, got, want[kind.Name])
 		}
 	}
 }

@@ -38,7 +38,7 @@ type Webhook struct {
 	AuthenticationMethod string `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
 	// Username is the user name for BASIC_AUTH.
 	Username string `json:"username"`
-	Token    string `json:"token"` // password for BASIC_AUTH; secret
+	Token    string `json:"token" secret:"true"` // password for BASIC_AUTH; secret
 	// Body is the request body.
 	Body string `json:"body"`
 	// Headers are the request headers.
@@ -51,7 +51,7 @@ type Webhook struct {
 	Events []string `json:"events,omitempty"`
 	// SigningSecret signs the events (Standard Webhooks): whsec_ and base64. The server generates it if it is
 	// missing. Secret; not in the contract.
-	SigningSecret string `json:"signingSecret,omitempty"`
+	SigningSecret string `json:"signingSecret,omitempty" secret:"true"`
 	Paused        bool   `json:"paused,omitempty"` // it gets no events; not in the contract
 	SiteMark
 	OwnerMark
@@ -140,10 +140,10 @@ type NotificationChannel struct {
 	Name            string           `json:"name"`
 	Description     string           `json:"description"`
 	Organization    string           `json:"organization"`
-	Channel         string           `json:"channel"`          // kind of channel
-	Value           string           `json:"value"`            // JSON as a string; secret
-	NotifiableViews []NotifiableView `json:"notifiableViews"`  // which notices it gets
-	Paused          bool             `json:"paused,omitempty"` // it gets no notices; not in the contract
+	Channel         string           `json:"channel"`             // kind of channel
+	Value           string           `json:"value" secret:"true"` // JSON as a string; secret
+	NotifiableViews []NotifiableView `json:"notifiableViews"`     // which notices it gets
+	Paused          bool             `json:"paused,omitempty"`    // it gets no notices; not in the contract
 	SiteMark
 	OwnerMark
 }
@@ -233,7 +233,7 @@ type Git struct {
 	Endpoint             string `json:"endpoint"`             // address of the repository
 	Branch               string `json:"branch"`               // branch to check out
 	Username             string `json:"username"`             // user name for the repository
-	Token                string `json:"token"`                // access token for the repository; secret
+	Token                string `json:"token" secret:"true"`  // access token for the repository; secret
 	KeyName              string `json:"keyName"`              // file with the SSH key
 	AuthenticationMethod string `json:"authenticationMethod"` // HTTPS or SSH
 }

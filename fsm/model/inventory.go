@@ -167,15 +167,15 @@ type RunRow struct {
 	ID       string    `json:"id"`
 	OrgID    string    `json:"orgId"`
 	Command  string    `json:"command"`
-	Selector string    `json:"selector"`
+	Selector string    `json:"selector" secret:"true"`
 	By       string    `json:"by"`
 	Created  time.Time `json:"created"`
 	Expires  time.Time `json:"expires"`
 	State    string    `json:"state"`
-	Hosts    string    `json:"hosts"`    // digest of the content with the sorted ids of the hosts
-	Answered []byte    `json:"answered"` // one bit for each of them
-	Failed   []byte    `json:"failed"`   // one bit per host, like Answered
-	Batches  int       `json:"batches"`  // number of its RunAnswers rows
+	Hosts    string    `json:"hosts" secret:"true"`    // digest of the content with the sorted ids of the hosts
+	Answered []byte    `json:"answered" secret:"true"` // one bit for each of them
+	Failed   []byte    `json:"failed" secret:"true"`   // one bit per host, like Answered
+	Batches  int       `json:"batches"`                // number of its RunAnswers rows
 }
 
 // Table names the table of runs.

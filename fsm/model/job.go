@@ -35,12 +35,13 @@ type Job struct {
 	Name         string          `json:"name"`
 	Description  string          `json:"description"`
 	Organization string          `json:"organization"`
-	Enabled      json.RawMessage `json:"enabled"`   // a boolean or its text, stored as given
-	Cron         string          `json:"cron"`      // when it runs, as a cron expression
-	Date         string          `json:"date"`      // when it runs, once
-	Action       string          `json:"action"`    // what it does
-	Input        string          `json:"input"`     // path of the host that it acts on, or of what it runs
-	Operation    json.RawMessage `json:"operation"` // an object, stored as given
+	Enabled      json.RawMessage `json:"enabled"` // a boolean or its text, stored as given
+	Cron         string          `json:"cron"`    // when it runs, as a cron expression
+	Date         string          `json:"date"`    // when it runs, once
+	Action       string          `json:"action"`  // what it does
+	Input        string          `json:"input"`   // path of the host that it acts on, or of what it runs
+
+	Operation json.RawMessage `json:"operation" secret:"arguments"` // an object, stored as given
 
 	// Deadline is how late a scheduled run may start before it counts as missed. The default is 1h. Not in the contract.
 	Deadline string `json:"deadline,omitempty"`

@@ -36,7 +36,7 @@ type OrganizationRow struct {
 	Name        string    `json:"name"`
 	Description string    `json:"description,omitempty"`
 	AccessKey   string    `json:"accessKey"`
-	SecretKey   string    `json:"secretKey"`
+	SecretKey   string    `json:"secretKey" secret:"true"`
 	Created     time.Time `json:"created"`
 	Waves       Waves     `json:"waves,omitzero"`
 	DriftRule

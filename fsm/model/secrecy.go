@@ -6,10 +6,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // MaskText stands for a secret text.
-const MaskText = "********"
+const MaskText = redact.Mask
 
 // mask is MaskText as JSON.
 const mask = `"` + MaskText + `"`

@@ -1,5 +1,11 @@
 package model
 
+import (
+	"reflect"
+
+	"github.com/muster-hq/muster/internal/redact"
+)
+
 // Type describes a type of object. Its routes and its location in site directories and exports are
 // derived from this description.
 type Type struct {
@@ -13,7 +19,6 @@ type Type struct {
 	Param     string     // placeholder of the object's name in paths: "mod"; "" for a Single
 	NameField string     // field of the document with the name
 	New       func() any // returns a pointer to an empty document
-	Secrets   []string   // secret fields of the document, besides those that a document marks itself
 
 	Single   bool // an owner has at most one, which is set instead of created
 	Embedded bool // it is stored in the row of its owner, and has no table
@@ -26,6 +31,9 @@ type Type struct {
 	// all types, like uuid, are not listed.
 	Computed []string
 }
+
+// Secrets returns the paths of the document's secret fields, besides the fields that a document marks itself.
+func (t Type) Secrets() []string { return redact.Fields(reflect.TypeOf(t.New()).Elem()) }
 
 // TypeNamed returns the type with a name, which may also be the workflow type.
 func TypeNamed(name string) (t Type, ok bool) {
@@ -106,7 +114,6 @@ func applicationKeyType() Type {
 		Param:     "key",
 		NameField: "name",
 		New:       func() any { return &ApplicationKey{} },
-		Secrets:   []string{"token"},
 		Local:     true,
 		Computed:  []string{"token", "owner", "problem"},
 	}
@@ -154,7 +161,6 @@ func gitType() Type {
 		Param:     "git",
 		NameField: "name",
 		New:       func() any { return &Git{} },
-		Secrets:   []string{"token"},
 	}
 }
 
@@ -332,7 +338,6 @@ func jobType() Type {
 		Param:     "job",
 		NameField: "name",
 		New:       func() any { return &Job{} },
-		Secrets:   []string{"operation.arguments"}, // any argument may be a password
 		Computed:  []string{"owner", "ownerProblem"},
 	}
 }
@@ -347,7 +352,6 @@ func webhookType() Type {
 		Param:     "hook",
 		NameField: "name",
 		New:       func() any { return &Webhook{} },
-		Secrets:   []string{"token", "signingSecret"},
 		Computed:  []string{"owner", "ownerProblem"},
 	}
 }
@@ -362,7 +366,6 @@ func notificationType() Type {
 		Param:     "chan",
 		NameField: "name",
 		New:       func() any { return &NotificationChannel{} },
-		Secrets:   []string{"value"},
 		Computed:  []string{"owner", "ownerProblem"},
 	}
 }

@@ -24,7 +24,7 @@ func TestTypesComeAfterTheirOwners(t *testing.T) {
 
 func TestTypeFieldsExistInDocument(t *testing.T) {
 	for _, typ := range Types() {
-		fields := slices.Concat([]string{typ.NameField}, typ.Secrets)
+		fields := slices.Concat([]string{typ.NameField}, typ.Secrets())
 		doc := reflect.TypeOf(typ.New()).Elem()
 		for _, name := range fields {
 			name, _, _ = strings.Cut(name, ".")

@@ -31,7 +31,7 @@ type UserRow struct {
 	Email        string    `json:"email,omitempty"`
 	Admin        bool      `json:"admin,omitempty"`
 	Disabled     bool      `json:"disabled,omitempty"`
-	PasswordHash string    `json:"passwordHash,omitempty"` // never shown
+	PasswordHash string    `json:"passwordHash,omitempty" secret:"true"` // never shown
 	Created      time.Time `json:"created"`
 
 	// FromProvider is set if a login at the OpenID provider created the account. It can never have a password.
@@ -161,11 +161,14 @@ type ApplicationKey struct {
 	// ExpirationDate is when the key stops working. A request can also specify a lifetime such as 90d, "never", or
 	// "default", which is 90 days or the organization's maximum if that is shorter.
 	ExpirationDate string `json:"expirationDate,omitempty"`
-	LastUsed       string `json:"lastUsed,omitempty" readonly:"true"`  // accurate to about an hour; not in the contract
-	Token          string `json:"token,omitempty" readonly:"true"`     // for TOKEN; only shown when it is created or reset
-	AccessKey      string `json:"accessKey,omitempty" readonly:"true"` // for BASIC_AUTH: the user name
+	LastUsed       string `json:"lastUsed,omitempty" readonly:"true"` // accurate to about an hour; not in the contract
+
+	// Token is the credential for TOKEN. It is returned only when the key is created or reset.
+	Token string `json:"token,omitempty" readonly:"true" secret:"true"`
+
+	AccessKey string `json:"accessKey,omitempty" readonly:"true"` // for BASIC_AUTH: the user name
 	// SecretKey is the password for BASIC_AUTH. It is returned only when the key is created or reset.
-	SecretKey string `json:"secretKey,omitempty" readonly:"true"`
+	SecretKey string `json:"secretKey,omitempty" readonly:"true" secret:"true"`
 
 	// The remaining fields are not in the contract.
 	Environment string `json:"environment,omitempty"` // limits the key to one environment
@@ -211,9 +214,9 @@ type ApplicationKeyRow struct {
 	Method      string    `json:"method"`
 	Group       string    `json:"group"`
 	Expires     time.Time `json:"expires,omitzero"` // zero: never
-	TokenHash   string    `json:"tokenHash,omitempty"`
+	TokenHash   string    `json:"tokenHash,omitempty" secret:"true"`
 	AccessKey   string    `json:"accessKey,omitempty"`
-	SecretHash  string    `json:"secretHash,omitempty"`
+	SecretHash  string    `json:"secretHash,omitempty" secret:"true"`
 
 	Level    Owner     `json:"level"`              // the organization, environment or host whose group the key is in
 	Issued   time.Time `json:"issued"`             // when its current lifetime began, which a reset by a person renews

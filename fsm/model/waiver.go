@@ -108,7 +108,7 @@ const AllAnswers = "all"
 type WaiverRow struct {
 	HostResource
 	Waiver
-	Covers []string `json:"covers,omitempty"` // digests of the differing attributes with their values
+	Covers []string `json:"covers,omitempty" secret:"true"` // digests of the differing attributes with their values
 }
 
 // Table names the table of waivers.

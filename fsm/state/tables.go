@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // TableOptions configure a table. All fields are optional.
@@ -29,10 +30,8 @@ type TableOptions[T any] struct {
 	// Sealed returns the domain whose key encrypts a row: an organization's id, DomainSite or DomainCluster. The reader r
 	// behaves as it does for Event. Without Sealed, rows are not encrypted.
 	Sealed func(r Reader, row *T) string
-	// Audit says what audit records contain about a changed row. Masked lists the fields that they mask, such as
-	// "document.token".
-	Audit  Audit
-	Masked []string
+	// Audit says what audit records contain about a changed row. They mask the fields that have a secret tag.
+	Audit Audit
 	// Store and Load let a table keep parts of large rows in contents. Put calls Store, which writes those parts and
 	// returns the row without them; it must not change its argument. Load puts them back into each row that is decoded,
 	// and must read nothing but contents.
@@ -88,7 +87,7 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 		unmetered: o.Unmetered,
 		fields:    jsonFields(new(T)),
 		audit:     o.Audit,
-		masked:    o.Masked,
+		masked:    redact.Fields(reflect.TypeFor[T]()),
 		kind:      o.Kind,
 		onDisk:    o.OnDisk,
 		open:      o.Open,

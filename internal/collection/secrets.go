@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"slices"
-	"strings"
+
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // SecretsMember is the key under which a step's desired attributes carry their Secrets. Keeping both in one object
@@ -13,7 +14,7 @@ import (
 const SecretsMember = "_secret"
 
 // Mask stands for a secret in what an agent reports.
-const Mask = "***"
+const Mask = redact.ShortMask
 
 // Secrets describes which parts of a resource must not be shown. The zero value masks nothing.
 type Secrets struct {
@@ -74,6 +75,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 		return state
 	}
 
+	secrets := s.values()
 	out := make(map[string]any, len(state))
 	for name, value := range state {
 		_, isBool := value.(bool)
@@ -85,7 +87,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 			out[name] = value
 		case (name == "edits" || name == Differs || slices.Contains(s.public, name)) &&
 			decodeExact(encode(value), &plain) == nil:
-			out[name] = MapTexts(plain, func(text string) any { return s.MaskText(text) })
+			out[name] = MapTexts(plain, func(text string) any { return secrets.Mask(text) })
 		default:
 			out[name] = Mask
 		}
@@ -94,50 +96,16 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 	return out
 }
 
-// maskedPart is the minimum length in bytes at which a fragment of a secret is masked. Fragments matter because tools
-// quote, split and truncate what they print.
-const maskedPart = 6
-
-// MaskText replaces each secret in text with Mask, as well as each fragment of a secret that is at least maskedPart
-// bytes long. Overlapping and adjacent matches become a single Mask.
+// MaskText replaces the secrets in text with Mask, as well as their fragments and encoded forms.
 func (s Secrets) MaskText(text string) string {
-	if len(s.Texts) == 0 {
+	if len(s.Texts) == 0 || text == "" {
 		return text
 	}
 
-	// Any longer fragment is covered by overlapping windows of maskedPart bytes, so it is enough to look for those
-	// windows. A shorter secret is a window by itself.
-	parts := map[string]bool{}
-	for _, secret := range s.Texts {
-		size := min(len(secret), maskedPart)
-		for i := 0; i+size <= len(secret); i++ {
-			parts[secret[i:i+size]] = true
-		}
-	}
-
-	var out strings.Builder
-	end := -1 // where the current masked range ends
-	for i := range len(text) {
-		for size := 1; size <= maskedPart && i+size <= len(text); size++ {
-			if !parts[text[i:i+size]] {
-				continue
-			}
-
-			if i > end {
-				out.WriteString(Mask)
-			}
-
-			end = max(end, i+size)
-		}
-
-		if i >= end {
-			out.WriteByte(text[i])
-		}
-	}
-
-	// A match can start or end in the middle of a character.
-	return strings.ToValidUTF8(out.String(), "")
+	return s.values().Mask(text)
 }
+
+func (s Secrets) values() *redact.Values { return redact.New(s.Texts, redact.Options{Fragments: true}) }
 
 // MaskError returns an error that wraps err, and whose text has no secrets. It returns nil for nil.
 func (s Secrets) MaskError(err error) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // New returns the collections.
@@ -54,7 +55,7 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 
 		// Masking a very short value would garble the message.
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 {
-			exit.Stderr = strings.ReplaceAll(exit.Stderr, value, "***")
+			exit.Stderr = redact.Text(exit.Stderr, value)
 			return fmt.Errorf("%s %w", command[0], exit)
 		}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // Actions of a Difference.
@@ -509,12 +510,12 @@ func isSecretField(v *ordered.Object, key string) bool {
 		return isSecret(v) || holdsSecret(v) || isSecretPair(v)
 	}
 
-	return isCredential(key)
+	return isCredential(key, v.Get(key))
 }
 
 // withoutSecrets returns a field's value without secrets.
 func (o *Object) withoutSecrets(key string, v any) any {
-	if !slices.Contains(o.Type.Secrets, key) && !isCredential(key) {
+	if !slices.Contains(o.Type.Secrets(), key) && !isCredential(key, v) {
 		return withoutSecrets(v)
 	}
 
@@ -525,9 +526,10 @@ func (o *Object) withoutSecrets(key string, v any) any {
 	return archive.Mask
 }
 
-// isCredential reports whether a field is secret in any object.
-func isCredential(name string) bool {
-	return slices.Contains([]string{"token", "password", "secretKey", "signingSecret"}, name)
+// isCredential reports whether a field is secret in any object. A boolean is a mark, not a secret.
+func isCredential(name string, value any) bool {
+	_, isMark := value.(bool)
+	return !isMark && redact.IsSecretField(name)
 }
 
 // isSecretPair reports whether an object is a header or parameter of a webhook with a secret value.

@@ -91,7 +91,7 @@ func documentShape(t model.Type) *yamldoc.Shape {
 		s.Remove(key)
 	}
 
-	for _, key := range t.Secrets {
+	for _, key := range t.Secrets() {
 		if field := s.Fields[key]; field != nil { // others are parts of a field
 			field.Tags = []string{tagFile, tagEnv}
 		}

@@ -152,7 +152,7 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 
 	doc := trimToShape(source, shape).(*ordered.Object)
 	settings := ordered.New()
-	for _, key := range o.Type.Secrets {
+	for _, key := range o.Type.Secrets() {
 		doc.RemoveValueForKey(key)
 	}
 

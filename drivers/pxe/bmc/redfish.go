@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 const (
@@ -314,7 +315,7 @@ func (s *redfishSession) refusal(request string, status int, data []byte) error 
 
 	text := fmt.Sprintf("the BMC responds to %s with status %d", request, status)
 	if message != "" {
-		text += fmt.Sprintf(": %.200q", strings.ReplaceAll(message, s.password, "***"))
+		text += fmt.Sprintf(": %.200q", redact.Text(message, s.password))
 	}
 
 	switch {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // Limits for one object in a record.
@@ -77,7 +78,6 @@ func (d *differ) objects(path string, before, after json.RawMessage) bool {
 
 // fieldsOf compares the fields of two objects.
 func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
-	hidden := isSecretObject(b) || isSecretObject(a)
 	for _, key := range keysOf(b, a) {
 		before := b[key]
 		after := a[key]
@@ -93,7 +93,8 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 		// Every job has a list of arguments. A mask in place of an empty one would claim that a secret was set.
 		hasNoArguments := name == "document.operation.arguments" && isEmptyList(before) && isEmptyList(after)
 		isMasked := slices.Contains(d.masked, name) && !hasNoArguments
-		secret := isMasked || (hidden && isSecretPart(key)) || isSecretName(key, before, after)
+		isMarked := model.IsMarkedSecret(b, key) || model.IsMarkedSecret(a, key)
+		secret := isMasked || isMarked || isSecretName(key, before, after)
 		d.diff(name, before, after, secret)
 	}
 }
@@ -176,42 +177,14 @@ func elementsOf(raw json.RawMessage) (map[string]json.RawMessage, bool) {
 	return m, true
 }
 
-// isSecretObject reports whether an object marks its value as secret.
-func isSecretObject(fields map[string]json.RawMessage) bool {
-	marked := fields["secret"]
-	if string(marked) == "false" { // a header or parameter may be secret because of its name
-		var name string
-		if json.Unmarshal(fields["name"], &name) == nil && model.CredentialName(name) {
-			return true
-		}
-	}
-
-	return string(marked) == "true" || string(fields["password"]) == "true" || model.ParseSecrecy(fields["schema"]) != nil
-}
-
-// isSecretPart reports whether a field of a secret object is masked: the value, and fields of a schema that contain
-// values.
-func isSecretPart(key string) bool {
-	switch key {
-	case "value", "default", "const", "enum", "examples":
-		return true
-	}
-
-	return false
-}
-
 // isSecretName reports whether a field is secret because of its name. A boolean is a mark, not a secret.
 func isSecretName(key string, values ...json.RawMessage) bool {
-	switch strings.ToLower(key) {
-	case "content", "thumb": // a digest would allow guessing a secret in the file
+	// A digest would allow guessing a secret in the file.
+	if strings.EqualFold(key, "content") || strings.EqualFold(key, "thumb") {
 		return slices.ContainsFunc(values, isDigest)
-	case "password", "passwordhash", "token", "tokenhash", "secret", "secrethash", "secretkey", "seed",
-		"privatekey", "signingsecret", "sealed", "cipher":
-	default:
-		return false
 	}
 
-	return !slices.ContainsFunc(values, func(v json.RawMessage) bool {
+	return redact.IsSecretField(key) && !slices.ContainsFunc(values, func(v json.RawMessage) bool {
 		return string(v) == "true" || string(v) == "false"
 	})
 }
@@ -244,7 +217,7 @@ func shownValue(raw json.RawMessage, secret bool) json.RawMessage {
 
 	raw = maskedValue(raw)
 	if bytes.Contains(raw, []byte("://")) { // mask passwords in URLs before cutting
-		raw = json.RawMessage(model.MaskedAddresses(string(raw), lookup.MaskText))
+		raw = json.RawMessage(redact.URLPasswords(string(raw), lookup.MaskText))
 	}
 
 	if len(raw) <= maxAuditValue {
@@ -261,51 +234,16 @@ func maskedValue(raw json.RawMessage) json.RawMessage {
 		return raw
 	}
 
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.UseNumber()
-	var v any
-	if d.Decode(&v) != nil {
-		return json.RawMessage(lookup.Mask)
-	}
-
-	return model.ToJSON(maskedDeep(v))
+	return model.ToJSON(redact.JSON(raw, redact.Mask, isMaskedField))
 }
 
-// maskedDeep masks the secrets at any depth of a decoded JSON value. It modifies v in place and returns it.
-func maskedDeep(v any) any {
-	switch v := v.(type) {
-	case map[string]any:
-		name, _ := v["name"].(string)
-		markedSecret := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true
-		inSecret := markedSecret || (v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
-		for key, field := range v {
-			if isMaskedField(key, field, inSecret) {
-				v[key] = lookup.MaskText
-				continue
-			}
-
-			v[key] = maskedDeep(field)
-		}
-	case []any:
-		for i := range v {
-			v[i] = maskedDeep(v[i])
-		}
-	}
-
-	return v
-}
-
-// isMaskedField reports whether a field of a decoded JSON object must be masked. inSecret says whether the object
-// declares its value as secret.
-func isMaskedField(key string, value any, inSecret bool) bool {
+// isMaskedField reports whether a field of a decoded JSON object must be masked.
+func isMaskedField(object map[string]any, key string) bool {
+	value := object[key]
 	if value == nil || value == "" {
 		return false
 	}
 
-	if inSecret && isSecretPart(key) {
-		return true
-	}
-
 	_, isBool := value.(bool)
-	return !isBool && isSecretName(key, quoted(value))
+	return model.IsMarkedSecret(object, key) || (!isBool && isSecretName(key, quoted(value)))
 }

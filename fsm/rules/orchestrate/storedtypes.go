@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // StoredType implements list, get, create, update and delete for an object type whose documents are stored unchanged,
@@ -151,11 +152,11 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 		validate: (*model.Git).Validate,
 		mask: func(d *model.Git) {
 			d.Token = masked(d.Token)
-			d.Endpoint = model.MaskedAddresses(d.Endpoint, lookup.MaskText)
+			d.Endpoint = redact.URLPasswords(d.Endpoint, lookup.MaskText)
 		},
 		restore: func(old, updated *model.Git, p patchRequest) error {
 			// The client sent back the masked form of the endpoint, so it is unchanged.
-			if updated.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
+			if updated.Endpoint == redact.URLPasswords(old.Endpoint, lookup.MaskText) {
 				updated.Endpoint = old.Endpoint
 			}
 

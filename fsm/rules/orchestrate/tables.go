@@ -87,7 +87,6 @@ func tables() []state.TableDef {
 			OnDisk: true,
 			Open:   []string{model.OpenRuns},
 			Audit:  state.AuditContent,
-			Masked: []string{"selector", "hosts", "answered", "failed"},
 			Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID },
 		}),
 		define(plaintext, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
@@ -194,10 +193,6 @@ func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 		return model.CheckName(t.Title, P(r).Base().Name)
 	}
 
-	for _, field := range t.Secrets {
-		o.Masked = append(o.Masked, "document."+field)
-	}
-
 	return o
 }
 
@@ -252,7 +247,6 @@ func complianceErrors() state.TableDef {
 func waivers() state.TableDef {
 	o := organizationOptions[model.WaiverRow](sealed, state.AuditContent,
 		func(w *model.WaiverRow) string { return w.OrgID })
-	o.Masked = []string{"covers"}
 	o.Note = func(r state.Reader, w *model.WaiverRow) string {
 		return document.EventNote(r, w.HostID, model.SyncWaived, agents.TitleOf(r, &w.HostResource)+": "+w.String())
 	}

@@ -395,17 +395,16 @@ func EntryID(latest state.Reader, hostID, kind, nameOrID string) (string, bool) 
 // MaskState masks the current and former secrets of a host in the observed state of a resource. The agent masks only
 // the resource's own secrets, but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
-	host, ok := state.Get[model.HostRow](r, hostID)
+	secrets := KnownSecrets(r, hostID)
 	found, err := collection.ParseObject(observed)
-	if !ok || err != nil {
+	if secrets.IsEmpty() || err != nil {
 		return observed
 	}
 
-	forms := formsOf(knownSecrets(r, host))
 	changed := false
 	masked := collection.MapTexts(found, func(text string) any {
 		// A string that contains a secret is replaced as a whole. So is one that is too long to search.
-		if len(forms) == 0 || (len(text) <= MaxMasked && maskForms(text, forms) == text) {
+		if len(text) <= MaxMasked && secrets.Mask(text) == text {
 			return text
 		}
 

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // FileVersions has the contents with which a file of a machine is compared.
@@ -76,7 +77,7 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 		versions.MaskLikelySecrets()
 	}
 
-	versions.mask.forms = formsOf(knownSecrets(r, host))
+	versions.mask.secrets = KnownSecrets(r, hostID)
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		// A template can transform a secret, so its value is not enough to find it. Render again with masks to see which
 		// lines change.
@@ -172,7 +173,7 @@ func countLines(text string) int { return len(slices.Collect(strings.Lines(text)
 // machine.
 type lineMask struct {
 	known   map[string]bool // if not nil, the only lines that may be shown, with their masks
-	forms   []string        // the known secrets, in each way that programs print them
+	secrets *redact.Values  // the known secrets
 	public  map[string]bool // the lines that depend on no secret
 	leads   []string        // strings after which a line has a secret
 	guesses bool            // see MaskLikelySecrets
@@ -245,7 +246,7 @@ func (m *lineMask) apply(line string) string {
 		return lookup.MaskText + lineEnding
 	}
 
-	text = maskForms(text, m.forms)
+	text = m.secrets.Mask(text)
 
 	// A lead is the text before a secret, such as "password". Keep it and the punctuation after it, and mask the rest.
 	shown := len(text)

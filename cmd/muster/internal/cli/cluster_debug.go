@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,9 +14,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // debugCommand declares "muster cluster debug", which collects diagnostics from running nodes or reads the data
@@ -160,7 +161,7 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 }
 
 // maskedValue replaces a secret.
-const maskedValue = `"(secret)"`
+const maskedValue = "(secret)"
 
 // debugState implements "muster cluster debug state". It rebuilds the state from a stopped node's data directory and
 // prints the requested part. If some data was damaged, it prints what it could read and returns errDamage.
@@ -277,7 +278,7 @@ func maskedRow(f *cluster.DataDir, r state.RawRow) []byte {
 	}
 
 	if f.Secret(r.Table) {
-		return []byte(maskedValue)
+		return model.ToJSON(maskedValue)
 	}
 
 	if !json.Valid(r.Value) {
@@ -298,67 +299,11 @@ func sealedValue(value []byte) ([]byte, bool) {
 	return doc, err == nil
 }
 
-// maskedFields returns a JSON value with its secret fields masked, at any depth. If the result cannot be encoded, the
-// whole value is masked.
+// maskedFields returns a JSON value with its secret fields masked, at any depth. It goes by names, because another
+// version may have written the row. Booleans such as "secret": true are flags and stay visible.
 func maskedFields(value []byte) []byte {
-	var list []json.RawMessage
-	var doc map[string]json.RawMessage
-	var out []byte
-	var err error
-
-	// The nil checks exclude JSON null, which decodes into a map or slice without an error.
-	switch {
-	case json.Unmarshal(value, &doc) == nil && doc != nil:
-		marked := marksSecret(doc)
-		for name, v := range doc {
-			if isSecretField(name, v, marked) {
-				doc[name] = json.RawMessage(maskedValue)
-			} else {
-				doc[name] = maskedFields(v)
-			}
-		}
-
-		out, err = json.Marshal(doc)
-	case json.Unmarshal(value, &list) == nil && list != nil:
-		for i := range list {
-			list[i] = maskedFields(list[i])
-		}
-
-		out, err = json.Marshal(list)
-	default:
-		return value
-	}
-
-	if err != nil {
-		return []byte(maskedValue)
-	}
-
-	return out
-}
-
-// marksSecret reports whether an object or its schema says that its value is secret.
-func marksSecret(doc map[string]json.RawMessage) bool {
-	var schema map[string]json.RawMessage
-	if string(doc["secret"]) == "true" || string(doc["password"]) == "true" {
-		return true
-	}
-
-	return json.Unmarshal(doc["schema"], &schema) == nil && marksSecret(schema)
-}
-
-func isSecretName(name string) bool {
-	low := strings.ToLower(name)
-	return slices.ContainsFunc([]string{"hash", "password", "private", "secret"}, func(word string) bool {
-		return strings.Contains(low, word)
-	})
-}
-
-// isSecretField reports whether a field of a JSON object must be masked. marked says that the object is marked as
-// secret. Booleans such as "secret": true are flags and stay visible.
-func isSecretField(name string, value json.RawMessage, marked bool) bool {
-	if marked && (name == "value" || name == "default") {
-		return true
-	}
-
-	return isSecretName(name) && string(value) != "true" && string(value) != "false"
+	return model.ToJSON(redact.JSON(value, maskedValue, func(object map[string]any, key string) bool {
+		_, isFlag := object[key].(bool)
+		return model.IsMarkedSecret(object, key) || (!isFlag && redact.IsSuspectField(key))
+	}))
 }

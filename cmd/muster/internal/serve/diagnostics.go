@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
 // memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, whether it can use the
@@ -171,11 +172,10 @@ func (c config) redactedSettings() map[string]string {
 	return all
 }
 
-// maskSecrets masks likely secrets in JSON text: the values of keys that end in token, password or secret, URLs with
-// credentials, and the path and query of all other URLs.
+// maskSecrets masks likely secrets in JSON text: strings with secret names, URLs with credentials, and the path and
+// query of all other URLs.
 func maskSecrets(text []byte) []byte {
-	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text,
-		[]byte("${1}(secret)"))
+	text = redact.Log(text, "(secret)")
 	text = regexp.MustCompile(`://[^\s"\\]*@[^\s"\\]*`).ReplaceAll(text, []byte("://(secret)"))
 	return regexp.MustCompile(`(://[^\s"\\/?]*)[/?][^\s"\\]+`).ReplaceAll(text, []byte("${1}/..."))
 }

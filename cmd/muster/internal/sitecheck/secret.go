@@ -8,16 +8,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/redact"
 )
 
-var (
-	// secretKey matches the keys that usually hold a secret. "pass" alone would also match nginx's proxy_pass.
-	secretKey = regexp.MustCompile(`(?i)(password|passwd|passphrase|requirepass|masterauth|token|secret|` +
-		`(secret|private|api|access|license)_?key|(^|db_|root_|admin_|user_|auth_|smtp_)pass)$`)
-	// harmlessValue matches what such keys hold otherwise: switches, paths, and the placeholder of the documentation.
-	harmlessValue = regexp.MustCompile(`(?i)^(|yes|no|true|false|on|off|none|(prohibit|without)-password|[!*]+|` +
-		`/[\w.-]+/[\w./-]+|change me)$`)
-)
+// harmlessValue matches what keys with secret names hold besides secrets: switches, paths, and the placeholder of the
+// documentation.
+var harmlessValue = regexp.MustCompile(`(?i)^(|yes|no|true|false|on|off|none|(prohibit|without)-password|[!*]+|` +
+	`/[\w.-]+/[\w./-]+|change me)$`)
 
 // checkSecrets warns about secrets that the site has in plain text.
 func (c *checker) checkSecrets() {
@@ -67,7 +64,7 @@ func findPlainSecret(n *yamldoc.Node, key string, isSecret bool) *yamldoc.Node {
 		return nil
 	case n.Kind == "string":
 		text := n.Text()
-		isSecret = isSecret || secretKey.MatchString(key) || strings.Contains(text, "PRIVATE KEY-----")
+		isSecret = isSecret || redact.IsSecretName(key) || strings.Contains(text, "PRIVATE KEY-----")
 		if isSecret && !harmlessValue.MatchString(text) && !collection.IsTemplate(text) {
 			return n
 		}
