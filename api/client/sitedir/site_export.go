@@ -174,7 +174,7 @@ func (o *Object) siteDocument(declared map[string][]string) *ordered.Object {
 
 	doc := trimToShape(source, shape).(*ordered.Object)
 	settings := ordered.New()
-	for _, key := range o.Type.Secrets {
+	for _, key := range o.Type.Secrets() {
 		if _, isInFile := doc.Get(key).(yamldoc.Tagged); !isInFile {
 			doc.RemoveValueForKey(key)
 		}
