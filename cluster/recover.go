@@ -192,7 +192,13 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	// Both indexes are 0 if the log is empty, and there is no entry 0.
 	for i := last; i >= first && i > 0; i-- {
 		var e raft.Log
-		if err := logs.GetLog(i, &e); err != nil {
+		err := logs.GetLog(i, &e)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			// In boltdb, a restored or received snapshot leaves a gap. That snapshot is newer than the remaining entries.
+			break
+		}
+
+		if err != nil {
 			return "", fmt.Errorf("reading the raft log: %w", err)
 		}
 

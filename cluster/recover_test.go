@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -135,6 +136,27 @@ func TestRecoverKeepsLogStore(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
+		c.Restart(0)
+		if v, err := c.Node(0).View(t.Context()); err != nil || count(v, "x") != 1 {
+			t.Errorf("after the recovery: %v", err)
+		}
+	})
+}
+
+// A restore leaves a gap in boltdb's log, which Recover meets when it searches for the node's address.
+func TestRecoverAfterRestore(t *testing.T) {
+	t.Parallel()
+	stores(t, func(t *testing.T, store string) {
+		c := clustertest.New(t, 1, clustertest.WithStore(store))
+		n := c.Leader()
+		update(t, n, put("x", 1))
+		must(t, n.RestoreSnapshot(t.Context(), bytes.NewReader(saveSnapshot(t, n))))
+		c.Kill(0)
+
+		cfg := cluster.Config{Name: "node-0", DataDir: c.DataDir(0), Tables: clustertest.Tables()}
+		_, err := cluster.Recover(t.Context(), cfg)
+		must(t, err)
 
 		c.Restart(0)
 		if v, err := c.Node(0).View(t.Context()); err != nil || count(v, "x") != 1 {
