@@ -44,7 +44,7 @@ type Config struct {
 	HandleQuery   func(ctx context.Context, question []byte) ([]byte, error)
 	Log           *slog.Logger  // must not block; nil: no log
 	Timing        Timing        //
-	RaftStore     string        // storage.WAL or storage.Bolt; "": the one that DataDir was created with, or storage.WAL
+	RaftStore     string        // storage.Bolt or storage.WAL; "": the store that DataDir has, or else storage.Bolt
 	Autopilot     Autopilot     // when members get a vote and when dead ones are removed
 	CertLife      time.Duration // lifetime of node certificates, which are renewed when a third of it is left; one year
 	GossipKeyLife time.Duration // between rotations of the gossip key; 30 days
@@ -191,7 +191,12 @@ func (c Config) withDefaults() (Config, error) {
 	}
 
 	// An existing directory keeps the log store that it was created with.
-	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))
+	existing, err := storage.StoreIn(filepath.Join(c.DataDir, "raft"))
+	if err != nil {
+		return c, err
+	}
+
+	c.RaftStore = cmp.Or(c.RaftStore, existing, storage.Bolt)
 	if c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {
 		return c, fmt.Errorf("%q is not a store of the raft log: choose %s or %s", c.RaftStore, storage.Bolt, storage.WAL)
 	}

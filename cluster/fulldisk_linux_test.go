@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -192,12 +193,13 @@ func testFullDiskDuringElection(t *testing.T, store string) {
 	}
 }
 
-// The log has allocated its file, so writes go on while rows and snapshots no longer fit.
+// raft-wal has allocated its file, so writes go on while rows and snapshots no longer fit.
 func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
 	t.Parallel()
 	disk := smallDisk(t)
 	c := clustertest.New(t, 1, onDisk(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.DataDir = filepath.Join(disk, "data")
+		cfg.RaftStore = storage.WAL
 		cfg.Timing.SegmentBytes = 1 << 20
 	}))
 

@@ -305,27 +305,34 @@ func TestNodeStopsWhenItsFilesAreGone(t *testing.T) {
 		return errors.Join(os.Rename(dir, dir+".old"), os.CopyFS(dir, os.DirFS(dir+".old")))
 	}
 
-	for name, lose := range map[string]func(dir string) error{
-		"deleted":      os.RemoveAll,
-		"moved":        func(dir string) error { return os.Rename(dir, dir+".old") },
-		"replaced":     replace,
-		"log replaced": func(dir string) error { return replace(filepath.Join(dir, "raft", "wal")) },
-		"keys deleted": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "pki")) },
-		"entries deleted": func(dir string) error {
-			segments, err := filepath.Glob(filepath.Join(dir, "raft", "wal", "*.wal"))
-			for _, path := range segments {
-				err = errors.Join(err, os.Remove(path))
-			}
+	deleteSegments := func(dir string) error {
+		segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
+		for _, path := range segments {
+			err = errors.Join(err, os.Remove(path))
+		}
 
-			return err
-		},
+		return err
+	}
+
+	for name, test := range map[string]struct {
+		store string
+		path  string // below the data directory
+		lose  func(path string) error
+	}{
+		"deleted":         {storage.Bolt, ".", os.RemoveAll},
+		"moved":           {storage.Bolt, ".", func(dir string) error { return os.Rename(dir, dir+".old") }},
+		"replaced":        {storage.Bolt, ".", replace},
+		"keys deleted":    {storage.Bolt, "pki", os.RemoveAll},
+		"log deleted":     {storage.Bolt, "raft/log.db", os.Remove},
+		"log replaced":    {storage.WAL, "raft/wal", replace},
+		"entries deleted": {storage.WAL, "raft/wal", deleteSegments},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := clustertest.New(t, 1, quickHealth(), clustertest.WithStore(storage.WAL))
+			c := clustertest.New(t, 1, quickHealth(), clustertest.WithStore(test.store))
 			n := c.Leader()
 			poll.Until(t, "the node to have written its keys", func() bool { return len(n.Stats().Keys) == 4 })
-			must(t, n.Update(t.Context(), put("x", 1)), lose(c.DataDir(0)))
+			must(t, n.Update(t.Context(), put("x", 1)), test.lose(filepath.Join(c.DataDir(0), test.path)))
 			poll.Until(t, "the node to stop", func() bool { return n.Err() != nil })
 			if !errors.Is(n.Err(), storage.ErrDirectoryLost) {
 				t.Errorf("it stopped with %v", n.Err())

@@ -18,13 +18,37 @@ import (
 func stores(t *testing.T, f func(t *testing.T, store string)) {
 	for _, store := range []string{storage.Bolt, storage.WAL} {
 		t.Run(store, func(t *testing.T) {
-			if testing.Short() && store != storage.WAL {
+			if testing.Short() && store != storage.Bolt {
 				t.Skip("-short: only the default log store is tested")
 			}
 
 			t.Parallel()
 			f(t, store)
 		})
+	}
+}
+
+func TestNewNodeUsesBoltDB(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 1)
+	if store, err := storage.StoreIn(filepath.Join(c.DataDir(0), "raft")); err != nil || store != storage.Bolt {
+		t.Errorf("the log store is %q: %v", store, err)
+	}
+}
+
+func TestDirectoryWithTwoLogsIsRefused(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(dir, "raft", "wal"), 0o700))
+	must(t, os.WriteFile(filepath.Join(dir, "raft", "log.db"), nil, 0o600))
+
+	cfg := cluster.Config{Name: "node-0", DataDir: dir}
+	_, startErr := open(t, cfg)
+	_, debugErr := cluster.OpenDataDir(dir, nil)
+	for _, err := range []error{startErr, debugErr} {
+		if err == nil || !strings.Contains(err.Error(), "two raft logs") {
+			t.Errorf("got %v, want an error about two logs", err)
+		}
 	}
 }
 

@@ -67,15 +67,24 @@ func paths(dir string) map[string]string {
 	return map[string]string{Bolt: filepath.Join(dir, "log.db"), WAL: filepath.Join(dir, "wal")}
 }
 
-// StoreIn returns the store that wrote the log in a raft directory, or "" if there is none.
-func StoreIn(dir string) string {
+// StoreIn returns the store that wrote the log in a raft directory, or "" if there is none. It fails if both stores
+// have a log there, because either one could be out of date.
+func StoreIn(dir string) (string, error) {
+	found := ""
 	for kind, path := range paths(dir) {
-		if _, err := os.Stat(path); err == nil {
-			return kind
+		if _, err := os.Stat(path); err != nil {
+			continue
 		}
+
+		if found != "" {
+			return "", fmt.Errorf("%s has two raft logs, log.db and wal: if you copied one of them there, remove it; "+
+				"otherwise %s", dir, RepairAdvice)
+		}
+
+		found = kind
 	}
 
-	return ""
+	return found, nil
 }
 
 // BoltOptions returns the options for boltdb. The freelist is written with each commit. Otherwise bbolt
@@ -441,7 +450,11 @@ func Guard(dir string, f func() error) (err error) {
 // OpenCopy copies a stopped node's log to a temporary directory and opens the copy, because both stores modify the
 // files that they open. The returned log verifies checksums. Call remove to close and delete the copy.
 func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
-	kind := StoreIn(dir)
+	kind, err := StoreIn(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	if kind == "" {
 		return nil, nil, fmt.Errorf("%s holds no raft log: specify a node's data directory", dir)
 	}

@@ -23,7 +23,7 @@ import (
 func TestServerStopsWhenDiskIsFull(t *testing.T) {
 	t.Parallel()
 	disk := t.TempDir()
-	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=48m"); err != nil { // each file of the log takes 16 MB
+	if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=48m"); err != nil {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("mounting a small disk: %v", err)
 		}

@@ -30,13 +30,17 @@ func TestOneOrganizationFillsTheDisk(t *testing.T) {
 	}
 
 	t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
+	data := filepath.Join(disk, "data")
+
+	// The log doesn't count, because boltdb keeps the space of deleted entries for new ones.
 	usedMiB := func() uint64 {
+		var log unix.Stat_t
+		must(t, unix.Stat(filepath.Join(data, "cluster", "raft", "log.db"), &log))
 		var fs unix.Statfs_t
 		must(t, unix.Statfs(disk, &fs))
-		return (fs.Blocks - fs.Bfree) * uint64(fs.Bsize) >> 20
+		return ((fs.Blocks-fs.Bfree)*uint64(fs.Bsize) - uint64(log.Blocks)*512) >> 20
 	}
 
-	data := filepath.Join(disk, "data")
 	n := newNode(t, "n1", "--data", data, "--raft-snapshot-mib", "16", "--local-backup-every", "10s")
 	n.data = data
 	n.start().waitLogin(n.passwordFile())

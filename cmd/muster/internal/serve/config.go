@@ -128,7 +128,7 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token from muster cluster token create, or the "+
 		"shared secret for --bootstrap-expect")
 	s.StringVar(&c.RaftStore, "raft-store", "",
-		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, otherwise the store already in use)")
+		"storage of the Raft log: boltdb or wal (default: boltdb for a new data directory, otherwise the store in use)")
 
 	// The three values after the name in s.number and s.duration are the default, the minimum and the maximum. A maximum
 	// of 0 means no limit.
