@@ -92,18 +92,18 @@ BUILD_BENCH := mkdir -p bench && go build -C test/bench -o ../../.cache/bench .
 bench: build ## compare the server with etcd and bare Raft (12 minutes on an idle machine); ONLY=SECTION runs one section
 	@scripts/setup-lab etcd-server
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin $(if $(ONLY),-only $(ONLY))
+	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) $(if $(ONLY),-only $(ONLY))
 
 .PHONY: bench-fleet
 bench-fleet: build ## measure listing 10,000 hosts and running a command on 1,000 agents (3 minutes on an idle machine)
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only fleet
+	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only fleet
 
 .PHONY: bench-scale
 SCALE := files,organizations,history,large,agents
 bench-scale: build ## measure large clusters (over an hour, 30 GB of disk); ONLY=SECTION runs one section, KEEP=1 keeps the data
 	@$(BUILD_BENCH)
-	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))
+	@exec .cache/bench -bin bin $(if $(STORE),-store $(STORE)) -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) $(if $(AGED),-aged $(AGED))
 
 bench-agent: build ## compare the agent with Puppet, CFEngine and Ansible (needs root; 8 minutes on an idle machine)
 	@scripts/setup-bench-agent

@@ -58,7 +58,7 @@ func runAgent(ctx context.Context, r *run) (err error) {
 		return fmt.Errorf("the built agent: %w", err)
 	}
 
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
+	s, err := r.startSite(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return err
 	}

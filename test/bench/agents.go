@@ -86,7 +86,7 @@ func runAgents(ctx context.Context, r *run) (err error) {
 
 	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
 
-	c.site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Place: withProfiles(c.profiles)})
+	c.site, err = r.startSite(ctx, site.Config{Bin: r.bin, Dir: r.dir, Place: withProfiles(c.profiles)})
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 	busy := max(time.Minute, testenv.Long(t))
 
 	t.Chdir(filepath.Join("..", "..")) // where the benchmark runs
-	r := &run{options: options{store: storeWAL, bin: testenv.Programs(t)}, dir: t.TempDir()}
+	r := &run{options: options{store: storeBolt, bin: testenv.Programs(t)}, dir: t.TempDir()}
 	load, err := BuildLoad(t.Context(), r.dir)
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import "testing"
 // TestCommitsSection runs real nodes of both systems for a short time.
 func TestCommitsSection(t *testing.T) {
 	s := commitsSection()
-	r := &run{options: options{store: storeWAL, quick: true}, dir: t.TempDir()}
+	r := &run{options: options{store: storeBolt, quick: true}, dir: t.TempDir()}
 	if err := s.run(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}

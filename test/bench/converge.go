@@ -77,7 +77,7 @@ func convergeSection() section {
 // idle agent.
 func runConverge(ctx context.Context, r *run) (err error) {
 	count := pick(r, 1000, 20)
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
+	s, err := r.startSite(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 	}
 
 	l := lone{pprof: "127.0.0.1:" + strconv.Itoa(ports[0])}
-	if l.Site, err = site.Start(ctx, site.Config{
+	if l.Site, err = r.startSite(ctx, site.Config{
 		Bin:   r.bin,
 		Dir:   r.dir,
 		Nodes: 1,

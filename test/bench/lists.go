@@ -92,7 +92,7 @@ func listsSection() section {
 func runLists(ctx context.Context, r *run) (err error) {
 	hosts := pick(r, 10_000, 200)
 	connected := pick(r, 1000, 20)
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1})
+	s, err := r.startSite(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1})
 	if err != nil {
 		return err
 	}

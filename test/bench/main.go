@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/test/report"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // runLimit bounds the whole run.
@@ -30,7 +31,7 @@ func main() {
 	var o options
 	only := flag.String("only", "",
 		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
-	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
+	flag.StringVar(&o.store, "store", storeBolt, "Raft's log store, on both sides: "+storeBolt+" or "+storeWAL)
 	flag.StringVar(&o.out, "out", "bench", "directory for the results, with one JSON file for each section")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
@@ -164,6 +165,12 @@ func (r *run) log(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\
 
 func (r *run) add(row report.Row) { r.rows = append(r.rows, row) }
 
+// startSite starts a cluster with the selected log store.
+func (r *run) startSite(ctx context.Context, cfg site.Config) (*site.Site, error) {
+	cfg.Args = append(cfg.Args, "--raft-store", r.store)
+	return site.Start(ctx, cfg)
+}
+
 // pick returns full in a measurement, quick in a quick run.
 func pick[T any](r *run, full, quick T) T {
 	if r.quick {
@@ -195,7 +202,8 @@ func benchmark(ctx context.Context, o options) (err error) {
 	for _, s := range o.sections {
 		r := &run{options: o, dir: filepath.Join(dir, s.name)}
 		results := report.New(s.name, s.baseline)
-		r.log("== %s: %s, load %s", s.name, results.Machine, loadAverage())
+		results.Store = o.store
+		r.log("== %s: %s, log store %s, load %s", s.name, results.Machine, o.store, loadAverage())
 		err := os.Mkdir(r.dir, 0o700)
 		if err == nil {
 			err = s.run(ctx, r)

@@ -74,7 +74,7 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		return err
 	}
 
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3, Place: withProfiles(profiles)})
+	s, err := r.startSite(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3, Place: withProfiles(profiles)})
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type Report struct {
 	Commit   string `json:"commit"` // ends with "-dirty" if the measured tree had uncommitted changes
 	Date     string `json:"date"`   // such as 2026-12-29
 	Machine  string `json:"machine"`
+	Store    string `json:"store,omitempty"`    // Raft's log store; "" if the benchmark used the default
 	Baseline string `json:"baseline,omitempty"` // what the rows with a baseline are compared with
 	Rows     []Row  `json:"rows"`
 }
@@ -109,7 +110,12 @@ func (r Report) Markdown() string {
 		writeLine(cells)
 	}
 
-	fmt.Fprintf(&text, "\nMeasured on %s at commit `%s` (%s).\n", r.Date, r.Commit, r.Machine)
+	store := ""
+	if r.Store != "" {
+		store = " with the log store `" + r.Store + "`"
+	}
+
+	fmt.Fprintf(&text, "\nMeasured on %s at commit `%s`%s (%s).\n", r.Date, r.Commit, store, r.Machine)
 	return text.String()
 }
 
