@@ -32,19 +32,7 @@ func testPermissions(t *testing.T, b *broker) {
 			_, err := ch.QueueDeclarePassive(mine, true, false, false, false, nil)
 			return err
 		}, true},
-		{"get from own queue", func(ch *amqp.Channel) error {
-			_, _, err := ch.Get(mine, true)
-			return err
-		}, true},
 		{"consume another agent's queue", func(ch *amqp.Channel) error { return consumeRaw(ch, others) }, false},
-		{"get from another agent's queue", func(ch *amqp.Channel) error {
-			_, _, err := ch.Get(others, true)
-			return err
-		}, false},
-		{"purge another agent's queue", func(ch *amqp.Channel) error {
-			_, err := ch.QueuePurge(others, false)
-			return err
-		}, false},
 		{"delete another agent's queue", func(ch *amqp.Channel) error {
 			_, err := ch.QueueDelete(others, false, false, false)
 			return err
@@ -68,14 +56,8 @@ func testPermissions(t *testing.T, b *broker) {
 		{"bind own queue to another agent's orders", func(ch *amqp.Channel) error {
 			return ch.QueueBind(mine, other.id, bus.ExchangeOrders, false, nil)
 		}, false},
-		{"unbind own queue", func(ch *amqp.Channel) error {
-			return ch.QueueUnbind(mine, me.id, bus.ExchangeOrders, nil)
-		}, false},
 		{"declare an exchange", func(ch *amqp.Channel) error {
 			return ch.ExchangeDeclare("perm1.x", "direct", false, false, false, false, nil)
-		}, false},
-		{"delete an exchange", func(ch *amqp.Channel) error {
-			return ch.ExchangeDelete(bus.ExchangeOrders, false, false)
 		}, false},
 		{"consume the replies", func(ch *amqp.Channel) error { return consumeRaw(ch, bus.QueueReplies) }, false},
 	} {
@@ -97,6 +79,20 @@ func testPermissions(t *testing.T, b *broker) {
 		_, err := rawChannel(t, conn).QueueDeclarePassive(others, true, false, false, false, nil)
 		wantCode(t, err, 403)
 	}
+
+	// Muster never sends these methods. RabbitMQ must refuse them, and the hub doesn't implement them.
+	code := amqp.NotImplemented
+	if b.rabbit {
+		code = amqp.AccessRefused
+	}
+
+	connect := func() *amqp.Channel { return rawChannel(t, b.raw(t, me)) }
+	_, _, err := connect().Get(others, true)
+	wantCode(t, err, code)
+	_, err = connect().QueuePurge(others, false)
+	wantCode(t, err, code)
+	wantCode(t, connect().QueueUnbind(mine, me.id, bus.ExchangeOrders, nil), code)
+	wantCode(t, connect().ExchangeDelete(bus.ExchangeOrders, false, false), code)
 
 	// The refused operations had no effect.
 	must(t, o.Publish(t.Context(), bus.ExchangeOrders, other.id, true, []byte("x")))

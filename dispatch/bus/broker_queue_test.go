@@ -37,16 +37,18 @@ func publish(t *testing.T, ch *amqp.Channel, exchange, key string, bodies ...str
 // drain returns the bodies of all ready messages.
 func drain(t *testing.T, ch *amqp.Channel, queue string) []string {
 	t.Helper()
-	var got []string
-	for {
-		d, ok, err := ch.Get(queue, true)
-		must(t, err)
-		if !ok {
-			return got
-		}
+	q, err := ch.QueueDeclarePassive(queue, false, false, false, false, nil)
+	must(t, err)
+	from, err := ch.Consume(queue, "drain", true, false, false, false, nil)
+	must(t, err)
 
-		got = append(got, string(d.Body))
+	var got []string
+	for range q.Messages {
+		got = append(got, string(receive(t, from).Body))
 	}
+
+	must(t, ch.Cancel("drain", false))
+	return got
 }
 
 func confirming(t *testing.T, b *broker) *amqp.Channel {
@@ -168,7 +170,6 @@ func testDeclaring(t *testing.T, b *broker) {
 	t.Cleanup(func() {
 		last := rawChannel(t, b.raw(t, nil))
 		_, _ = last.QueueDelete("decl.q", false, false, false)
-		_ = last.ExchangeDelete("decl.x", false, false)
 	})
 
 	for _, c := range []struct {
@@ -325,35 +326,15 @@ func testTopics(t *testing.T, b *broker) {
 		}
 
 		wantBodies(t, drain(t, ch, q), c.matched...) // once, even if several patterns match
-		for _, p := range c.patterns {
-			must(t, ch.QueueUnbind(q, p, name, nil))
-		}
-
-		publish(t, ch, name, c.matched[0], "unbound")
-		wantBodies(t, drain(t, ch, q))
-		must(t, ch.ExchangeDelete(name, false, false))
 	}
 }
 
-func testGetPurgeDelete(t *testing.T, b *broker) {
+func testDeleteQueue(t *testing.T, b *broker) {
 	ch := confirming(t, b)
 	q := queue(t, ch, nil)
-	publish(t, ch, "", q, "a", "b", "c")
-	d, ok, err := ch.Get(q, false)
-	must(t, err)
-	if !ok || string(d.Body) != "a" || d.MessageCount != 2 {
-		t.Errorf("got %v %+v", ok, d)
-	}
-
-	if n, err := ch.QueuePurge(q, false); err != nil || n != 2 {
-		t.Errorf("purged %d, %v", n, err)
-	}
-
-	must(t, d.Nack(false, true))
-	wantBodies(t, drain(t, ch, q), "a")
 	publish(t, ch, "", q, "x")
 	other := rawChannel(t, b.raw(t, nil))
-	_, err = other.QueueDelete(q, false, true, false)
+	_, err := other.QueueDelete(q, false, true, false)
 	wantCode(t, err, 406) // not empty
 	from, err := ch.Consume(q, "watcher", false, false, false, false, nil)
 	must(t, err)
@@ -401,14 +382,9 @@ func testProperties(t *testing.T, b *broker) {
 	}
 
 	must(t, ch.PublishWithContext(t.Context(), "", q, false, false, want))
-	var d amqp.Delivery
-	poll.Until(t, "the message is there", func() bool {
-		var ok bool
-		var err error
-		d, ok, err = ch.Get(q, true)
-		must(t, err)
-		return ok
-	})
+	from, err := ch.Consume(q, "", true, false, false, false, nil)
+	must(t, err)
+	d := receive(t, from)
 
 	got := amqp.Publishing{
 		ContentType:     d.ContentType,

@@ -227,7 +227,7 @@ func suite(t *testing.T, b *broker) {
 		{"TopicPermissions", testTopicPermissions}, {"NewcomerPermissions", testEnrollPermissions},
 		{"Login", testLogin}, {"ForgedUser", testForgedUser}, {"Returned", testReturned}, {"Requeue", testRequeue},
 		{"Prefetch", testPrefetch}, {"Declaring", testDeclaring}, {"Bounds", testBounds}, {"Exclusive", testExclusive},
-		{"Topics", testTopics}, {"GetPurgeDelete", testGetPurgeDelete}, {"Large", testLarge}, {"Concurrent", testConcurrent},
+		{"Topics", testTopics}, {"DeleteQueue", testDeleteQueue}, {"Large", testLarge}, {"Concurrent", testConcurrent},
 		{"Supervised", testSupervised}, {"Nack", testNack}, {"Acks", testAcks}, {"Properties", testProperties},
 		{"AcksWhileConsumerEnds", testAcksWhileConsumerEnds},
 	} {

@@ -34,7 +34,7 @@ type delivery struct {
 	entry    entry
 	tag      uint64
 	queue    *queue
-	consumer *consumer // nil after basic.get
+	consumer *consumer
 }
 
 // incoming is a message whose frames have not all arrived.
@@ -128,20 +128,12 @@ func (ch *channel) method(id methodID, d *decoder) *amqpError {
 // handler decodes the method's arguments and sends the response.
 func (ch *channel) action(id methodID) (func(*decoder) *amqpError, bool) {
 	switch id {
-	case channelFlow:
-		return ch.flow, true
 	case exchangeDeclare:
 		return ch.exchangeDeclare, true
-	case exchangeDelete:
-		return ch.exchangeDelete, true
 	case queueDeclare:
 		return ch.queueDeclare, true
 	case queueBind:
 		return ch.queueBind, true
-	case queueUnbind:
-		return ch.queueUnbind, true
-	case queuePurge:
-		return ch.queuePurge, true
 	case queueDelete:
 		return ch.queueDelete, true
 	case basicQos:
@@ -152,12 +144,8 @@ func (ch *channel) action(id methodID) (func(*decoder) *amqpError, bool) {
 		return ch.cancel, true
 	case basicPublish:
 		return ch.publish, true
-	case basicGet:
-		return ch.get, true
 	case basicAck, basicNack, basicReject:
 		return func(d *decoder) *amqpError { return ch.settle(id, d) }, true
-	case basicRecover, basicRecoverAsync:
-		return func(d *decoder) *amqpError { return ch.recoverAll(id, d) }, true
 	case confirmSelect:
 		return ch.confirmSelect, true
 	default:
@@ -192,20 +180,6 @@ func (ch *channel) allow(perm bus.Permission, res bus.Resource, name, key string
 
 	return amqpErrorf(codeAccessRefused,
 		"%s access to %s '%.100s' in vhost '/' refused for user '%s'", perm, res, name, user)
-}
-
-func (ch *channel) flow(d *decoder) *amqpError {
-	active := d.octet()&1 != 0
-	if e := syntaxError(d); e != nil {
-		return e
-	}
-
-	if !active {
-		return amqpErrorf(codeNotImplemented, "active=false: use a prefetch instead")
-	}
-
-	ch.send(channelFlowOK.begin().bit(true))
-	return nil
 }
 
 // qos handles basic.qos, which limits the number of unacknowledged messages. As in RabbitMQ, a global limit applies to
@@ -255,17 +229,14 @@ func (ch *channel) confirmSelect(d *decoder) *amqpError {
 // track registers a delivery and returns its tag. The caller holds Hub.mu.
 func (ch *channel) track(e entry, q *queue, c *consumer) uint64 {
 	ch.nextTag++
-	if c != nil && c.noAck {
+	if c.noAck {
 		q.count(e.msg, -1)
 		return ch.nextTag
 	}
 
 	ch.unacked[ch.nextTag] = delivery{entry: e, tag: ch.nextTag, queue: q, consumer: c}
 	q.unacked++
-	if c != nil {
-		c.unacked++
-	}
-
+	c.unacked++
 	return ch.nextTag
 }
 
@@ -292,9 +263,7 @@ func (ch *channel) take(tag uint64, multiple bool) []delivery {
 		// Lowering these counts frees prefetch capacity. The messages stay charged to the memory limits.
 		delete(ch.unacked, d.tag)
 		d.queue.unacked--
-		if d.consumer != nil {
-			d.consumer.unacked--
-		}
+		d.consumer.unacked--
 	}
 
 	return list
@@ -353,30 +322,6 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 		}
 	}
 
-	ch.deliverReady()
-	return nil
-}
-
-// recoverAll handles basic.recover, which requeues all unacknowledged messages of the channel.
-func (ch *channel) recoverAll(id methodID, d *decoder) *amqpError {
-	requeue := d.octet()&1 != 0
-	if e := syntaxError(d); e != nil {
-		return e
-	}
-
-	if !requeue {
-		return amqpErrorf(codeNotImplemented, "requeue=false")
-	}
-
-	h := ch.conn.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if id == basicRecover {
-		ch.send(basicRecoverOK.begin())
-	}
-
-	h.requeueAll(ch.takeAll())
 	ch.deliverReady()
 	return nil
 }

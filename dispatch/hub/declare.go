@@ -155,31 +155,14 @@ func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 	return nil
 }
 
+// queueBind handles queue.bind. It checks that the user may write to the queue and read from the exchange. The default
+// exchange and binding arguments are not supported.
 func (ch *channel) queueBind(d *decoder) *amqpError {
-	a := d.bind()
+	bind := d.bind()
 	if e := syntaxError(d); e != nil {
 		return e
 	}
 
-	return ch.changeBinding(a, queueBindOK, func(x *exchange, q *queue) { x.bind(q, a.key) })
-}
-
-func (ch *channel) queueUnbind(d *decoder) *amqpError {
-	a := d.unbind()
-	if e := syntaxError(d); e != nil {
-		return e
-	}
-
-	return ch.changeBinding(a, queueUnbindOK, func(x *exchange, q *queue) {
-		x.unbind(q, a.key)
-		ch.conn.hub.deleteIfUnused(x)
-	})
-}
-
-// changeBinding implements both queue.bind and queue.unbind. It checks that the user may write to the queue and read
-// from the exchange, calls change with both under Hub.mu, and responds with okMethod. The default exchange and
-// binding arguments are not supported.
-func (ch *channel) changeBinding(bind bindArgs, okMethod methodID, change func(*exchange, *queue)) *amqpError {
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -212,44 +195,9 @@ func (ch *channel) changeBinding(bind bindArgs, okMethod methodID, change func(*
 		return amqpErrorf(codeNotImplemented, "arguments of a binding")
 	}
 
-	change(x, q)
+	x.bind(q, bind.key)
 	if !bind.noWait {
-		ch.send(okMethod.begin())
-	}
-
-	return nil
-}
-
-// queuePurge handles queue.purge. It drops the messages that are waiting in a queue, and responds with their number.
-// Messages that are delivered but not yet acknowledged are not affected. As in RabbitMQ, it requires the read
-// permission.
-func (ch *channel) queuePurge(d *decoder) *amqpError {
-	// AMQP's first argument is reserved and unused.
-	d.short()
-	name := d.shortstr()
-	noWait := d.octet()&1 != 0
-	if e := syntaxError(d); e != nil {
-		return e
-	}
-
-	h := ch.conn.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	name = ch.queueName(name)
-	if e := ch.allow(bus.Read, bus.ResourceQueue, name, ""); e != nil {
-		return e
-	}
-
-	q, e := ch.lookup(name)
-	if e != nil {
-		return e
-	}
-
-	n := len(q.ready)
-	h.dropHead(q, n)
-	if !noWait {
-		ch.send(queuePurgeOK.begin().long(uint32(n)))
+		ch.send(queueBindOK.begin())
 	}
 
 	return nil
@@ -359,51 +307,6 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 	case x.durable != a.durable || x.autoDelete != a.autoDelete:
 		return amqpErrorf(codePreconditionFailed,
 			"inequivalent arg 'durable' or 'auto_delete' for exchange '%s' in vhost '/'", a.name)
-	}
-
-	return nil
-}
-
-// exchangeDelete handles exchange.delete. It removes the exchange and its bindings, but not the bound queues. The
-// default exchange and the built-in "amq." exchanges cannot be deleted, and a missing exchange is not an error.
-func (ch *channel) exchangeDelete(d *decoder) *amqpError {
-	// AMQP's first argument is reserved and unused.
-	d.short()
-	name := d.shortstr()
-	bits := d.octet()
-	ifUnused := bits&1 != 0
-	noWait := bits&2 != 0
-	if e := syntaxError(d); e != nil {
-		return e
-	}
-
-	h := ch.conn.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if e := ch.allow(bus.Configure, bus.ResourceExchange, name, ""); e != nil {
-		return e
-	}
-
-	if name == "" || isReserved(name) {
-		return amqpErrorf(codeAccessRefused, "operation not permitted on exchange '%.100s'", name)
-	}
-
-	if x := h.exchanges[name]; x != nil {
-		if ifUnused && len(x.bindings) > 0 {
-			return amqpErrorf(codePreconditionFailed, "exchange '%s' in vhost '/' in use", name)
-		}
-
-		delete(h.exchanges, name)
-		for key, qs := range x.bindings {
-			for q := range qs {
-				delete(q.bindings, binding{x, key})
-			}
-		}
-	}
-
-	if !noWait {
-		ch.send(exchangeDeleteOK.begin())
 	}
 
 	return nil

@@ -153,15 +153,12 @@ func TestFloodDisplacesNoMessageOfOthers(t *testing.T) {
 	}
 
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Body: []byte("last")})
+	ready := h.Stats().Ready
+	deliveries, err := o.Consume(bus.QueueReplies, "", true, false, false, false, nil)
+	must(t, err)
 	got := map[string]int{}
-	for {
-		m, ok, err := o.Get(bus.QueueReplies, true)
-		must(t, err)
-		if !ok {
-			break
-		}
-
-		got[string(m.Body)]++
+	for range ready {
+		got[string(receive(t, deliveries).Body)]++
 	}
 
 	if got["first"] != 1 || got["last"] != 1 || got["flood"] < 60 {
@@ -232,8 +229,8 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 	}
 }
 
-// TestRepeatedGetsAreSlowedDown gets a large message and returns it to the queue, again and again.
-func TestRepeatedGetsAreSlowedDown(t *testing.T) {
+// TestRepeatedDeliveriesAreSlowedDown receives a large message and returns it to the queue, again and again.
+func TestRepeatedDeliveriesAreSlowedDown(t *testing.T) {
 	t.Parallel()
 	bounds := limits.Default()
 	bounds.BytesPerSecond = 2 << 20 // and 20 MiB at once
@@ -245,14 +242,10 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 	ch := channel(t, dial(t, h.agents, "agent.1"))
 	poll.Until(t, "the message is queued", func() bool { return h.Stats().Ready == 1 })
 	started := time.Now()
+	deliveries, err := ch.Consume(bus.AgentQueue("1"), "", false, false, false, false, nil)
+	must(t, err)
 	for range 25 {
-		m, ok, err := ch.Get(bus.AgentQueue("1"), false)
-		must(t, err)
-		if !ok {
-			t.Fatal("the message is gone")
-		}
-
-		must(t, m.Nack(false, true))
+		must(t, receive(t, deliveries).Nack(false, true))
 		must(t, ch.Qos(1, 0, false)) // waits for the nack
 	}
 
@@ -347,14 +340,13 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	_ = c
 	stuck.stick()
 
-	// channel.flow on a channel that is not open would end the connection; a get of a queue that does not exist closes the
-	// channel.
+	// The hub responds to each basic.qos, provided that the channel is open.
 	open := "\x01\x00\x01\x00\x00\x00\x05\x00\x14\x00\x0a\x00\xce"
-	flow := "\x01\x00\x01\x00\x00\x00\x05\x00\x14\x00\x14\x01\xce"
+	qos := "\x01\x00\x01\x00\x00\x00\x0b\x00\x3c\x00\x0a\x00\x00\x00\x00\x00\x01\x00\xce"
 	_, err = io.WriteString(nc, open)
 	for err == nil {
 		must(t, nc.SetWriteDeadline(time.Now().Add(time.Minute)))
-		_, err = io.WriteString(nc, strings.Repeat(flow, 10_000))
+		_, err = io.WriteString(nc, strings.Repeat(qos, 10_000))
 	}
 
 	var timeout net.Error

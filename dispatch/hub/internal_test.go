@@ -84,9 +84,6 @@ func TestProtocolErrors(t *testing.T) {
 		{"arguments cut", codeSyntaxError, func(ch *channel) *amqpError {
 			return ch.method(queueDeclare, &decoder{b: []byte{0, 0, 9}})
 		}},
-		{"flow off", codeNotImplemented, func(ch *channel) *amqpError {
-			return ch.method(channelFlow, &decoder{b: []byte{0}})
-		}},
 		{"consumer tag twice", codeNotAllowed, func(ch *channel) *amqpError {
 			consume := (&encoder{}).short(0).shortstr("agent.1").shortstr("t").octet(0).table().b
 			if e := ch.method(basicConsume, &decoder{b: consume}); e != nil {
@@ -221,44 +218,21 @@ func BenchmarkRoute(b *testing.B) {
 	}
 }
 
-func TestRecover(t *testing.T) {
+func TestMethodsThatMusterNeverSendsAreNotImplemented(t *testing.T) {
 	t.Parallel()
 	ch := fuzzChannel(t, bus.UserOrchestrator)
-	h := ch.conn.hub
-	q := h.queues["agent.1"]
-	h.mu.Lock()
-	for range 3 {
-		h.enqueue(q, &message{key: "agent.1", body: []byte("x")})
-	}
-
-	h.mu.Unlock()
-	get := (&encoder{}).short(0).shortstr("agent.1").octet(0).b
-	for range 2 {
-		if e := ch.method(basicGet, &decoder{b: get}); e != nil {
-			t.Fatal(e)
+	for name, id := range map[string]methodID{
+		"channel.flow":        classChannel<<16 | 20,
+		"exchange.delete":     classExchange<<16 | 20,
+		"queue.purge":         classQueue<<16 | 30,
+		"queue.unbind":        classQueue<<16 | 50,
+		"basic.get":           classBasic<<16 | 70,
+		"basic.recover-async": classBasic<<16 | 100,
+		"basic.recover":       classBasic<<16 | 110,
+	} {
+		if e := ch.method(id, &decoder{}); e == nil || e.code != codeNotImplemented {
+			t.Errorf("%s: %v", name, e)
 		}
-	}
-
-	if len(q.ready) != 1 || q.unacked != 2 {
-		t.Fatalf("%d ready, %d unacknowledged", len(q.ready), q.unacked)
-	}
-
-	if e := ch.method(basicRecover, &decoder{b: []byte{1}}); e != nil {
-		t.Fatal(e)
-	}
-
-	if len(q.ready) != 3 || q.unacked != 0 || len(ch.unacked) != 0 || q.bytes != 3*(messageOverhead+1) {
-		t.Errorf("%d ready, %d unacknowledged, %d bytes", len(q.ready), q.unacked, q.bytes)
-	}
-
-	for i, e := range q.ready {
-		if e.seq != uint64(i) || e.redelivered != (i < 2) {
-			t.Errorf("at %d: %+v", i, e)
-		}
-	}
-
-	if e := ch.method(basicRecover, &decoder{b: []byte{0}}); e == nil || e.code != codeNotImplemented {
-		t.Errorf("without requeue: %v", e)
 	}
 }
 

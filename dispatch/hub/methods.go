@@ -35,24 +35,16 @@ const (
 	connectionCloseOK methodID = classConnection<<16 | 51
 	channelOpen       methodID = classChannel<<16 | 10
 	channelOpenOK     methodID = classChannel<<16 | 11
-	channelFlow       methodID = classChannel<<16 | 20
-	channelFlowOK     methodID = classChannel<<16 | 21
 	channelClose      methodID = classChannel<<16 | 40
 	channelCloseOK    methodID = classChannel<<16 | 41
 	exchangeDeclare   methodID = classExchange<<16 | 10
 	exchangeDeclareOK methodID = classExchange<<16 | 11
-	exchangeDelete    methodID = classExchange<<16 | 20
-	exchangeDeleteOK  methodID = classExchange<<16 | 21
 	queueDeclare      methodID = classQueue<<16 | 10
 	queueDeclareOK    methodID = classQueue<<16 | 11
 	queueBind         methodID = classQueue<<16 | 20
 	queueBindOK       methodID = classQueue<<16 | 21
-	queuePurge        methodID = classQueue<<16 | 30
-	queuePurgeOK      methodID = classQueue<<16 | 31
 	queueDelete       methodID = classQueue<<16 | 40
 	queueDeleteOK     methodID = classQueue<<16 | 41
-	queueUnbind       methodID = classQueue<<16 | 50
-	queueUnbindOK     methodID = classQueue<<16 | 51
 	basicQos          methodID = classBasic<<16 | 10
 	basicQosOK        methodID = classBasic<<16 | 11
 	basicConsume      methodID = classBasic<<16 | 20
@@ -62,14 +54,8 @@ const (
 	basicPublish      methodID = classBasic<<16 | 40
 	basicReturn       methodID = classBasic<<16 | 50
 	basicDeliver      methodID = classBasic<<16 | 60
-	basicGet          methodID = classBasic<<16 | 70
-	basicGetOK        methodID = classBasic<<16 | 71
-	basicGetEmpty     methodID = classBasic<<16 | 72
 	basicAck          methodID = classBasic<<16 | 80
 	basicReject       methodID = classBasic<<16 | 90
-	basicRecoverAsync methodID = classBasic<<16 | 100
-	basicRecover      methodID = classBasic<<16 | 110
-	basicRecoverOK    methodID = classBasic<<16 | 111
 	basicNack         methodID = classBasic<<16 | 120
 	confirmSelect     methodID = classConfirm<<16 | 10
 	confirmSelectOK   methodID = classConfirm<<16 | 11
@@ -211,16 +197,6 @@ func (d *decoder) bind() (a bindArgs) {
 	a.exchange = d.shortstr()
 	a.key = d.shortstr()
 	a.noWait = d.octet()&1 != 0
-	a.args = d.table()
-	return a
-}
-
-// unbind decodes queue.unbind, which has no no-wait bit.
-func (d *decoder) unbind() (a bindArgs) {
-	d.short()
-	a.queue = d.shortstr()
-	a.exchange = d.shortstr()
-	a.key = d.shortstr()
 	a.args = d.table()
 	return a
 }
