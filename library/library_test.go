@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -41,7 +42,7 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 		t.Fatal("the comment at the top does not begin with a block of YAML")
 	}
 
-	v, err := ordered.DecodeYAML([]byte(block[1]))
+	v, err := yamldoc.Decode([]byte(block[1]))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/internal/osrelease"
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/testenv"
@@ -285,7 +285,7 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 	for i := 0; i < len(settings.Content); i += 2 {
 		text, err := yaml.Marshal(settings.Content[i+1])
 		r.must(err)
-		decoded, err := ordered.DecodeYAML(text)
+		decoded, err := yamldoc.Decode(text)
 		r.must(err)
 		encoded, err := json.Marshal(decoded)
 		r.must(err)

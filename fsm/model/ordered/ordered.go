@@ -1,5 +1,5 @@
-// Package ordered decodes JSON and YAML documents while preserving the order of keys and the exact digits of numbers.
-// Its syntax errors include line numbers.
+// Package ordered decodes JSON documents while preserving the order of keys and the exact digits of numbers. Its syntax
+// errors include line numbers. It also converts YAML's scalars; package yamldoc decodes whole YAML documents.
 package ordered
 
 import (

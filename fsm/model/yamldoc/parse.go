@@ -259,8 +259,8 @@ func (m *Mistakes) convertFields(n *Node, y *yaml.Node, depth int) {
 			return
 		}
 
-		if from.Kind != "object" {
-			m.Add(from, "<< must refer to an object")
+		if from.Kind != "object" || from.Tag != "" {
+			m.Add(from, "<< must refer to an object without a tag")
 		}
 
 		for _, key := range from.Keys {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
 func apiCommand() command {
@@ -117,7 +118,7 @@ func (s *session) rawBody() ([]byte, error) {
 		}
 	}
 
-	value, err := ordered.DecodeText(text)
+	value, err := yamldoc.DecodeText(text)
 	if err != nil {
 		return nil, usagef("%s: %s", file, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
 // noun describes a type of object, and declares its standard subcommands: list, show, create, edit and delete.
@@ -412,7 +413,7 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 
 // decodeDocument decodes the JSON or YAML object in a file.
 func decodeDocument(path string, text []byte) (*ordered.Object, error) {
-	value, err := ordered.DecodeText(text)
+	value, err := yamldoc.DecodeText(text)
 	if err != nil {
 		return nil, usagef("%s: %s", path, err)
 	}

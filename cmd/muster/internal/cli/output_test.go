@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
 // TestListPrinter checks that listPrinter prints the same as printDocument, each item at once.
@@ -64,7 +64,7 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	v, err := ordered.DecodeYAML(out.Bytes())
+	v, err := yamldoc.Decode(out.Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}

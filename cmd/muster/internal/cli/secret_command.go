@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -314,7 +315,7 @@ func sealSetting(s *session) error {
 
 	if s.on("yaml") {
 		// The parser's error could quote a secret.
-		parsed, err := ordered.DecodeYAML([]byte(value))
+		parsed, err := yamldoc.Decode([]byte(value))
 		if _, isObject := parsed.(*ordered.Object); err != nil || !isObject {
 			return usagef("the input is not a YAML mapping: check its syntax, remove tags, and quote numbers such as 1.10")
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
 const workflowHelp = `A workflow runs steps on one host after another, such as patch, reboot and check.
@@ -187,7 +188,7 @@ func stepsOfFlags(s *session) (steps []any, err error) {
 			continue
 		}
 
-		step, err := ordered.DecodeYAML([]byte(text))
+		step, err := yamldoc.Decode([]byte(text))
 		if err != nil {
 			return nil, usagef("--step %q is not valid YAML: %s", text, err)
 		}

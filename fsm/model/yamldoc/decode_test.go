@@ -1,4 +1,4 @@
-package ordered
+package yamldoc
 
 import (
 	"encoding/json"
@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // TestSecondDocumentIsRefused checks that a file with several documents is refused, since only the first would be used.
@@ -16,9 +18,9 @@ func TestSecondDocumentIsRefused(t *testing.T) {
 		"---\nname: a\n...\n# the end\n":   "",
 		"name: a\n---\nname: b\n":          "line 3: there is a second document",
 		"name: a\n---\n# none\n---\nb: {}": "line 5: there is a second document",
-		"name: a\n---\n}":                  "line 2",
+		"name: a\n---\n}":                  "line 3: this is not YAML",
 	} {
-		_, err := DecodeYAML([]byte(text))
+		_, err := Decode([]byte(text))
 		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
@@ -34,7 +36,7 @@ func TestDecodeYAML(t *testing.T) {
 		"base: &b {x: 1, y: 2}\nd: {<<: *b, y: 3}\ne: *b\n":               `{"base":{"x":1,"y":2},"d":{"y":3,"x":1},"e":{"x":1,"y":2}}`,
 		"": `null`,
 	} {
-		v, err := DecodeYAML([]byte(text))
+		v, err := Decode([]byte(text))
 		if err != nil {
 			t.Errorf("%q: %v", text, err)
 			continue
@@ -52,13 +54,15 @@ func TestDecodeYAML(t *testing.T) {
 	}
 
 	for text, want := range map[string]string{
-		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
-		"a: [":         "line 1",
-		"? [x]\n: 1\n": "line 1: a key must be a string",
-		"a: .inf\n":    "line 1: this number",
-		bomb:           "too large",
+		"a: 1\na: 2\n":      `line 2: the key "a" is already in line 1`,
+		"<<: !env {a: 1}":   "line 1: << must refer to an object without a tag",
+		"<<: [!env {a: 1}]": "line 1: << must refer to an object without a tag",
+		"a: [":              "line 1",
+		"? [x]\n: 1\n":      "line 1: a key must be a string",
+		"a: .inf\n":         "line 1: this number",
+		bomb:                "too large",
 	} {
-		if _, err := DecodeYAML([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Decode([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.30q: %v, want %s", text, err, want)
 		}
 	}
@@ -69,7 +73,7 @@ func TestValueThatWouldChangeUnnoticedIsRefused(t *testing.T) {
 		"1.10", "2.0", "0o640", "0x10", "1234567e8", "+3225550100", "1_000", "!env PASSWORD",
 		"!secret", "!vault {a: b}", "!!binary aGk=",
 	} {
-		if v, err := DecodeYAML([]byte("a: 1\nb: " + value)); err == nil || !strings.Contains(err.Error(), "line 2") ||
+		if v, err := Decode([]byte("a: 1\nb: " + value)); err == nil || !strings.Contains(err.Error(), "line 2") ||
 			!strings.Contains(err.Error(), "quote") {
 			t.Errorf("%s: %v, %v", value, v, err)
 		}
@@ -78,12 +82,12 @@ func TestValueThatWouldChangeUnnoticedIsRefused(t *testing.T) {
 
 func TestPrintedNumberIsReadBack(t *testing.T) {
 	for _, number := range []json.Number{"1", "-0.5", "1.50", "1e3", "1E+400", "12345678901234567890123"} {
-		text, err := yaml.Marshal(NumberToYAML(number))
+		text, err := yaml.Marshal(ordered.NumberToYAML(number))
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		if v, err := DecodeYAML(text); v != number || err != nil {
+		if v, err := Decode(text); v != number || err != nil {
 			t.Errorf("%s was printed as %s, and read as %#v, %v", number, text, v, err)
 		}
 	}
@@ -97,7 +101,7 @@ func FuzzDecodeYAML(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		v, err := DecodeYAML(text)
+		v, err := Decode(text)
 		if err != nil {
 			return
 		}
