@@ -217,11 +217,11 @@ func (n *Node) checkSuperseded(err error) {
 //
 // Every member must take part. If ctx ends first, RotateCA returns Unavailable with the names of the members that are
 // behind, and the rotation continues in the background.
-func (n *Node) RotateCA(ctx context.Context) error {
-	ctx, cancel := n.deadline(ctx)
+func (kr KeyRotator) RotateCA(ctx context.Context) error {
+	ctx, cancel := kr.node.deadline(ctx)
 	defer cancel()
 
-	v, err := n.View(ctx)
+	v, err := kr.node.View(ctx)
 	if err != nil {
 		return err
 	}
@@ -233,24 +233,24 @@ func (n *Node) RotateCA(ctx context.Context) error {
 
 	// Start a rotation unless one is in progress. The leader's rotateAuthorities task carries it out.
 	if before.Phase == "" {
-		if err := n.proposeAuthority(ctx, n.Update, before); err != nil {
+		if err := kr.proposeAuthority(ctx, kr.node.Update, before); err != nil {
 			return err
 		}
 	}
 
 	// Stop waiting a little early, to leave time for finding out which members are behind.
 	waitCtx := ctx
-	if end, _ := ctx.Deadline(); time.Until(end) > 4*n.cfg.Timing.Attempt {
-		waitCtx, cancel = context.WithDeadline(ctx, end.Add(-2*n.cfg.Timing.Attempt))
+	if end, _ := ctx.Deadline(); time.Until(end) > 4*kr.node.cfg.Timing.Attempt {
+		waitCtx, cancel = context.WithDeadline(ctx, end.Add(-2*kr.node.cfg.Timing.Attempt))
 		defer cancel()
 	}
 
 	// waitFor's message is empty, because a more helpful error is built below.
-	if n.waitFor(waitCtx, "", func(v *state.View) bool { return rotatedSince(v, before.Step) }) == nil {
+	if kr.node.waitFor(waitCtx, "", func(v *state.View) bool { return rotatedSince(v, before.Step) }) == nil {
 		return nil
 	}
 
-	waiting, _ := n.membersBehind(ctx, n.Members(), authorityOf(n.Local()))
+	waiting, _ := kr.membersBehind(ctx, kr.node.Members(), authorityOf(kr.node.Local()))
 	return model.Errorf(model.Unavailable, "the CA is not rotated yet%s; the rotation continues in the background, "+
 		"and muster cluster status shows its progress",
 		waitingAdvice(waiting))
@@ -278,19 +278,19 @@ func waitingAdvice(members []string) string {
 
 // proposeAuthority creates a new CA and starts the phase that distributes it. It leaves the row alone if its step has
 // changed since from was read. update is Node.Update or Lead.Update.
-func (n *Node) proposeAuthority(
+func (kr KeyRotator) proposeAuthority(
 	ctx context.Context, update func(context.Context, func(*state.Tx) error) error, from authorityRow,
 ) error {
-	next, err := pki.NewSuccessor(n.id.Identity().CA)
+	next, err := pki.NewSuccessor(kr.node.id.Identity().CA)
 	if err != nil {
 		return err
 	}
 
-	if err := n.addAuthority(next); err != nil {
+	if err := kr.node.addAuthority(next); err != nil {
 		return err
 	}
 
-	n.log.Info("created a CA; distributing it to the members", "ca", next.Fingerprint())
+	kr.node.log.Info("created a CA; distributing it to the members", "ca", next.Fingerprint())
 	return update(ctx, func(tx *state.Tx) error {
 		row := authorityOf(tx)
 		if row.Step != from.Step {
@@ -306,9 +306,11 @@ func (n *Node) proposeAuthority(
 
 // membersBehind returns the sorted names of the members that haven't confirmed row's step. lost reports that the new CA
 // no longer exists: every member responded and none has it, which happens if its creator was removed.
-func (n *Node) membersBehind(ctx context.Context, members []Member, row authorityRow) (names []string, lost bool) {
+func (kr KeyRotator) membersBehind(
+	ctx context.Context, members []Member, row authorityRow,
+) (names []string, lost bool) {
 	lost = row.Phase == phaseTrust
-	n.fetchInfos(ctx, members, func(m *Member, in info, err error) {
+	kr.node.fetchInfos(ctx, members, func(m *Member, in info, err error) {
 		if err != nil || in.AuthorityStep < row.Step {
 			names = append(names, m.Name)
 		}
@@ -324,14 +326,16 @@ func (n *Node) membersBehind(ctx context.Context, members []Member, row authorit
 // the members, and advances to the next phase once all of them have confirmed the current step. A majority isn't
 // enough, because a member that missed the rotation could no longer be authenticated. Members do their part in
 // followAuthorities.
-func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
-	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
+func (kr KeyRotator) rotateAuthorities(ctx context.Context, lead *Lead) error {
+	return kr.node.watch(ctx, func(v *state.View) (time.Duration, error) {
 		row := authorityOf(v)
 
 		// The bus CA, which agents pin, is derived from the cluster key row.BusKey. Restoring a snapshot from before a
 		// rotation brings back the old bus CA. Derive the current one again.
 		if row.BusKey != "" && siteOf(v).From != row.BusKey {
-			return 0, lead.Update(ctx, func(tx *state.Tx) error { return n.deriveBusAuthority(tx, authorityOf(tx).BusKey) })
+			return 0, lead.Update(ctx, func(tx *state.Tx) error {
+				return kr.node.deriveBusAuthority(tx, authorityOf(tx).BusKey)
+			})
 		}
 
 		// No rotation is in progress. A delay of 0 waits until the rows change.
@@ -339,12 +343,12 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 			return 0, nil
 		}
 
-		members := n.Members()
-		pause := min(n.cfg.Timing.Reconcile, 200*time.Millisecond)
-		switch behind, lost := n.membersBehind(ctx, members, row); {
+		members := kr.node.Members()
+		pause := min(kr.node.cfg.Timing.Reconcile, 200*time.Millisecond)
+		switch behind, lost := kr.membersBehind(ctx, members, row); {
 		// Nobody has the new CA anymore, so start over with another one.
 		case lost:
-			return pause, n.proposeAuthority(ctx, lead.Update, row)
+			return pause, kr.proposeAuthority(ctx, lead.Update, row)
 		case len(behind) > 0:
 			return pause, nil
 		}
@@ -360,7 +364,7 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 				return nil
 			}
 
-			return n.nextPhase(tx, row)
+			return kr.nextPhase(tx, row)
 		})
 	})
 }
@@ -370,7 +374,7 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 //
 // A rotation of the nodes' CA also replaces the other secrets that a stolen disk would reveal. Rows are encrypted with
 // data keys, and the cluster key encrypts those.
-func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
+func (kr KeyRotator) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 	keys := state.ClusterKeysOf(tx)
 	switch row.Phase {
 	case phaseTrust:
@@ -408,7 +412,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		row.BusKey = keys.Active
 		err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster))
 		if err == nil {
-			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), requestGossipRotation(tx))
+			err = errors.Join(kr.node.deriveBusAuthority(tx, row.BusKey), requestGossipRotation(tx))
 		}
 	}
 

@@ -65,7 +65,7 @@ func rotateCA(t *testing.T, n *cluster.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
-	if err := n.RotateCA(ctx); err != nil {
+	if err := n.KeyRotator().RotateCA(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -170,7 +170,7 @@ func startRotationWithout(t *testing.T, c *clustertest.Cluster, down int) {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 
-		err := c.Leader().RotateCA(ctx)
+		err := c.Leader().KeyRotator().RotateCA(ctx)
 		if err == nil {
 			t.Fatal("the rotation has ended without a member")
 		}

@@ -90,23 +90,23 @@ func (n *Node) useGossipKeys(keys [][]byte) error {
 }
 
 // rotateGossipKeys is a duty that starts a rotation when it is due or requested, and performs its steps.
-func (n *Node) rotateGossipKeys(ctx context.Context, lead *Lead) error {
-	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
+func (kr KeyRotator) rotateGossipKeys(ctx context.Context, lead *Lead) error {
+	return kr.node.watch(ctx, func(v *state.View) (time.Duration, error) {
 		r, ok := state.Get[gossipRing](v, gossipRingKey)
 		switch {
 		case !ok: // storeSecrets writes it
 		case r.isRotating():
-			if n.allUseGossipKeys(ctx, r) {
+			if kr.allUseGossipKeys(ctx, r) {
 				return 0, lead.Update(ctx, func(tx *state.Tx) error { return stepGossipKeys(tx, r) })
 			}
 
-			return min(n.cfg.Timing.Reconcile, 200*time.Millisecond), nil
-		case r.Asked || n.now().Sub(r.Since) >= n.cfg.GossipKeyLife:
-			n.log.Info("rotating the gossip key", "since", r.Since)
+			return min(kr.node.cfg.Timing.Reconcile, 200*time.Millisecond), nil
+		case r.Asked || kr.node.now().Sub(r.Since) >= kr.node.cfg.GossipKeyLife:
+			kr.node.log.Info("rotating the gossip key", "since", r.Since)
 			return 0, lead.Update(ctx, func(tx *state.Tx) error { return stepGossipKeys(tx, r) })
 		}
 
-		return n.cfg.Timing.Reconcile, nil
+		return kr.node.cfg.Timing.Reconcile, nil
 	})
 }
 
@@ -143,22 +143,22 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 }
 
 // allUseGossipKeys reports whether every member that answers uses these keys.
-func (n *Node) allUseGossipKeys(ctx context.Context, r *gossipRing) bool {
+func (kr KeyRotator) allUseGossipKeys(ctx context.Context, r *gossipRing) bool {
 	want := keyIDs(r.allKeys())
 	all := true
-	n.fetchInfos(ctx, n.Members(), func(_ *Member, in info, err error) {
+	kr.node.fetchInfos(ctx, kr.node.Members(), func(_ *Member, in info, err error) {
 		all = all && (err != nil || slices.Equal(in.GossipKeys, want))
 	})
 	return all && ctx.Err() == nil
 }
 
 // RotateGossipKey starts a rotation of the gossip key and waits until it is complete.
-func (n *Node) RotateGossipKey(ctx context.Context) error {
-	ctx, cancel := n.deadline(ctx)
+func (kr KeyRotator) RotateGossipKey(ctx context.Context) error {
+	ctx, cancel := kr.node.deadline(ctx)
 	defer cancel()
 
 	round := 0
-	err := n.Update(ctx, func(tx *state.Tx) error {
+	err := kr.node.Update(ctx, func(tx *state.Tx) error {
 		r, ok := state.Get[gossipRing](tx, gossipRingKey)
 		if !ok {
 			return model.Errorf(model.Conflict, "the gossip key cannot be rotated yet: the cluster is still starting")
@@ -172,7 +172,8 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 		return err
 	}
 
-	return n.waitFor(ctx, "the gossip key is not yet rotated on all members; the rotation continues in the background",
+	return kr.node.waitFor(ctx,
+		"the gossip key is not yet rotated on all members; the rotation continues in the background",
 		func(v *state.View) bool {
 			r, ok := state.Get[gossipRing](v, gossipRingKey)
 			return ok && r.Round > round && !r.isRotating() && !r.Asked

@@ -35,7 +35,7 @@ func TestGossipKeysRotate(t *testing.T) {
 	seen(3)
 	first := key(0)
 	poll.Until(t, "the first rotation", func() bool { // waits until all members have the key
-		return c.Node(1).RotateGossipKey(t.Context()) == nil
+		return c.Node(1).KeyRotator().RotateGossipKey(t.Context()) == nil
 	})
 	for i := range 3 {
 		if bytes.Equal(key(i), first) || !bytes.Equal(key(i), key(0)) {
@@ -49,7 +49,7 @@ func TestGossipKeysRotate(t *testing.T) {
 	c.Kill(away)
 	old := key(away)
 	for range 2 {
-		if err := c.Leader().RotateGossipKey(t.Context()); err != nil {
+		if err := c.Leader().KeyRotator().RotateGossipKey(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -85,7 +85,7 @@ func TestGossipKeysAreRotatedByAge(t *testing.T) {
 	ahead := fakeClock{}
 	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Now = ahead.now }))
 	path := filepath.Join(c.DataDir(0), "pki", "gossip-key")
-	poll.Until(t, "the key in the rows", func() bool { return c.Node(0).RotateGossipKey(t.Context()) == nil })
+	poll.Until(t, "the key in the rows", func() bool { return c.Node(0).KeyRotator().RotateGossipKey(t.Context()) == nil })
 	first, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

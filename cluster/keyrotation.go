@@ -11,16 +11,26 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// KeyRotator replaces the cluster key, the data keys, the gossip key and the CAs. Its exported methods request a
+// rotation on any node, and its duties carry the rotation out on the leader. All progress is stored in rows, so the
+// next leader can continue. It is safe for concurrent use.
+type KeyRotator struct {
+	node *Node
+}
+
+// KeyRotator returns the rotator that acts through this node.
+func (n *Node) KeyRotator() KeyRotator { return KeyRotator{node: n} }
+
 // rotateKeys is a duty that creates the first cluster key, performs rotations, and wraps all data keys with the
 // active key.
-func (n *Node) rotateKeys(ctx context.Context, lead *Lead) error {
-	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
-		done, err := n.stepKeys(ctx, lead, v)
+func (kr KeyRotator) rotateKeys(ctx context.Context, lead *Lead) error {
+	return kr.node.watch(ctx, func(v *state.View) (time.Duration, error) {
+		done, err := kr.stepKeys(ctx, lead, v)
 		if done {
-			return n.cfg.Timing.Reconcile, err
+			return kr.node.cfg.Timing.Reconcile, err
 		}
 
-		return min(n.cfg.Timing.Reconcile, 100*time.Millisecond), err
+		return min(kr.node.cfg.Timing.Reconcile, 100*time.Millisecond), err
 	})
 }
 
@@ -30,15 +40,15 @@ func (n *Node) rotateKeys(ctx context.Context, lead *Lead) error {
 //
 // The cluster key encrypts ("wraps") the data keys, which encrypt the rows. It is kept in a file on each member, and
 // the state holds only its ID.
-func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bool, err error) {
+func (kr KeyRotator) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bool, err error) {
 	keys := state.ClusterKeysOf(v)
 	switch {
-	case keys.Next != "" && n.keys.ring.Has(keys.Next):
-		if !n.allHaveKey(ctx, keys.Next) {
+	case keys.Next != "" && kr.node.keys.ring.Has(keys.Next):
+		if !kr.allHaveKey(ctx, keys.Next) {
 			return false, nil
 		}
 
-		n.log.Info("all members have the new cluster key; it is now active", "key", keys.Next, "was", keys.Active)
+		kr.node.log.Info("all members have the new cluster key; it is now active", "key", keys.Next, "was", keys.Active)
 		return false, lead.Update(ctx, func(tx *state.Tx) error {
 			current := state.ClusterKeysOf(tx)
 
@@ -58,25 +68,25 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 			return state.PutClusterKeys(tx, current)
 		})
 	// An earlier leader created the next key, and we have just fetched it from another member.
-	case keys.Next != "" && n.fetchKeys(ctx, []string{keys.Next}) == nil && n.keys.ring.Has(keys.Next):
+	case keys.Next != "" && kr.node.fetchKeys(ctx, []string{keys.Next}) == nil && kr.node.keys.ring.Has(keys.Next):
 		return false, nil
 	case keys.Next != "" || keys.Active == "" || keys.Asked:
 		// A key is needed, or the next key was lost with its creator. Replacing that key is safe, because nothing is wrapped
 		// with it yet.
-		return false, n.nextKey(ctx, lead, keys)
+		return false, kr.nextKey(ctx, lead, keys)
 	}
 
-	return true, n.rewrap(ctx, lead, v, keys.Active)
+	return true, kr.rewrap(ctx, lead, v, keys.Active)
 }
 
 // nextKey creates a key and registers it as the next one.
-func (n *Node) nextKey(ctx context.Context, lead *Lead, old state.ClusterKeys) error {
+func (kr KeyRotator) nextKey(ctx context.Context, lead *Lead, old state.ClusterKeys) error {
 	key := seal.NewKey()
-	if err := n.keys.add(key); err != nil {
+	if err := kr.node.keys.add(key); err != nil {
 		return err
 	}
 
-	n.log.Info("created a cluster key; distributing it to the members", "key", key)
+	kr.node.log.Info("created a cluster key; distributing it to the members", "key", key)
 	return lead.Update(ctx, func(tx *state.Tx) error {
 		current := state.ClusterKeysOf(tx)
 		if current != old {
@@ -106,7 +116,7 @@ func isWrappedBy(d *state.DataKeys, id string) bool {
 // rewrap encrypts every data key that an older cluster key still protects with the active cluster key. The rows
 // themselves don't change. It commits rewrapBatch domains at a time, to keep the commits small. A domain is a set of
 // rows that share a data key, such as an organization.
-func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active string) error {
+func (kr KeyRotator) rewrap(ctx context.Context, lead *Lead, v *state.View, active string) error {
 	var domains []string
 	for _, d := range state.AllDataKeys(v) {
 		if !isWrappedBy(d, active) {
@@ -131,7 +141,7 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 	}
 
 	if len(domains) > 0 {
-		n.log.Info("wrapped keys with the cluster key in use", "number", len(domains), "key", active)
+		kr.node.log.Info("wrapped keys with the cluster key in use", "number", len(domains), "key", active)
 	}
 
 	return nil
@@ -139,11 +149,11 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 
 // allHaveKey reports whether a majority of the members responds, and every member that responds has the cluster key
 // with the given ID.
-func (n *Node) allHaveKey(ctx context.Context, id string) bool {
+func (kr KeyRotator) allHaveKey(ctx context.Context, id string) bool {
 	have := 0
 	lack := 0
-	members := n.Members()
-	n.fetchInfos(ctx, members, func(_ *Member, in info, err error) {
+	members := kr.node.Members()
+	kr.node.fetchInfos(ctx, members, func(_ *Member, in info, err error) {
 		switch {
 		case err != nil:
 		case slices.Contains(in.ClusterKeys, id):
@@ -156,39 +166,15 @@ func (n *Node) allHaveKey(ctx context.Context, id string) bool {
 	return lack == 0 && have > len(members)/2 && ctx.Err() == nil
 }
 
-// keyTimeout is how long a new leader waits for missing keys before it transfers its leadership.
-const keyTimeout = 3 * time.Second
-
-// waitForKeys waits until the cluster has an active key and this node has all keys that the state refers to. A
-// leader that lacks one transfers its leadership. It returns false if ctx has ended.
-func (n *Node) waitForKeys(ctx context.Context) bool {
-	for ctx.Err() == nil {
-		wait, cancel := context.WithTimeout(ctx, keyTimeout)
-		err := n.waitFor(wait, "it lacks a key", func(v *state.View) bool {
-			return len(n.keys.missingKeyIDs(v)) == 0 && state.ClusterKeysOf(v).Active != ""
-		})
-		cancel()
-		if err == nil {
-			return true
-		}
-
-		if n.keys.checkComplete() != nil {
-			n.tryHandOver(ctx, "it lacks a cluster key")
-		}
-	}
-
-	return false
-}
-
 // RotateClusterKey starts a rotation of the cluster key, or joins the one in progress, and waits until all data keys
 // are wrapped with the new key. If ctx ends first, it returns Unavailable, and the rotation continues in the
 // background.
-func (n *Node) RotateClusterKey(ctx context.Context) error {
-	ctx, cancel := n.deadline(ctx)
+func (kr KeyRotator) RotateClusterKey(ctx context.Context) error {
+	ctx, cancel := kr.node.deadline(ctx)
 	defer cancel()
 
 	round := 0
-	err := n.Update(ctx, func(tx *state.Tx) error {
+	err := kr.node.Update(ctx, func(tx *state.Tx) error {
 		k := state.ClusterKeysOf(tx)
 		if k.Active == "" {
 			return model.Errorf(model.Conflict, "the cluster has no key yet: it is still starting")
@@ -208,7 +194,7 @@ func (n *Node) RotateClusterKey(ctx context.Context) error {
 		return err
 	}
 
-	return n.waitFor(ctx, "the cluster key is not yet rotated on all members; "+
+	return kr.node.waitFor(ctx, "the cluster key is not yet rotated on all members; "+
 		"the rotation continues in the background, and muster cluster status shows its progress", func(v *state.View) bool {
 		return state.ClusterKeysOf(v).Round > round && !keyStatusOf(v).Rotating
 	})
@@ -219,13 +205,13 @@ const sealPause = 200 * time.Millisecond
 
 // sealRows is the duty that completes data key rotations. It re-encrypts a domain's rows with the new data key, and
 // then deletes the old key.
-func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
-	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
+func (kr KeyRotator) sealRows(ctx context.Context, lead *Lead) error {
+	return kr.node.watch(ctx, func(v *state.View) (time.Duration, error) {
 		if !slices.ContainsFunc(state.AllDataKeys(v), func(d *state.DataKeys) bool { return len(d.Versions) > 1 }) {
 			return 0, nil
 		}
 
-		return sealPause, n.sealOnce(ctx, lead)
+		return sealPause, kr.sealOnce(ctx, lead)
 	})
 }
 
@@ -234,7 +220,7 @@ func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
 //
 // "Sealed" means encrypted. Each organization has its own data key, and during a rotation it has several versions of
 // it.
-func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
+func (kr KeyRotator) sealOnce(ctx context.Context, lead *Lead) error {
 	v, err := lead.View(ctx)
 	if err != nil {
 		return err
@@ -243,7 +229,7 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 	resealed := 0
 	err = state.FindRowsToReseal(ctx, v, func(rows []state.RowName) error {
 		if resealed == 0 {
-			n.log.Info("encrypting rows with a new data key")
+			kr.node.log.Info("encrypting rows with a new data key")
 		}
 
 		resealed += len(rows)
@@ -269,11 +255,11 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 		return nil
 	}
 
-	return n.dropOldKeys(ctx, lead, v)
+	return kr.dropOldKeys(ctx, lead, v)
 }
 
 // dropOldKeys deletes the earlier versions of each data key. No row in v may still be encrypted with one of them.
-func (n *Node) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error {
+func (kr KeyRotator) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error {
 	for _, d := range state.AllDataKeys(v) {
 		if len(d.Versions) == 1 {
 			continue
@@ -283,7 +269,7 @@ func (n *Node) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error
 			return fmt.Errorf("dropping the old keys of %s: %w", d.Domain, err)
 		}
 
-		n.log.Info("all rows are encrypted with the new data key; deleted the old one", "domain", d.Domain)
+		kr.node.log.Info("all rows are encrypted with the new data key; deleted the old one", "domain", d.Domain)
 	}
 
 	return nil

@@ -231,6 +231,30 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 	return 500 * time.Millisecond, nil
 }
 
+// keyTimeout is how long a new leader waits for missing keys before it transfers its leadership.
+const keyTimeout = 3 * time.Second
+
+// waitForKeys waits until the cluster has an active key and this node has all keys that the state refers to. A
+// leader that lacks one transfers its leadership. It returns false if ctx has ended.
+func (n *Node) waitForKeys(ctx context.Context) bool {
+	for ctx.Err() == nil {
+		wait, cancel := context.WithTimeout(ctx, keyTimeout)
+		err := n.waitFor(wait, "it lacks a key", func(v *state.View) bool {
+			return len(n.keys.missingKeyIDs(v)) == 0 && state.ClusterKeysOf(v).Active != ""
+		})
+		cancel()
+		if err == nil {
+			return true
+		}
+
+		if n.keys.checkComplete() != nil {
+			n.tryHandOver(ctx, "it lacks a cluster key")
+		}
+	}
+
+	return false
+}
+
 // fetchKeys asks the other members for keys until it has all of them.
 func (n *Node) fetchKeys(ctx context.Context, ids []string) error {
 	body, err := json.Marshal(ids)

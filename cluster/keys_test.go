@@ -182,7 +182,7 @@ func TestKeyRotation(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- writeNotes(ctx, c, &written) }()
 	update(t, c.Leader(), func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
-	if err := c.Leader().RotateClusterKey(t.Context()); err != nil {
+	if err := c.Leader().KeyRotator().RotateClusterKey(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -345,7 +345,7 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	poll.Until(t, "the notes after a restart", func() bool { return hasNote(to.Node(0), "a") && hasNote(to.Node(0), "c") })
 
 	// In its own cluster no key is needed, even after a rotation.
-	if err := from.Leader().RotateClusterKey(t.Context()); err != nil {
+	if err := from.Leader().KeyRotator().RotateClusterKey(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

@@ -301,12 +301,14 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 		}
 	}
 
+	rotator := n.KeyRotator()
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
-		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows}, NamedDuty{"links", n.watchOwnLinks},
-		NamedDuty{"bandwidth", n.watchBandwidth}, NamedDuty{"disk speed", n.watchDiskSpeed})
+		NamedDuty{"cluster keys", rotator.rotateKeys}, NamedDuty{"sealing", rotator.sealRows},
+		NamedDuty{"links", n.watchOwnLinks}, NamedDuty{"bandwidth", n.watchBandwidth},
+		NamedDuty{"disk speed", n.watchDiskSpeed})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
-		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},
+		start(NamedDuty{"gossip keys", rotator.rotateGossipKeys}, NamedDuty{"authorities", rotator.rotateAuthorities},
 			NamedDuty{"contents", n.collectContents})
 		if n.waitFormed(ctx) {
 			start(n.cfg.Duties...)

@@ -248,13 +248,17 @@ func (c clusterAPI) Transfer(ctx context.Context, to string) error {
 }
 
 // RotateClusterKey starts a rotation of the cluster key.
-func (c clusterAPI) RotateClusterKey(ctx context.Context) error { return c.n.RotateClusterKey(ctx) }
+func (c clusterAPI) RotateClusterKey(ctx context.Context) error {
+	return c.n.KeyRotator().RotateClusterKey(ctx)
+}
 
 // RotateCA replaces the certificate authorities and the keys that depend on them.
-func (c clusterAPI) RotateCA(ctx context.Context) error { return c.n.RotateCA(ctx) }
+func (c clusterAPI) RotateCA(ctx context.Context) error { return c.n.KeyRotator().RotateCA(ctx) }
 
 // RotateGossipKey replaces the gossip key.
-func (c clusterAPI) RotateGossipKey(ctx context.Context) error { return c.n.RotateGossipKey(ctx) }
+func (c clusterAPI) RotateGossipKey(ctx context.Context) error {
+	return c.n.KeyRotator().RotateGossipKey(ctx)
+}
 
 // ResetTime sets the cluster's time back to this node's clock.
 func (c clusterAPI) ResetTime(ctx context.Context) error { return c.n.ResetTime(ctx) }
