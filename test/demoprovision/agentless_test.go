@@ -94,20 +94,23 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 	powershell := filepath.Join(testenv.Conda(t, "powershell"), "pwsh")
 
 	r := newRig(t, 1)
-	run := `curl -fsS "$(muster api GET organizations/{org}/environments/Dev/hosts/win1/distribution/files/user-data/link -o jsonpath={.url})" >user-data
+	download := `curl -fsS "$(muster api GET organizations/{org}/environments/Dev/hosts/win1/distribution/files/user-data/link -o jsonpath={.url})" >user-data
 		[ "$(head -n 1 user-data)$(tail -n 1 user-data)" = '<powershell></powershell>' ]
-		sed '1d; $d' user-data >script.ps1
-		` + powershell + ` -NonInteractive -File script.ps1`
+		sed '1d; $d' user-data >script.ps1`
+	run := powershell + " -NonInteractive -File script.ps1"
 	r.sh(`muster platform create byhand --driver free
 		muster distribution create win --flavor windows
-		muster host create win1 --platform byhand --distribution win
-		! muster setting set administrator_password "it's" --distribution win
-		muster setting set administrator_password 'a "$(secret)' --distribution win --detach
+		muster host create win1 --platform byhand --distribution win`)
+	r.mustFail(`muster setting set administrator_password "it's" --distribution win`)
+	r.sh(`muster setting set administrator_password 'a "$(secret)' --distribution win --detach
 		muster machine provision win1 --detach`)
 	r.until("muster machine show win1", "first boot is to report done")
-	r.sh(run + " || :")
+	r.sh(download)
+	r.mustFail(run)
 	r.sh("muster host timeline win1; muster host show win1; muster machine console win1", "reports: started",
 		"the first boot has failed", "Get-LocalUser")
-	r.sh("muster setting delete administrator_password --yes --distribution win --detach; muster machine provision win1 --detach\n" + run)
+	r.sh("muster setting delete administrator_password --yes --distribution win --detach; muster machine provision win1 --detach")
+	r.sh(download)
+	r.sh(run)
 	r.until("muster host show win1 -o wide", "READY", "no-agent")
 }

@@ -97,6 +97,8 @@ func (r *rig) install(f answerFile) {
 		muster machine provision NAME --detach
 		mv dist away`, "NAME", host))
 	download()
+
+	// The exit status depends on the flavor, because some end with a successful error handler. All report the failure.
 	r.inContainer("dpkg --purge muster-agent; rm -rf /etc/muster-agent; sh /commands || :")
 	r.sh("mv away dist")
 	r.sh("muster host timeline "+host+"; muster host show -o wide "+host, "reports: started", "reports: failed", "ERROR")

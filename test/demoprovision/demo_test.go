@@ -94,6 +94,12 @@ func (r *rig) sh(script string, want ...string) string {
 	return out
 }
 
+// mustFail runs a single command, which must exit with an error status and print the strings.
+func (r *rig) mustFail(command string, want ...string) {
+	r.t.Helper()
+	r.sh("! "+command, want...)
+}
+
 // until repeats a script until it succeeds and prints the strings.
 func (r *rig) until(script string, want ...string) {
 	r.t.Helper()

@@ -156,9 +156,20 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r := newEC2Rig(t, 1)
 	m := r.writeBox(repository)
 	r.addHost()
-	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`,
-		"only the platform")
-	r.sh(`muster setting delete ec2.endpoint --yes --host web1 --detach; muster setting set ec2.zone eu-west-1x --host web1 --detach; muster machine provision web1 --detach 2>&1 || :`, "has no zone")
+
+	t.Run("a host cannot override the endpoint", func(t *testing.T) {
+		r := &rig{r.lab, t}
+		r.sh("muster setting set ec2.endpoint http://192.0.2.1 --host web1 --detach")
+		r.mustFail("muster machine provision web1 --detach", "only the platform")
+		r.sh("muster setting delete ec2.endpoint --yes --host web1 --detach")
+	})
+
+	t.Run("the zone must exist", func(t *testing.T) {
+		r := &rig{r.lab, t}
+		r.sh("muster setting set ec2.zone eu-west-1x --host web1 --detach")
+		r.mustFail("muster machine provision web1 --detach", "has no zone")
+		r.sh("muster setting delete ec2.zone --yes --host web1 --detach")
+	})
 
 	launches := 0
 	r.cloud.Hide(true)
@@ -171,7 +182,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		return launches == 1
 	})
 
-	r.sh("muster setting delete ec2.zone --yes --host web1 --detach; muster machine provision web1 --detach")
+	r.sh("muster machine provision web1 --detach")
 	r.until("muster machine show web1 -o json", "ec2.instanceId")
 	r.cloud.Hide(false)
 	r.cloud.Break(nil)
@@ -182,7 +193,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.boot(m)
 	r.until("muster host show web1 -o wide", "READY")
 	r.until("muster machine console web1", "Linux version")
-	r.sh("muster machine pause web1 --detach 2>&1 || :", "does not have the action pause")
+	r.mustFail("muster machine pause web1 --detach", "does not have the action pause")
 	r.sh(r.documented("integrations/ec2.md", "machine image") + "muster machine forget web1 --detach")
 	r.sh("muster platform machines aws; muster platform clean aws --yes", "orphan")
 	r.wantNothingLeft(1)
@@ -293,7 +304,7 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 	}
 
 	const host = " acme Dev web1"
-	r.sh(addPlatform("wrong")+" || :", "Could not create", "ec2.secretKey")
+	r.sh(addPlatform("wrong"), "Could not create", "ec2.secretKey")
 	r.sh(addPlatform(r.cloud.Keys.SecretAccessKey), "first-boot.fmt")
 	r.sh(`./comodit distributions add acme -j '{"name": "debian", "settings": [{"key": "image", "value": "` +
 		moto.Image + `"}]}'
@@ -303,7 +314,7 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 	r.enroll()
 	r.sh("./comodit hosts show"+host, "READY")
 	r.until("./comodit hosts instance properties"+host, "publicDnsName", "publicIp", "ip.eth0", "eu-west-1a")
-	r.sh("./comodit hosts instance pause"+host+" || :", "does not have the action pause")
+	r.sh("./comodit hosts instance pause"+host, "does not have the action pause")
 	for _, c := range []struct{ verb, state string }{
 		{"shutdown", "stopped"},
 		{"start", "running"},

@@ -22,7 +22,7 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 			"settings": [{"key": "libvirt.connectUrl", "value": "` + url + `"}, {"key": "libvirt.type", "value": "qemu"}]}'`
 	}
 
-	r.sh(addPlatform("qemu:///nowhere")+" || :", "Could not create", "libvirt.connectUrl")
+	r.sh(addPlatform("qemu:///nowhere"), "Could not create", "libvirt.connectUrl")
 	r.sh(addPlatform("qemu:///system"), "libvirt.domain.fmt", "libvirt.disk.fmt")
 	r.sh("./comodit platforms files show-content acme lab libvirt.domain.fmt", "<domain")
 	r.sh(`./comodit distributions add acme -j '{"name": "debian", "settings": [{"key": "image", "value": "debian.img"}]}'`)
@@ -52,6 +52,7 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 }
 
 // installPublishedClient makes ./comodit run the client as the administrator.
+// The client exits with status 0 even if the server refuses a request, so only its output shows a refusal.
 func (r *rig) installPublishedClient(source string) {
 	r.must(os.Symlink(source, r.dir+"/source"))
 	r.write("comodit", "#!/bin/sh\nPYTHONPATH=source exec /usr/bin/python3 -B source/comodit \"$@\"")

@@ -375,7 +375,7 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 	const host = " acme Dev web1"
 	r.sh(`./comodit platforms add acme -d -t -j '{"name": "rack", "driver": {"className": "com.guardis.cortex.server.driver.PxeDriver"}}'`, "pxe.ipxe.fmt")
 	r.sh(standIn + `./comodit hosts add acme Dev -j '{"name": "web1", "platform": "rack", "distribution": "debian"}'`)
-	r.sh("./comodit hosts provision"+host+" || :", "mac_address")
+	r.sh("./comodit hosts provision"+host, "mac_address")
 	r.sh(`./comodit hosts platform settings add` + host + ` -j '{"key": "mac_address", "value": "52:54:00:12:34:56"}'`)
 	r.sh("./comodit hosts provision"+host+"; ./comodit hosts show"+host, "PROVISIONING")
 	r.until("muster machine show web1 -o json", "turn the machine on")
@@ -384,7 +384,7 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 	r.startAgent()
 	r.until(idle)
 	r.sh("./comodit hosts show"+host+"; ./comodit hosts instance show"+host, "READY", "State: RUNNING")
-	r.sh("./comodit hosts instance poweroff"+host+" || :", "has no power control")
+	r.sh("./comodit hosts instance poweroff"+host, "has no power control")
 
 	b.Update(func(m *bmctest.Machine) { m.On = true })
 	r.sh(b.settings)
