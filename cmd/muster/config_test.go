@@ -1,12 +1,19 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
 
 func TestCommandLineOfServerAndDev(t *testing.T) {
 	data := t.TempDir()
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(passwordFile, []byte("x"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
 	for name, c := range map[string]struct {
 		args []string
 		code int
@@ -26,7 +33,7 @@ func TestCommandLineOfServerAndDev(t *testing.T) {
 		"dev address":     {[]string{"dev", "--http", "8000", "--data", data}, exitUsage, "127.0.0.1:8000"},
 		"dev level":       {[]string{"dev", "--log-level", "loud", "--data", data}, exitUsage, "debug, info"},
 		"join needs a file": {
-			[]string{"cluster", "join", "a:1", "--user", "u", "--password-file", textFile(t, "pw", "x")},
+			[]string{"cluster", "join", "a:1", "--user", "u", "--password-file", passwordFile},
 			exitUsage,
 			"--token-file",
 		},

@@ -1,13 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
-	"fmt"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,7 +18,6 @@ import (
 	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
-	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/pages"
 )
 
@@ -75,13 +69,13 @@ func TestDocumentationIsChecked(t *testing.T) {
 				checkLine(t, root, b.String(), line)
 			}
 		case "yaml", "json":
-			if b.File == serverFile { // TestPrintedSettingsStart
+			if b.File == pages.ServerFile { // test/e2e TestPrintedSettingsStart
 				continue
 			}
 
 			text := withLocalRepository(t, b.Text)
 			if err := validateDocument(t.Context(), filepath.Join(sites, b.Page), text); err != nil {
-				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
+				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, pages.ServerFile, err)
 			}
 
 		case "ini":
@@ -97,8 +91,6 @@ func TestDocumentationIsChecked(t *testing.T) {
 		t.Errorf("only %d commands were found", commands)
 	}
 }
-
-const serverFile = "/etc/muster/server.yaml"
 
 // withLocalRepository replaces the example repository and commit in a site with real ones, because validating a site
 // fetches its applications. It returns any other document unchanged.
@@ -188,87 +180,4 @@ func musterCommands(script string) (out []string) {
 	}
 
 	return out
-}
-
-// Each snippet of the configuration file starts a node. Only directories, ports and the node's own address are changed.
-func TestPrintedSettingsStart(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	writeCertificate(t, dir)
-	secrets := regexp.MustCompile(`/etc/muster/([a-z0-9-]+)`)
-	contents := map[string]string{"s3-credentials": s3Credentials("only-for-this-test")}
-	for _, b := range pages.Written(t, repository) {
-		if b.File != serverFile {
-			continue
-		}
-
-		b.Text = strings.ReplaceAll(b.Text, "$CREDENTIALS_DIRECTORY/", "/etc/muster/") // systemd would set it
-		for _, m := range secrets.FindAllStringSubmatch(b.Text, -1) {
-			file := filepath.Join(dir, m[1])
-			if _, err := os.Stat(file); os.IsNotExist(err) {
-				if err := os.WriteFile(file, []byte(cmp.Or(contents[m[1]], "only-for-this-test\n")), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-
-		config := textFile(t, "muster.yaml", strings.ReplaceAll(b.Text, "/etc/muster/", dir+"/"))
-		n := newNode(t, "n1", "--config", config, "--admin-listen", loopback+":0").start()
-		poll.Until(t, fmt.Sprintf("a node with the settings of %s", b), func() bool {
-			select {
-			case <-n.ended:
-				t.Fatalf("%s: the node ended with %d:\n%s", b, n.code, n.stderr.String())
-			default:
-			}
-
-			return strings.Contains(n.stderr.String(), "the node is up")
-		})
-
-		n.stop()
-	}
-}
-
-// writeCertificate writes api.crt and api.key for 127.0.0.1 into a directory.
-func writeCertificate(t *testing.T, dir string) {
-	t.Helper()
-	server := httptest.NewTLSServer(nil)
-	defer server.Close()
-
-	pair := server.TLS.Certificates[0]
-	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for name, block := range map[string]*pem.Block{
-		"api.crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]},
-		"api.key": {Type: "PRIVATE KEY", Bytes: key},
-	} {
-		if err := os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(block), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// The table of groups in docs/reference/access.md says what each group may do.
-func TestTableOfGroupsMatchesPermissions(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(repository, "docs", "reference", "access.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, group := range model.GroupNames() {
-		row := "| `" + strings.Replace(group, model.GroupDeployers, "deployers", 1) + "` |"
-		for _, permission := range model.AllPermissions.List() {
-			if model.GroupPermissions(group).Has(permission) {
-				row += " yes"
-			}
-
-			row += " |"
-		}
-
-		if !strings.Contains(string(page), row+"\n") {
-			t.Errorf("docs/reference/access.md lacks the row %s", row)
-		}
-	}
 }

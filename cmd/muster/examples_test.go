@@ -1,7 +1,6 @@
 package main
 
 import (
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cmd/muster/internal/cli"
-	"github.com/muster-hq/muster/drivers/libvirt"
+	"github.com/muster-hq/muster/test/pages"
 )
 
 func TestEveryCommandHasAnExample(t *testing.T) {
@@ -30,7 +29,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 			found, _ := parse(all[0], words(line)[1:])
 			return found == cmd
 		}
-		if !slices.ContainsFunc(commandLines(cmd.Example), runsIt) {
+		if !slices.ContainsFunc(pages.CommandLines(cmd.Example), runsIt) {
 			t.Errorf("no example of %s runs it: declare one, or add it to examples.txt", cmd.CommandPath())
 		}
 	}
@@ -46,14 +45,14 @@ func TestHelpShowsOnlyValidCommandLines(t *testing.T) {
 	all := allCommands()
 	for _, cmd := range all {
 		if !strings.HasPrefix(cmd.CommandPath(), "muster completion") {
-			for _, line := range commandLines(cmd.Long + "\n" + cmd.Example) {
+			for _, line := range pages.CommandLines(cmd.Long + "\n" + cmd.Example) {
 				checkLine(t, all[0], cmd.CommandPath(), line)
 			}
 		}
 	}
 
 	// A line for a command that doesn't exist would appear in no help.
-	for _, line := range commandLines("  " + strings.ReplaceAll(mustRead(t, "internal/cli/examples.txt"), "\n", "\n  ")) {
+	for _, line := range pages.CommandLines("  " + strings.Join(readLines(t, "../internal/cli/examples.txt"), "\n  ")) {
 		checkLine(t, all[0], "examples.txt", line)
 	}
 }
@@ -76,36 +75,6 @@ func TestHelpIsWrappedAndStartsWithAVerb(t *testing.T) {
 			}
 		}
 	}
-}
-
-// commandLines returns the muster commands in the indented lines of some help, without comments and redirections.
-func commandLines(text string) (all []string) {
-	token := regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
-	for line := range strings.Lines(text) {
-		if !strings.HasPrefix(line, "  ") {
-			continue
-		}
-
-		var command []string
-		for _, word := range append(token.FindAllString(line, -1), "#") {
-			if !slices.Contains([]string{"#", "|", "||", "&&", "<", "3<", ">", ">>"}, word) {
-				command = append(command, word)
-				continue
-			}
-
-			if len(command) > 0 && command[0] == "muster" {
-				all = append(all, strings.Join(command, " "))
-			}
-
-			if word == "#" {
-				break
-			}
-
-			command = nil
-		}
-	}
-
-	return all
 }
 
 // checkLine reports a command line that place shows if its flags or arguments are not accepted.
@@ -155,13 +124,4 @@ func words(line string) []string {
 	}
 
 	return out
-}
-
-// The lab tests create machines from the driver's templates, so they cover the example only while it has the same.
-func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
-	for name, want := range libvirt.New().Defaults().Files {
-		if mustRead(t, filepath.Join(repository, "examples", "platforms", "kvm", "files", name)) != string(want) {
-			t.Errorf("copy drivers/libvirt/%s to examples/platforms/kvm/files", name)
-		}
-	}
 }

@@ -1,6 +1,7 @@
 //go:build lab
 
-package main
+// Package comodit tests the built programs with ComodIT's published client.
+package comodit
 
 import (
 	"encoding/json"
@@ -17,6 +18,13 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
+)
+
+const (
+	repository  = "../.."
+	adminName   = "admin"
+	waitTimeout = 60 * time.Second
 )
 
 // golden is one command of the published client, with arguments separated by |, and a string that its output must
@@ -52,7 +60,6 @@ type comodit struct {
 
 	in     *json.Encoder
 	out    *json.Decoder
-	said   output
 	played int         // commands
 	calm   atomic.Bool // a command is repeated for long: what it waits for is to come about undisturbed
 }
@@ -76,7 +83,7 @@ const (
 // newComodit creates a home directory with a configuration for an API and some files.
 func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 	t.Helper()
-	password, err := readSecret(passwordFile)
+	password, err := os.ReadFile(passwordFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +100,7 @@ func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 	for name, text := range map[string]string{
 		".comoditrc": fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = %s\n"+
 			"password = %s\nvnc_viewer_call = echo viewer of %%%%h:%%%%p\n",
-			url, adminName, password),
+			url, adminName, strings.TrimSpace(string(password))),
 		"editor":     "#!/bin/sh\necho edited >> \"$1\"\ntouch -d @1 \"$1\"\n",
 		"web.json":   goldenApplication,
 		"cloud.json": goldenPlatform,
@@ -115,7 +122,7 @@ func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 // command returns a Python script as a command. Debian packages the client's libraries for its own interpreter.
 func (c *comodit) command(script string, args ...string) *exec.Cmd {
 	c.t.Helper()
-	at, err := filepath.Abs(filepath.Join("testdata", "golden", script))
+	at, err := filepath.Abs(filepath.Join("testdata", script))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -142,8 +149,8 @@ func (c *comodit) start() {
 		c.t.Fatal(err)
 	}
 
-	cmd.Stderr = &c.said
-	if err := cmd.Start(); err != nil {
+	cmd.Stderr = c.t.Output()
+	if err := site.StartChild(cmd); err != nil {
 		c.t.Fatal(err)
 	}
 
@@ -165,7 +172,7 @@ func (c *comodit) run(words ...string) string {
 
 	var printed string
 	if err := errors.Join(c.in.Encode(words), c.out.Decode(&printed)); err != nil {
-		c.t.Fatalf("comodit %s: %v\n%s", strings.Join(words, " "), err, &c.said)
+		c.t.Fatalf("comodit %s: %v", strings.Join(words, " "), err)
 	}
 
 	c.played++
@@ -269,7 +276,12 @@ func goldenLeftOut() map[string]string {
 // Each command of the published client is either tested or listed in goldenLeftOut.
 func TestPublishedClientCommands(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	c := newComodit(t, dir, "http://127.0.0.1:9/api", textFile(t, "password", "none"))
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(passwordFile, []byte("none"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	c := newComodit(t, dir, "http://127.0.0.1:9/api", passwordFile)
 	out, err := c.command("commands.py").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -331,44 +343,56 @@ func TestPublishedClientCommands(t *testing.T) {
 	}
 }
 
-// devProcess starts `muster dev --simulate` in its own process and waits until it is ready.
-func devProcess(t *testing.T) (info devInfo, passwordFile string) {
+// devNode is a running `muster dev`.
+type devNode struct {
+	t   *testing.T
+	dir string // its data directory
+	api string
+}
+
+// devProcess starts `muster dev --simulate` and waits until it is ready.
+func devProcess(t *testing.T) (n devNode, passwordFile string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "dev")
-	log := &output{}
-	cmd := exec.Command(musterProgram(t), "dev", "--simulate", "--data", dir, "--http",
-		testPorts(t, 1)[0]) //nolint:gosec // the test's own arguments
-	cmd.Stdout = log
-	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+	site.StartForTest(t, filepath.Join(testenv.Programs(t), "muster"), "dev", "--simulate", "--data", dir,
+		"--http", "127.0.0.1:0")
+
+	var info struct {
+		API   string
+		Admin struct {
+			PasswordFile string `json:"password_file"`
+		}
 	}
 
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Logf("muster dev said:\n%s", log)
-		}
-	})
-
-	file := filepath.Join(dir, "dev.json")
 	poll.Until(t, "dev.json", func() bool {
-		_, err := os.Stat(file)
-		return err == nil
+		text, err := os.ReadFile(filepath.Join(dir, "dev.json"))
+		return err == nil && json.Unmarshal(text, &info) == nil
 	})
 
-	info = devInfoOf(t, file)
-	return info, info.Admin.PasswordFile
+	return devNode{t: t, dir: dir, api: info.API}, info.Admin.PasswordFile
+}
+
+// do runs a muster command as the administrator, and returns its standard output. The command must succeed.
+func (n devNode) do(passwordFile string, args ...string) string {
+	n.t.Helper()
+	cmd := exec.CommandContext(n.t.Context(), filepath.Join(testenv.Programs(n.t), "muster"), args...)
+	cmd.Args = append(cmd.Args, "--server", n.api, "--user", adminName, "--password-file", passwordFile)
+	cmd.Stderr = n.t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		n.t.Fatalf("muster %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+
+	return string(out)
 }
 
 // Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the directory with the
 // client's source. The test needs python3-pycurl, python3-future, python3-six and python3-progressbar.
 func TestPublishedClient(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
-	c := newComodit(t, dir, info.API, password)
-	c.machines = filepath.Join(filepath.Dir(info.EnrollToken), "machines")
+	n, password := devProcess(t)
+	c := newComodit(t, dir, n.api, password)
+	c.machines = filepath.Join(n.dir, "machines")
 	for _, s := range goldenSections() {
 		at := time.Now()
 		c.play(s.commands)
@@ -379,9 +403,9 @@ func TestPublishedClient(t *testing.T) {
 // The published client's library creates, uses and deletes a host.
 func TestPublishedClientLibrary(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
-	c := newComodit(t, dir, info.API, password)
-	out, err := c.command("library.py", info.API, adminName, password).CombinedOutput()
+	n, password := devProcess(t)
+	c := newComodit(t, dir, n.api, password)
+	out, err := c.command("library.py", n.api, adminName, password).CombinedOutput()
 	if err != nil || strings.Contains(string(out), "WRONG") || !strings.HasSuffix(string(out), "done\n") {
 		t.Errorf("%v\n%s", err, out)
 	}

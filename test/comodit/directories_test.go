@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package comodit
 
 import (
 	"encoding/json"
@@ -44,9 +44,8 @@ func goldenWhole() []golden {
 // Muster's client and the published client can import each other's directories.
 func TestPublishedClientFolders(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
-	n := info.at(t, 0)
-	c := newComodit(t, dir, info.API, password)
+	n, password := devProcess(t)
+	c := newComodit(t, dir, n.api, password)
 	c.play(append(goldenWhole(), until(`hosts|show|acme|Dev|web 1`, " State: READY\n")))
 	ours := filepath.Join(c.home, "ours")
 	theirs := filepath.Join(c.home, "theirs")
@@ -56,9 +55,8 @@ func TestPublishedClientFolders(t *testing.T) {
 
 	same := func(folder, org string) {
 		t.Helper()
-		out, errs, code := muster(t, n.as(password, "comodit", "import", folder, "--org", org, "--dry-run")...)
-		if code != exitDone || out != "" {
-			t.Errorf("%s and %s differ: %d %s%s", folder, org, code, out, errs)
+		if out := n.do(password, "comodit", "import", folder, "--org", org, "--dry-run"); out != "" {
+			t.Errorf("%s and %s differ: %s", folder, org, out)
 		}
 	}
 

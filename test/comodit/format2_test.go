@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package comodit
 
 import (
 	"encoding/json"
@@ -14,9 +14,8 @@ import (
 
 func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
-	n := info.at(t, 0)
-	c := newComodit(t, dir, info.API, password)
+	n, password := devProcess(t)
+	c := newComodit(t, dir, n.api, password)
 	n.do(password, "org", "create", "first")
 	n.do(password, "org", "create", "second")
 	for name, field := range map[string]string{"nginx": "worker_processes ${workers}", "postgresql": `"generate"`} {

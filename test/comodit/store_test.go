@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package comodit
 
 import (
 	"os"
@@ -40,7 +40,7 @@ func goldenStore() []golden {
 
 func TestPublishedClientPurchasesFromTheStore(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
-	info.at(t, 0).do(password, "org", "create", "acme")
-	newComodit(t, dir, info.API, password).play(goldenStore())
+	n, password := devProcess(t)
+	n.do(password, "org", "create", "acme")
+	newComodit(t, dir, n.api, password).play(goldenStore())
 }

@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package comodit
 
 import (
 	"os"
@@ -35,16 +35,16 @@ workflows:
 
 func TestPublishedClientReadsWorkflows(t *testing.T) {
 	dir := testenv.PublishedClient(t)
-	info, password := devProcess(t)
+	n, password := devProcess(t)
 	site := t.TempDir()
 	if err := os.WriteFile(filepath.Join(site, "muster.yaml"), []byte(siteWithWorkflows), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	info.at(t, 0).do(password, "apply", site, "--yes")
+	n.do(password, "apply", site, "--yes")
 
 	// Without --raw, the client fails to print the stages of any pipeline.
-	newComodit(t, dir, info.API, password).play(once([][2]string{
+	newComodit(t, dir, n.api, password).play(once([][2]string{
 		{`organizations|orchestrations|list|acme`, "upgrade\n"},
 		{`organizations|orchestrations|show|acme|upgrade`, "Position: 2"},
 		{`organizations|jobs|show|acme|upgrade`, "cron: 0 3 * * sat Europe/Brussels"},

@@ -1,6 +1,6 @@
 //go:build load
 
-package main
+package e2e
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // devInfo is the content of dev.json.
@@ -190,7 +191,7 @@ func startAgent(t *testing.T, printed, bin, name string) {
 	log := &output{}
 	cmd.Stdout = log
 	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
+	if err := site.StartChild(cmd); err != nil {
 		t.Fatal(err)
 	}
 
@@ -316,6 +317,7 @@ func TestDevStopsDuringStart(t *testing.T) {
 }
 
 func TestDevOnAllAddresses(t *testing.T) {
+	t.Parallel()
 	_, port, err := net.SplitHostPort(testPorts(t, 1)[0])
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"archive/tar"
@@ -220,7 +220,7 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 		return filepath.Join(dir, name)
 	}
 
-	writeCertificate(t, dir)
+	writeAPICertificate(t, dir)
 	flags := []string{
 		"--bus-password-file", "--smtp-password-file", "--oidc-client-secret-file", "--backup-credentials-file",
 	}

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"fmt"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // disaster runs the commands of the section "Recover from the loss of all nodes" with real processes. Only directories
@@ -88,7 +89,7 @@ func (d *disaster) spawn(n *node, command string) (kill func()) {
 	cmd := d.shell(n, "exec "+command)
 	log := &output{}
 	cmd.Stderr = log
-	must(d.t, cmd.Start())
+	must(d.t, site.StartChild(cmd))
 	kill = func() {
 		_ = cmd.Process.Signal(syscall.SIGKILL)
 		_ = cmd.Wait()

@@ -1,6 +1,6 @@
 //go:build load
 
-package main
+package e2e
 
 import (
 	"encoding/csv"
@@ -80,7 +80,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("status", "--by", "package.openssl"))
 	for _, want := range append(old, "/etc/old differs on 11 hosts", "mode 0600 instead of 0644") {
 		if strings.Count(out, want) != 1 {
-			t.Errorf("muster drift does not print %q once", want)
+			t.Errorf("the drift report does not contain %q once", want)
 		}
 	}
 

@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package e2e
 
 import (
 	"context"
@@ -8,11 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,86 +17,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
 )
-
-// haproxy starts HAProxy with the part of deploy/haproxy/haproxy.cfg that serves the API, for the nodes at three
-// addresses. It returns its address. Without repeats it neither cuts off nor repeats requests.
-func haproxy(t *testing.T, repeats bool, nodes ...string) string {
-	t.Helper()
-	bin, err := exec.LookPath("haproxy")
-	if err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatalf("haproxy: %v", err)
-		}
-
-		t.Skipf("haproxy is not installed: %v", err)
-	}
-
-	port, err := freeport.Take(loopback, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	addr := loopback + ":" + strconv.Itoa(port[0])
-	text, err := os.ReadFile(filepath.Join(repository, "deploy", "haproxy", "haproxy.cfg"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	conf, _, _ := strings.Cut(string(text), "listen bus\n")
-	replace := []string{
-		"bind :80 ", "bind " + addr + " ", "abns@muster", "abns@muster" + strconv.Itoa(port[0]), "fd-hard-limit 100000",
-		"maxconn 200", "option httplog", "no log",
-	}
-
-	for i, node := range nodes {
-		replace = append(replace, fmt.Sprintf(`"$NODE%d":8000`, i+1), node)
-	}
-
-	if !repeats {
-		replace = append(replace, " retry-on ", " # ", "on-marked-down shutdown-sessions", "")
-	}
-
-	if os.Getuid() != 0 {
-		replace = append(replace, " user haproxy", "", " group haproxy", "")
-	}
-
-	conf = strings.NewReplacer(replace...).Replace(conf)
-	file := filepath.Join(t.TempDir(), "haproxy.cfg")
-	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	log := &output{}
-	cmd := exec.Command(bin, "-db", "-f", file)
-	cmd.Stdout = log
-	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Logf("haproxy said:\n%s", log)
-		}
-	})
-
-	poll.Until(t, "haproxy", func() bool {
-		resp, err := http.Get("http://" + addr + "/readyz")
-		if err != nil {
-			return false
-		}
-
-		_ = resp.Body.Close()
-		return resp.StatusCode == http.StatusOK
-	})
-
-	return addr
-}
 
 // Each of three nodes is restarted while clients write and read. No request may fail and no write may be lost. The same
 // holds when the leader is killed, if HAProxy repeats requests with idempotency keys.
@@ -164,7 +83,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 		wg.Wait()
 	}
 
-	under("stopped", haproxy(t, false, all[0].http, all[1].http, all[2].http), func() {
+	under("stopped", site.StartHAProxy(t, repository, false, all[0].http, all[1].http, all[2].http), func() {
 		for _, p := range all {
 			led := p.probe("/leaderz") == 200
 			if err := p.end(syscall.SIGTERM); err != nil {
@@ -179,7 +98,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 		}
 	})
 
-	under("killed", haproxy(t, true, all[0].http, all[1].http, all[2].http), func() {
+	under("killed", site.StartHAProxy(t, repository, true, all[0].http, all[1].http, all[2].http), func() {
 		before := wrote.Load()
 		poll.Until(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
 		i := slices.IndexFunc(all, func(p *process) bool { return p.probe("/leaderz") == 200 })
@@ -233,7 +152,7 @@ func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
 		nodes = append(nodes, node.Listener.Addr().String())
 	}
 
-	url := "http://" + haproxy(t, true, nodes...) + "/api/cluster"
+	url := "http://" + site.StartHAProxy(t, repository, true, nodes...) + "/api/cluster"
 	responder := func(resp *http.Response, err error) string {
 		if err != nil {
 			t.Fatal(err)

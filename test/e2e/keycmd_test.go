@@ -1,14 +1,13 @@
-package main
+package e2e
 
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/muster-hq/muster/cluster"
@@ -70,14 +69,18 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		}
 	}
 
-	fd, err := syscall.Open(pass, syscall.O_RDONLY, 0) // not by os: the command closes it
+	passphrase, err := os.Open(pass)
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer passphrase.Close()
 
-	if out, errs, code := muster(t, "cluster", "key", "export", file, "--data", dir, "--passphrase-fd",
-		fmt.Sprint(fd), "-o", "json"); code != exitDone || !strings.Contains(out, id) || errs != "" {
-		t.Fatalf("export: status %d, %s%s", code, out, errs)
+	cmd := exec.Command(musterProgram(t), "cluster", "key", "export", file, "--data", dir, "--passphrase-fd", "3",
+		"-o", "json")
+	cmd.ExtraFiles = []*os.File{passphrase}
+	p := beginCommand(t, cmd)
+	if code := p.wait(); code != exitDone || !strings.Contains(p.stdout.String(), id) || p.stderr.String() != "" {
+		t.Fatalf("export: status %d, %s%s", code, &p.stdout, &p.stderr)
 	}
 
 	text, err := os.ReadFile(file)

@@ -24,9 +24,6 @@ import (
 // rabbitConfig is tested by TestPrintedRabbitMQConfigurationStarts.
 const rabbitConfig = "/etc/rabbitmq/rabbitmq.conf"
 
-// repository is the path of the repository's root.
-var repository = filepath.Join("..", "..")
-
 // printedRig is a machine that somebody sets up as the documentation says.
 type printedRig struct {
 	t     *testing.T

@@ -1,10 +1,8 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -13,9 +11,10 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
 )
 
-// process is `muster server` in its own process.
+// process is a node that a test can signal and restart. Its log covers all of its runs.
 type process struct {
 	*node
 	bin   string
@@ -24,15 +23,11 @@ type process struct {
 	ended chan error
 }
 
-// threeProcesses starts a cluster of three servers in their own processes.
+// threeProcesses starts a cluster of three servers.
 func threeProcesses(t *testing.T, more ...string) []*process {
 	t.Helper()
-	return startProcesses(t, musterProgram(t), testPorts(t, 12), more...)
-}
-
-// startProcesses is threeProcesses with a given program and twelve addresses.
-func startProcesses(t *testing.T, bin string, at []string, more ...string) []*process {
-	t.Helper()
+	bin := musterProgram(t)
+	at := testPorts(t, 12)
 	var all []*process
 	for i := range 3 {
 		p := &process{node: nodeOn(t, at[4*i:4*i+4], fmt.Sprintf("n%d", i+1), more...), bin: bin, log: &output{}}
@@ -69,7 +64,7 @@ func (p *process) run() {
 	p.t.Helper()
 	p.cmd = exec.Command(p.bin, p.args...)
 	p.cmd.Stderr = p.log
-	if err := p.cmd.Start(); err != nil {
+	if err := site.StartChild(p.cmd); err != nil {
 		p.t.Fatal(err)
 	}
 
@@ -95,17 +90,7 @@ func (p *process) end(sig syscall.Signal) error {
 }
 
 // probe returns the HTTP status of a health endpoint, or 0 without a response.
-func (p *process) probe(path string) int {
-	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := c.Get("http://" + p.http + path)
-	if err != nil {
-		return 0
-	}
-
-	_, _ = io.Copy(io.Discard, resp.Body)
-	_ = resp.Body.Close()
-	return resp.StatusCode
-}
+func (p *process) probe(path string) int { return site.Probe(p.http, path) }
 
 // clusterHealth runs `muster cluster status` with the addresses of all nodes.
 func clusterHealth(t *testing.T, all []*process, more ...string) (stdout, stderr string, code int) {

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // keepWriting creates settings on each node, without retries, until stop is called. stop returns their number.
@@ -122,7 +123,7 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	join := d.shell(joiner,
 		"exec muster server --name n4 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file old-secret")
 	join.Stderr = log
-	must(t, join.Start())
+	must(t, site.StartChild(join))
 	defer func() {
 		_ = join.Process.Kill()
 		_ = join.Wait()

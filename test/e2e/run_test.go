@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // waitTimeout is the timeout of each wait, long enough for a busy machine.
@@ -39,36 +41,13 @@ const (
 	loopback  = "127.0.0.1"
 )
 
-// TestMain runs the tests, or the command if this binary is started as muster. That saves building the command, and the
-// race detector watches it, too.
-func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == "muster" {
-		main()
-	}
+// repository is the path of the repository's root.
+const repository = "../.."
 
-	// Else each node reserves memory, which takes seconds under the race detector.
-	if err := os.Setenv("GOGC", "100"); err != nil {
-		panic(err)
-	}
-
-	testenv.Parallel(4)
-	os.Exit(m.Run())
-}
-
-// musterProgram returns the path of the command, for tests that need it in a process of its own.
+// musterProgram returns the path of the built command.
 func musterProgram(t *testing.T) string {
 	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	path := filepath.Join(t.TempDir(), "muster")
-	if err := os.Symlink(self, path); err != nil {
-		t.Fatal(err)
-	}
-
-	return path
+	return filepath.Join(testenv.Programs(t), "muster")
 }
 
 // output stores what a program writes.
@@ -89,26 +68,38 @@ func (o *output) String() string {
 	return o.b.String()
 }
 
-// program is the command running in this process.
+// program is a muster process.
 type program struct {
-	t         *testing.T
-	stdout    output
-	stderr    output
-	interrupt context.CancelFunc // has the effect of Ctrl-C and SIGTERM
-	ended     chan struct{}
-	code      int
+	t       *testing.T
+	stdout  output
+	stderr  output
+	process *os.Process
+	ended   chan struct{}
+	code    int
 }
 
 // begin starts a command. It is interrupted at the end of the test.
 func begin(t *testing.T, args ...string) *program {
 	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	p := &program{t: t, interrupt: cancel, ended: make(chan struct{})}
+	return beginCommand(t, exec.Command(musterProgram(t), args...))
+}
+
+// beginCommand is begin for a command that the caller has prepared.
+func beginCommand(t *testing.T, cmd *exec.Cmd) *program {
+	t.Helper()
+	p := &program{t: t, ended: make(chan struct{})}
+	cmd.Stdout = &p.stdout
+	cmd.Stderr = &p.stderr
+	must(t, site.StartChild(cmd))
+
+	p.process = cmd.Process
 	go func() {
 		defer close(p.ended)
-		p.code = execute(ctx, args, strings.NewReader(""), &p.stdout, &p.stderr)
+		_ = cmd.Wait() // tests check the exit status
+		p.code = cmd.ProcessState.ExitCode()
 	}()
 
+	args := cmd.Args[1:]
 	t.Cleanup(func() {
 		p.stop()
 		if t.Failed() && (args[0] == "server" || args[0] == "dev") {
@@ -121,7 +112,7 @@ func begin(t *testing.T, args ...string) *program {
 
 // stop interrupts the program and returns its exit status.
 func (p *program) stop() int {
-	p.interrupt()
+	_ = p.process.Signal(os.Interrupt) // it may have exited already
 	return p.wait()
 }
 
@@ -131,6 +122,7 @@ func (p *program) wait() int {
 	select {
 	case <-p.ended:
 	case <-time.After(poll.Timeout):
+		_ = p.process.Kill()
 		p.t.Fatalf("the program did not end:\n%s", p.stderr.String())
 	}
 
@@ -140,7 +132,15 @@ func (p *program) wait() int {
 // muster runs a command and waits for its end.
 func muster(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	p := begin(t, args...)
+	return musterWithInput(t, "", args...)
+}
+
+// musterWithInput is muster with a standard input.
+func musterWithInput(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	cmd := exec.Command(musterProgram(t), args...)
+	cmd.Stdin = strings.NewReader(stdin)
+	p := beginCommand(t, cmd)
 	code = p.wait()
 	return p.stdout.String(), p.stderr.String(), code
 }
@@ -161,7 +161,7 @@ func testPorts(t *testing.T, n int) []string {
 	return out
 }
 
-// node is `muster server` in this process.
+// node is a `muster server` that the test configures and starts itself. For a running cluster, use startSite.
 type node struct {
 	*program
 	t                  *testing.T

@@ -1,6 +1,6 @@
 //go:build lab
 
-package main
+package e2e
 
 import (
 	"bytes"
@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
 )
 
 const s3Secret = "the-secret-of-the-bucket"
@@ -61,7 +62,7 @@ func startS3(t *testing.T) s3Server {
 	log := &output{}
 	cmd.Dir = dir
 	cmd.Stderr = log
-	must(t, cmd.Start())
+	must(t, site.StartChild(cmd))
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()

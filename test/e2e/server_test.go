@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"io/fs"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
 )
 
 func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
@@ -75,6 +76,7 @@ func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 
 // A second server with the same data directory and other ports must be refused, without an effect on the first.
 func TestSecondServerWithSameDirectoryIsRefused(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, "n1")
 	other := newNode(t, "n1", "--data", n.data).start()
 	if code := other.wait(); code != exitFailed || !strings.Contains(other.stderr.String(), "in use by another server") {
@@ -87,6 +89,7 @@ func TestSecondServerWithSameDirectoryIsRefused(t *testing.T) {
 }
 
 func TestServerFailsWithoutDataDirectory(t *testing.T) {
+	t.Parallel()
 	file := textFile(t, "file", "")
 	n := newNode(t, "n1", "--data", filepath.Join(file, "data")).start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "--data") {
@@ -246,6 +249,7 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 }
 
 func TestBootstrapNeedsSecret(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1",
 		"--token-file", textFile(t, "secret", "\n")).start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "is empty") {
@@ -258,6 +262,7 @@ func TestBootstrapNeedsSecret(t *testing.T) {
 }
 
 func TestServerWithConfigFileOnly(t *testing.T) {
+	t.Parallel()
 	p := testPorts(t, 4)
 	data := filepath.Join(t.TempDir(), "d")
 	file := textFile(t, "muster.yaml", "name: n1\ndata: "+data+"\nhttp: "+p[0]+"\ncluster: "+p[1]+"\ngossip: "+p[2]+
@@ -268,6 +273,7 @@ func TestServerWithConfigFileOnly(t *testing.T) {
 
 // A node that waits for others answers requests.
 func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
+	t.Parallel()
 	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
 	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join",
 		"127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", "--token-file", secret).start()
@@ -298,7 +304,7 @@ func TestSignalsStopServer(t *testing.T) {
 		cmd := exec.Command(bin, n.args...)
 		log := &output{}
 		cmd.Stderr = log
-		if err := cmd.Start(); err != nil {
+		if err := site.StartChild(cmd); err != nil {
 			t.Fatal(err)
 		}
 

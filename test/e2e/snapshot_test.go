@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"bytes"
@@ -234,10 +234,9 @@ func TestRestoreAsksForConfirmation(t *testing.T) {
 	n.do(pw, "backup", "save", file)
 	id := n.status(pw).Cluster
 	for word, want := range map[string]int{id[:8] + "\n": exitDone, "yes\n": exitUsage, "": exitUsage} {
-		var out, errs bytes.Buffer
-		code := execute(t.Context(), n.as(pw, "backup", "restore", file), strings.NewReader(word), &out, &errs)
-		if code != want || !strings.Contains(errs.String(), id[:8]) {
-			t.Errorf("%q: status %d, %s", word, code, errs.String())
+		_, errs, code := musterWithInput(t, word, n.as(pw, "backup", "restore", file)...)
+		if code != want || !strings.Contains(errs, id[:8]) {
+			t.Errorf("%q: status %d, %s", word, code, errs)
 		}
 	}
 }

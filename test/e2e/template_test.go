@@ -1,7 +1,6 @@
-package main
+package e2e
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
@@ -52,28 +51,26 @@ func TestTemplateRender(t *testing.T) {
 
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			var out, errs bytes.Buffer
-			status := execute(t.Context(), append([]string{"app", "render"}, c.args...),
-				strings.NewReader(c.stdin), &out, &errs)
-			if status != c.status || out.String() != c.out || !strings.Contains(errs.String(), c.errs) {
+			out, errs, status := musterWithInput(t, c.stdin, append([]string{"app", "render"}, c.args...)...)
+			if status != c.status || out != c.out || !strings.Contains(errs, c.errs) {
 				t.Errorf("status %d, stdout %q, stderr %q; want %d, %q, %q",
-					status, out.String(), errs.String(), c.status, c.out, c.errs)
+					status, out, errs, c.status, c.out, c.errs)
 			}
 
-			if c.status == 1 && strings.Count(errs.String(), "\n") != 1 {
-				t.Errorf("stderr %q is not one line", errs.String())
+			if c.status == 1 && strings.Count(errs, "\n") != 1 {
+				t.Errorf("stderr %q is not one line", errs)
 			}
 
-			if c.status == 0 && errs.Len() > 0 {
-				t.Errorf("stderr %q on success", errs.String())
+			if c.status == 0 && errs != "" {
+				t.Errorf("stderr %q on success", errs)
 			}
 
-			if strings.HasPrefix(c.errs, "line") && c.name != "data is not JSON" && !strings.HasPrefix(errs.String(), "line ") {
-				t.Errorf("stderr %q does not begin with the line", errs.String())
+			if strings.HasPrefix(c.errs, "line") && c.name != "data is not JSON" && !strings.HasPrefix(errs, "line ") {
+				t.Errorf("stderr %q does not begin with the line", errs)
 			}
 
-			if strings.Contains(errs.String(), "hunter2") {
-				t.Errorf("stderr quotes a value: %q", errs.String())
+			if strings.Contains(errs, "hunter2") {
+				t.Errorf("stderr quotes a value: %q", errs)
 			}
 		})
 	}

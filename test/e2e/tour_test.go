@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"os"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/pages"
+	"github.com/muster-hq/muster/test/site"
 )
 
 // The test runs the commands that the help prints, in their order, against muster dev and two agents.
@@ -28,7 +30,7 @@ func TestGettingStartedTourWorksAsPrinted(t *testing.T) {
 
 	var steps []string
 	var printed string
-	for _, line := range commandLines(shell("muster help getting-started")) {
+	for _, line := range pages.CommandLines(shell("muster help getting-started")) {
 		step := strings.Fields(line)[1]
 		steps = append(steps, step)
 		switch step {
@@ -75,7 +77,7 @@ func enrollAs(t *testing.T, name, printed string) string {
 	root := t.TempDir()
 	agent := exec.CommandContext(t.Context(), "sh", "-c", line[1]+` --root "$0" --simulate --name "$1"`, root, name)
 	agent.Env = []string{"PATH=" + testenv.Programs(t) + ":" + os.Getenv("PATH")}
-	if err := agent.Start(); err != nil {
+	if err := site.StartChild(agent); err != nil {
 		t.Fatal(err)
 	}
 

@@ -1,6 +1,6 @@
 //go:build load
 
-package main
+package e2e
 
 import (
 	"bufio"
@@ -28,6 +28,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
 )
 
 const watchers = 10_000 // blocking queries
@@ -232,7 +233,7 @@ func startWatchers(t *testing.T, args ...string) <-chan string {
 	must(t, err)
 	out, err := cmd.StdoutPipe()
 	must(t, err)
-	must(t, cmd.Start())
+	must(t, site.StartChild(cmd))
 	lines := make(chan string, watchers)
 	go func() {
 		for scan := bufio.NewScanner(out); scan.Scan(); {

@@ -13,6 +13,9 @@ import (
 	"testing"
 )
 
+// ServerFile is the File of the blocks that configure a node.
+const ServerFile = "/etc/muster/server.yaml"
+
 // Block is a fenced code block.
 type Block struct {
 	Page string // path below the repository's root

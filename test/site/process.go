@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -62,7 +63,14 @@ func (p *Process) Start() error {
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C in the terminal must reach only this process
-	if err := cmd.Start(); err != nil {
+
+	// A demonstration may leave its processes running, but a test must not.
+	start := (*exec.Cmd).Start
+	if testing.Testing() {
+		start = StartChild
+	}
+
+	if err := start(cmd); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 
@@ -78,6 +86,25 @@ func (p *Process) Start() error {
 	}()
 
 	return nil
+}
+
+// StartForTest starts a program and kills it at the end of the test. If the test has failed, it logs the end of the
+// program's output.
+func StartForTest(t testing.TB, argv ...string) *Process {
+	t.Helper()
+	p := NewProcess(filepath.Base(argv[0]), filepath.Join(t.TempDir(), "log"), argv...)
+	if err := p.Start(); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() {
+		p.Kill()
+		if t.Failed() {
+			t.Logf("== %s\n%s", p.Name, p.Tail())
+		}
+	})
+
+	return p
 }
 
 // Done returns a channel that is closed when the process that was started last has ended.
