@@ -2,8 +2,10 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -100,7 +102,8 @@ func undent(text string) string {
 // generatedMark starts each Markdown page of the reference.
 const generatedMark = "<!-- Generated from the commands: go generate ./cmd/muster -->\n\n"
 
-// reference returns the files of the reference by their paths below docs/reference.
+// reference returns the files of the reference by their paths. Those in cli belong in docs/reference, and those in man
+// are the man pages.
 func reference(t *testing.T) map[string]string {
 	t.Helper()
 	root := rootCommand(func(string) string { return "" })
@@ -144,11 +147,10 @@ func man(name, short, text string) string {
 func TestCommandReferenceIsInSync(t *testing.T) {
 	dir := filepath.Join("..", "..", "docs", "reference")
 	files := reference(t)
+	maps.DeleteFunc(files, func(name, _ string) bool { return strings.HasPrefix(name, "man/") })
 	if slices.Contains(flag.Args(), "write") {
-		for _, sub := range []string{"cli", "man"} {
-			if err := os.RemoveAll(filepath.Join(dir, sub)); err != nil {
-				t.Fatal(err)
-			}
+		if err := os.RemoveAll(filepath.Join(dir, "cli")); err != nil {
+			t.Fatal(err)
 		}
 
 		for name, text := range files {
@@ -170,16 +172,39 @@ func TestCommandReferenceIsInSync(t *testing.T) {
 		}
 	}
 
-	for _, sub := range []string{"cli", "man"} {
-		have, err := os.ReadDir(filepath.Join(dir, sub))
-		if err != nil {
-			t.Fatal(err)
+	have, err := os.ReadDir(filepath.Join(dir, "cli"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, e := range have {
+		if _, ok := files["cli/"+e.Name()]; !ok {
+			t.Errorf("docs/reference/cli/%s belongs to no command: run go generate ./cmd/muster", e.Name())
+		}
+	}
+}
+
+// deploy/build-packages runs this test with MUSTER_MAN_DIR, and packs the pages that the test writes there.
+func TestManPagesAreGenerated(t *testing.T) {
+	dir := cmp.Or(os.Getenv("MUSTER_MAN_DIR"), t.TempDir())
+	for path, text := range reference(t) {
+		name, isManPage := strings.CutPrefix(path, "man/")
+		if !isManPage {
+			continue
 		}
 
-		for _, e := range have {
-			if _, ok := files[sub+"/"+e.Name()]; !ok {
-				t.Errorf("docs/reference/%s/%s belongs to no command: run go generate ./cmd/muster", sub, e.Name())
-			}
+		if !strings.Contains(text, ".TH") || strings.Contains(text, "```") {
+			t.Errorf("%s is not a man page: %.300s", name, text)
+		}
+
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, name := range []string{"muster.1", "muster-server.1", "muster-exit-codes.1"} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			t.Error(err)
 		}
 	}
 }
@@ -191,8 +216,6 @@ func TestReferenceIsComplete(t *testing.T) {
 	for name, text := range files {
 		if strings.HasPrefix(name, "cli/") {
 			all.WriteString(text)
-		} else if !strings.Contains(text, ".TH") || strings.Contains(text, "```") {
-			t.Errorf("%s is not a man page: %.300s", name, text)
 		}
 	}
 

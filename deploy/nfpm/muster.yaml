@@ -11,7 +11,7 @@ contents:
   - {dst: /usr/share/muster, type: dir}
   - {dst: /usr/share/muster/agent, type: dir}
   - {src: "${AGENT_FOLDER}/*", dst: /usr/share/muster/agent/, expand: true}
-  - {src: ../docs/reference/man/*.1, dst: /usr/share/man/man1/, file_info: {mode: 0o644}}
+  - {src: "${MUSTER_MAN_DIR}/*.1", dst: /usr/share/man/man1/, expand: true, file_info: {mode: 0o644}}
   - {dst: /usr/share/doc/muster, type: dir}
   - {src: ../docs/reference/runbooks.md, dst: /usr/share/doc/muster/runbooks.md, file_info: {mode: 0o644}}
   - {src: ../docs/reference/cluster.md, dst: /usr/share/doc/muster/cluster.md, file_info: {mode: 0o644}}
