@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"net"
 	"os"
 	"os/exec"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
@@ -259,30 +259,24 @@ func (n *node) do(passwordFile string, args ...string) string {
 	return out
 }
 
-// status returns the output of `muster cluster status -o json`. It waits for a leader, since a busy machine may hold an
-// election.
+// status returns the cluster's status. It waits for a leader, because a busy machine may hold an election. Tests poll
+// it, so it uses the API instead of starting a process.
 func (n *node) status(passwordFile string) spec.ClusterStatus {
 	n.t.Helper()
+	c, err := n.client(passwordFile)
+	must(n.t, err)
+
 	var st spec.ClusterStatus
-	var out string
-	poll.Until(n.t, n.name+" to report a leader", func() bool {
-		var errs string
-		var code int
-		out, errs, code = muster(n.t, n.as(passwordFile, "cluster", "status", "-o", "json")...)
-		switch code {
-		case exitDone, exitTasksFailed: // also while a node is away
-			return true
-		case exitFailed, exitUnreachable:
-			return false
+	err = poll.Wait(n.t.Context(), n.name+" to report a leader", poll.Timeout, func(ctx context.Context) (bool, error) {
+		st = spec.ClusterStatus{}
+		err := c.Call(ctx, client.Op{Name: "cluster.show"}, &st)
+		if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
+			return false, poll.Permanent(err)
 		}
 
-		n.t.Fatalf("muster cluster status: status %d: %s", code, errs)
-		return false
+		return st.Leader != "", err
 	})
-
-	if err := json.Unmarshal([]byte(out), &st); err != nil {
-		n.t.Fatalf("the status is not JSON: %v", err)
-	}
+	must(n.t, err)
 
 	return st
 }

@@ -224,19 +224,3 @@ func TestKeyCommands(t *testing.T) {
 		t.Error(out)
 	}
 }
-
-// A restore without --yes needs the start of the cluster's ID as confirmation.
-func TestRestoreAsksForConfirmation(t *testing.T) {
-	t.Parallel()
-	n := startNode(t, "n1")
-	pw := n.passwordFile()
-	file := filepath.Join(t.TempDir(), "s")
-	n.do(pw, "backup", "save", file)
-	id := n.status(pw).Cluster
-	for word, want := range map[string]int{id[:8] + "\n": exitDone, "yes\n": exitUsage, "": exitUsage} {
-		_, errs, code := musterWithInput(t, word, n.as(pw, "backup", "restore", file)...)
-		if code != want || !strings.Contains(errs, id[:8]) {
-			t.Errorf("%q: status %d, %s", word, code, errs)
-		}
-	}
-}

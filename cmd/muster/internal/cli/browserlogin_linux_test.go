@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // runningCommand is a command that waits for its user.
@@ -202,7 +203,7 @@ func TestCommandAsksForACodeAndRepeatsItsRequest(t *testing.T) {
 		t.Errorf("without a terminal: %d %s", status, errs)
 	}
 
-	keyboard, terminal := openPseudoTerminal(t)
+	keyboard, terminal := testenv.Terminal(t)
 	running := sh.startTyping(terminal, change)
 	awaitEcho(t, terminal, false)
 	_, _ = keyboard.WriteString(nextCode() + "\n")

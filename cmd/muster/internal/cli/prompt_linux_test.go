@@ -11,11 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // Ctrl-C cancels the question for a password, and restores the echo of the terminal.
 func TestCancelPassword(t *testing.T) {
-	_, terminal := openPseudoTerminal(t)
+	_, terminal := testenv.Terminal(t)
 
 	// It is not closed: the read that goes on sets what was the terminal's mode at its end, by the number of the
 	// descriptor.
@@ -57,31 +58,4 @@ func awaitEcho(t *testing.T, terminal *os.File, want bool) {
 
 		return (state.Lflag&unix.ECHO != 0) == want
 	})
-}
-
-// openPseudoTerminal returns both ends of a new terminal. Writing to master types on it.
-func openPseudoTerminal(t *testing.T) (master, terminal *os.File) {
-	t.Helper()
-	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
-	if err != nil {
-		t.Fatalf("a terminal to test with: %v", err)
-	}
-
-	t.Cleanup(func() { _ = master.Close() })
-
-	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
-	}
-
-	if err != nil {
-		t.Fatalf("a terminal to test with: %v", err)
-	}
-
-	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatalf("a terminal to test with: %v", err)
-	}
-
-	return master, terminal
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/glewlwyd"
 )
 
@@ -114,7 +115,7 @@ func TestLoginGroupsAndReauthenticationWithRealProvider(t *testing.T) {
 	}
 
 	advance(16 * time.Minute)
-	keyboard, terminal := openPseudoTerminal(t)
+	keyboard, terminal := testenv.Terminal(t)
 	running := sh.startTyping(terminal, "group add readonly oidc:staff --org acme")
 	awaitEcho(t, terminal, false)
 	_, _ = keyboard.WriteString(nextCode() + "\n")
