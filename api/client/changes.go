@@ -18,10 +18,7 @@ const pinnedHost = "host_id"
 // PinHost returns a copy of a host's path parameters that includes the host's ID, so that reads still find the host
 // after it is renamed or moved. If the host does not exist, the copy is unchanged.
 func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[string]string, error) {
-	var host struct {
-		UUID string `json:"uuid"`
-	}
-	err := c.Call(ctx, Op{Name: "hosts.show", Params: params, Query: url.Values{"obfuscate": {"true"}}}, &host)
+	host, err := c.GetHost(ctx, params["org"], params["env"], params["host"], WithObfuscate(true), Pinned(params))
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}
@@ -34,16 +31,22 @@ func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[str
 	return params, nil
 }
 
+// Pinned makes a read find the host by the ID that PinHost has added to its path parameters, if there is one.
+func Pinned(host map[string]string) Option {
+	if id := host[pinnedHost]; id != "" {
+		return WithHostId(id)
+	}
+
+	return func(*request) {}
+}
+
 // LastChange returns the number of a host's newest change, -1 if there is none.
 func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, error) {
-	all, err := List[model.ChangeView](ctx, c, Op{
-		Name:   "host.changes.list",
-		Params: host,
-		Query:  url.Values{"show_processed": {"true"}, "last": {"1"}},
-	})
+	all, err := c.ListChanges(ctx, host["org"], host["env"], host["host"],
+		WithShowProcessed(true), WithLast(1), Pinned(host))
 
 	last := -1
-	for _, ch := range all {
+	for _, ch := range all.Items {
 		last = max(last, ch.OrderNum)
 	}
 

@@ -209,7 +209,7 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 		return known.(model.RolloutProgress), nil
 	}
 
-	err = f.c.Call(ctx, Op{Name: "rollouts.show", Params: map[string]string{"org": p.org, "rollout": p.id}}, &progress)
+	progress, err = f.c.GetRollout(ctx, p.org, p.id)
 	if err == nil && progress.State == model.RolloutSucceeded && progress.Hidden == "" {
 		f.succeeded.Store(p, progress)
 	}

@@ -231,12 +231,12 @@ func pendingFlags(f *pflag.FlagSet) {
 }
 
 func (s *session) pendingMachines(query string) ([]spec.PendingMachine, error) {
-	op, err := s.fleetOperation("discovery.machines.list", query)
+	org, err := s.organization()
 	if err != nil {
 		return nil, err
 	}
 
-	return client.List[spec.PendingMachine](s.ctx, s.cl, op)
+	return s.cl.ListPendingMachines(s.ctx, org, client.WithQ(query))
 }
 
 func listPending(s *session) error {
@@ -327,12 +327,14 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 		"claim any name.", verb, model.Quantity(count, "machine")))
 }
 
-// decide accepts or rejects machines that asked to join without a token by calling route, and prints the outcome for
-// each. codes holds the machines' codes by environment, and body builds the request for up to spec.MaxCodes of them.
-// done is the verb for the messages, in the past tense.
-func (s *session) decide(route, done string, codes map[string][]string, body func(codes []string) any) error {
-	params := map[string]string{}
-	if err := s.named("org", params); err != nil {
+// decisionFunc accepts or rejects up to spec.MaxCodes machines of one environment.
+type decisionFunc func(org, env string, codes []string) (spec.Decisions, error)
+
+// decide accepts or rejects machines that asked to join without a token by calling send, and prints the outcome for
+// each. codes holds the machines' codes by environment. done is the verb for the messages, in the past tense.
+func (s *session) decide(done string, codes map[string][]string, send decisionFunc) error {
+	org, err := s.organization()
+	if err != nil {
 		return err
 	}
 
@@ -344,13 +346,11 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 			"fewer machines", spec.MaxCodes)
 	}
 
-	org := params["org"]
 	var all []spec.Decision
 	for _, env := range slices.Sorted(maps.Keys(codes)) {
 		for chunk := range slices.Chunk(codes[env], spec.MaxCodes) {
-			op := client.Op{Name: route, Params: map[string]string{"org": org, "env": env}, Body: body(chunk)}
-			var out spec.Decisions
-			if err := s.cl.Call(s.ctx, op, &out); err != nil {
+			out, err := send(org, env, chunk)
+			if err != nil {
 				return err
 			}
 
@@ -390,21 +390,23 @@ func acceptMachines(s *session) error {
 		return err
 	}
 
-	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any {
-		return spec.AcceptRequest{Codes: codes, Host: host, Observe: observe}
+	return s.decide("accepted", codes, func(org, env string, codes []string) (spec.Decisions, error) {
+		return s.cl.AcceptMachines(s.ctx, org, env, spec.AcceptRequest{Codes: codes, Host: host, Observe: observe})
 	})
 }
 
 func rejectMachines(s *session) error {
+	reject := func(org, env string, codes []string) (spec.Decisions, error) {
+		return s.cl.RejectMachines(s.ctx, org, env, spec.RejectRequest{Codes: codes, Undo: s.on("undo")})
+	}
+
 	if !s.on("undo") {
 		codes, err := s.chosenCodes("reject")
 		if err != nil {
 			return err
 		}
 
-		return s.decide("discovery.reject", "rejected", codes, func(codes []string) any {
-			return spec.RejectRequest{Codes: codes}
-		})
+		return s.decide("rejected", codes, reject)
 	}
 
 	if len(s.args) == 0 || s.cmd.Flags().Changed("selector") {
@@ -416,6 +418,5 @@ func rejectMachines(s *session) error {
 		return err
 	}
 
-	return s.decide("discovery.reject", "undid the rejection of", map[string][]string{env: s.args},
-		func(codes []string) any { return spec.RejectRequest{Codes: codes, Undo: true} })
+	return s.decide("undid the rejection of", map[string][]string{env: s.args}, reject)
 }

@@ -44,14 +44,14 @@ func (s *session) checkKeepsFormat(update client.Op) error {
 		return nil
 	}
 
-	var current struct{ Format int }
-	show := client.Op{Name: "applications.show", Params: update.Params, Query: withParam(nil, "obfuscate")}
-	if err := s.cl.Direct().Call(s.ctx, show, &current); err != nil || current.Format == model.Format2 {
+	name := update.Params["app"]
+	current, err := s.cl.Direct().GetApplication(s.ctx, update.Params["org"], name, client.WithObfuscate(true))
+	if err != nil || current.Format == model.Format2 {
 		return err
 	}
 
 	return usagef(`application %s is in ComodIT's format: add the line "format: 1" to keep that, or "format: %d" to `+
-		"convert the application", update.Params["app"], model.Format2)
+		"convert the application", name, model.Format2)
 }
 
 // withApplicationLines adds positions to the server's errors about the application that the command has read, if any.

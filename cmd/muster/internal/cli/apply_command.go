@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -14,7 +13,6 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -203,10 +201,6 @@ func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
 	return doc, err
 }
 
-func siteOp(org string, doc model.SiteWrites) client.Op {
-	return client.Op{Name: "sites.apply", Params: map[string]string{"org": org}, Body: doc, Strict: true}
-}
-
 // rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
 func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
 	if checkout.IsCommitted() || s.on("dry-run") {
@@ -219,8 +213,8 @@ func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
 }
 
 // planSite returns what a request to apply a site would change on hosts.
-func (s *session) planSite(op client.Op) (*model.Plan, error) {
-	err := s.cl.DryRun().Call(s.ctx, op, nil)
+func (s *session) planSite(org string, doc model.SiteWrites) (*model.Plan, error) {
+	_, err := s.cl.DryRun().ApplySite(s.ctx, org, doc, client.Strict())
 	if tried, ok := errors.AsType[*client.PlanError](err); ok {
 		return &tried.Plan, nil
 	}
@@ -364,8 +358,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 			doc.Commit)
 	}
 
-	op := siteOp(c.local.Organization, doc)
-	plan, err := s.checkPlan(op, prunedSecrets)
+	plan, err := s.checkPlan(c.local.Organization, doc, prunedSecrets)
 	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
 	if err != nil || s.on("dry-run") || (len(all) == 0 && !c.site.changesRecord()) {
 		return all, err
@@ -376,8 +369,9 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 		return nil, err
 	}
 
+	opts := []client.Option{client.Strict()}
 	if planID != "" {
-		op.Query = url.Values{spec.ParamPlan: {planID}}
+		opts = append(opts, client.WithPlan(planID))
 	}
 
 	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
@@ -385,7 +379,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 		s.rememberApply(c.site.checkout, doc.ID)
 	}
 
-	if err := s.cl.Call(s.ctx, op, nil); err != nil {
+	if _, err := s.cl.ApplySite(s.ctx, c.local.Organization, doc, opts...); err != nil {
 		return nil, err
 	}
 
@@ -397,8 +391,8 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 // checkPlan sends op, the request that applies a site's configuration, as a dry run, and prints the resulting plan if
 // --dry-run is set. secrets lists the secrets that the request would delete. It returns the plan, or an error if
 // the request must not be sent: the server refuses it, or a step is known to fail and --force is not set.
-func (s *session) checkPlan(op client.Op, secrets []string) (*model.Plan, error) {
-	p, err := s.planSite(op)
+func (s *session) checkPlan(org string, doc model.SiteWrites, secrets []string) (*model.Plan, error) {
+	p, err := s.planSite(org, doc)
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
 		err = fmt.Errorf("%w; nothing was done", err)
 	}

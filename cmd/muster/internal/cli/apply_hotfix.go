@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -107,8 +106,7 @@ func lackingText(site *siteComparison) string {
 
 // checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
 func (s *session) checkNoneCanceled(cl *client.Client, local *sitedir.Tree, env string) error {
-	op := client.Op{Name: "revisions.list", Params: map[string]string{"org": local.Organization}, Query: url.Values{}}
-	revisions, err := readPages[model.Revision](s, cl, op, 0)
+	revisions, err := cl.ListRevisions(s.ctx, local.Organization)
 	if err != nil {
 		return err
 	}
@@ -186,13 +184,7 @@ func (s *session) runsCommit(cl *client.Client, org, env, commit string) bool {
 func (s *session) hotfixBase(
 	cl *client.Client, local *sitedir.Tree, checkout *sitedir.Checkout, env string,
 ) (string, error) {
-	op := client.Op{
-		Name:   "revisions.list",
-		Params: map[string]string{"org": local.Organization},
-		Query:  url.Values{"site": {local.Site}},
-	}
-
-	revisions, err := readPages[model.Revision](s, cl, op, 0)
+	revisions, err := cl.ListRevisions(s.ctx, local.Organization, client.WithSite(local.Site))
 	if err != nil {
 		return "", err
 	}

@@ -63,10 +63,6 @@ func requestColumns() []column {
 }
 
 func approvalCommand() command {
-	decide := func(verb string) func(*session) error {
-		return func(s *session) error { return s.decideRequest("requests." + verb) }
-	}
-
 	return command{
 		use:    "approval",
 		short:  "Approve, reject or cancel changes that are waiting for approval or scheduled",
@@ -96,7 +92,7 @@ func approvalCommand() command {
 			{
 				use:   "approve ID",
 				short: "Approve another person's request, so that it runs",
-				run:   decide("approve"),
+				run:   approveRequest,
 				waits: waitsItself,
 				long: `Approve another person's request. You need the permissions to make the same request yourself, and
 API keys can't approve.
@@ -109,7 +105,7 @@ matches the plan that muster approval show prints.`,
 			{
 				use:   "reject ID",
 				short: "Reject another person's request",
-				run:   decide("reject"),
+				run:   rejectRequest,
 				flags: func(f *pflag.FlagSet) { f.String("reason", "", "`TEXT` that tells the requester why you rejected it") },
 				route: "requests.reject",
 			},
@@ -117,7 +113,7 @@ matches the plan that muster approval show prints.`,
 				use:   "cancel ID",
 				short: "Cancel your own request before it runs",
 				route: "requests.withdraw",
-				run:   decide("withdraw"),
+				run:   withdrawRequest,
 			},
 		},
 	}
@@ -125,25 +121,25 @@ matches the plan that muster approval show prints.`,
 
 // showRequest prints a stored request with its plan, or follows it if --follow is set.
 func showRequest(s *session) error {
-	op := client.Op{Name: "requests.show"}
-	var req model.StoredRequest
-	if err := s.fill(&op, s.args); err != nil {
+	org, err := s.organization()
+	if err != nil {
 		return err
 	}
 
-	if err := s.cl.Call(s.ctx, op, &req); err != nil {
+	req, err := s.cl.GetStoredRequest(s.ctx, org, s.args[0])
+	if err != nil {
 		return err
 	}
 
 	if s.isWaiting {
-		return s.followRequest(op.Params["org"], req)
+		return s.followRequest(org, req)
 	}
 
 	if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil || !s.tabular() {
 		return err
 	}
 
-	_, err := io.WriteString(s.w, requestDetails(&req))
+	_, err = io.WriteString(s.w, requestDetails(&req))
 	if len(req.Actions) > 0 {
 		s.note("  next: muster approval %s %s", strings.ReplaceAll(strings.Join(req.Actions, "|"), "withdraw", "cancel"),
 			req.ID)
@@ -220,41 +216,68 @@ func writeRequestSource(b *strings.Builder, source *model.RequestSource) {
 }
 
 // showBeforeApproval prints what the request in the argument would do, so that the approver has a record of it.
-func (s *session) showBeforeApproval() error {
-	op := client.Op{Name: "requests.show"}
-	if err := s.fill(&op, s.args); err != nil {
-		return err
-	}
-
-	var req model.StoredRequest
-	if err := s.cl.Call(s.ctx, op, &req); err != nil || !slices.Contains(req.Actions, "approve") {
+func (s *session) showBeforeApproval(org string) error {
+	req, err := s.cl.GetStoredRequest(s.ctx, org, s.args[0])
+	if err != nil || !slices.Contains(req.Actions, "approve") {
 		return err // if the caller may not approve, the approval itself says why
 	}
 
-	_, err := io.WriteString(s.w, oneLine(req.Description+", requested by "+req.Actor)+requestDetails(&req))
+	_, err = io.WriteString(s.w, oneLine(req.Description+", requested by "+req.Actor)+requestDetails(&req))
 	return err
 }
 
-// decideRequest approves, rejects or withdraws the request in the argument.
-func (s *session) decideRequest(route string) error {
-	if route == "requests.approve" && s.tabular() {
-		if err := s.showBeforeApproval(); err != nil {
+func approveRequest(s *session) error {
+	org, err := s.organization()
+	if err != nil {
+		return err
+	}
+
+	if s.tabular() {
+		if err := s.showBeforeApproval(org); err != nil {
 			return err
 		}
 	}
 
-	op := client.Op{Name: route}
-	var req model.StoredRequest
-	if err := s.fill(&op, s.args); err != nil {
+	req, err := s.cl.ApproveStoredRequest(s.ctx, org, s.args[0])
+	if err != nil {
 		return err
 	}
 
-	if err := s.cl.Call(s.ctx, op, &req); err != nil {
+	if s.isWaiting || req.State == model.RequestFailed {
+		return s.followRequest(org, req)
+	}
+
+	return s.printRequest(req)
+}
+
+func rejectRequest(s *session) error {
+	org, err := s.organization()
+	if err != nil {
 		return err
 	}
 
-	if route == "requests.approve" && (s.isWaiting || req.State == model.RequestFailed) {
-		return s.followRequest(op.Params["org"], req)
+	var opts []client.Option
+	if reason := s.text("reason"); reason != "" {
+		opts = append(opts, client.WithReason(reason))
+	}
+
+	req, err := s.cl.RejectStoredRequest(s.ctx, org, s.args[0], opts...)
+	if err != nil {
+		return err
+	}
+
+	return s.printRequest(req)
+}
+
+func withdrawRequest(s *session) error {
+	org, err := s.organization()
+	if err != nil {
+		return err
+	}
+
+	req, err := s.cl.WithdrawStoredRequest(s.ctx, org, s.args[0])
+	if err != nil {
+		return err
 	}
 
 	return s.printRequest(req)

@@ -8,8 +8,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/auditexport"
 )
@@ -29,8 +27,8 @@ once, in a place where the administrators of the cluster and of the bucket can't
 }
 
 func printAuditKey(s *session) error {
-	var status spec.ClusterStatus
-	if err := s.cl.Call(s.ctx, client.Op{Name: "cluster.show"}, &status); err != nil {
+	status, err := s.cl.GetClusterStatus(s.ctx)
+	if err != nil {
 		return err
 	}
 
@@ -38,7 +36,7 @@ func printAuditKey(s *session) error {
 		return model.Errorf(model.NotFound, "the cluster does not export audit records: set audit-url on all nodes")
 	}
 
-	_, err := fmt.Fprint(s.w, status.AuditExport.PublicKey)
+	_, err = fmt.Fprint(s.w, status.AuditExport.PublicKey)
 	return err
 }
 

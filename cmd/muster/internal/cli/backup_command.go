@@ -8,17 +8,14 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"net/url"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -109,7 +106,7 @@ func saveSnapshot(s *session) error {
 	var sum *summary
 	err := s.writeOutput(s.args[0], func(f *os.File) error {
 		m := s.meter(f, "received")
-		err := s.cl.Stream(s.ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, m)
+		err := s.cl.SaveSnapshot(s.ctx, m)
 		m.end()
 		if err != nil {
 			return err
@@ -143,8 +140,8 @@ func restoreSnapshot(s *session) error {
 		return err
 	}
 
-	var status spec.ClusterStatus
-	if err := s.cl.Call(s.ctx, client.Op{Name: "cluster.show"}, &status); err != nil {
+	status, err := s.cl.GetClusterStatus(s.ctx)
+	if err != nil {
 		return err
 	}
 
@@ -165,17 +162,13 @@ func restoreSnapshot(s *session) error {
 		return err
 	}
 
-	// The ID makes the server refuse the request if it reaches another cluster than the one just confirmed.
-	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {status.Cluster}}}
-	if s.on("as-copy") {
-		op.Query.Set("as_copy", "true")
-	}
+	opts := []client.Option{client.WithAsCopy(s.on("as-copy"))}
 
 	var keys []byte
 	if keyring != nil {
 		// The keys precede the snapshot in the request body, and this parameter says where they end.
 		keys = keyring.Text()
-		op.Query.Set("keys", strconv.Itoa(len(keys)))
+		opts = append(opts, client.WithKeys(len(keys)))
 	}
 
 	f, err := openSnapshot(s.args[0], keyring)
@@ -186,9 +179,10 @@ func restoreSnapshot(s *session) error {
 	defer f.Close() //nolint:errcheck // read only
 
 	progress := s.meter(io.Discard, "sent")
-	var response bytes.Buffer
-	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, progress)),
-		int64(sum.Bytes)+int64(len(keys)), &response)
+	body := io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, progress))
+
+	// The ID makes the server refuse the request if it reaches another cluster than the one just confirmed.
+	restored, err := s.cl.RestoreSnapshot(s.ctx, status.Cluster, body, int64(sum.Bytes)+int64(len(keys)), opts...)
 	progress.end()
 	if err != nil {
 		return err
@@ -203,7 +197,9 @@ func restoreSnapshot(s *session) error {
 			s.text("key-file"))
 	}
 
-	return errors.Join(s.printSummary(sum, false), s.notePausedRollouts(response.Bytes()))
+	err = s.printSummary(sum, false)
+	s.notePausedRollouts(restored)
+	return err
 }
 
 // summary describes a snapshot.

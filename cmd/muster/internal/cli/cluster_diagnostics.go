@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"strings"
 
@@ -48,9 +47,8 @@ func saveBundle(s *session) error {
 		line := s.statusLine()
 		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
 
-		// The request has no body, hence nil and a size of 0.
-		err := s.cl.Stream(s.ctx,
-			client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
+		seconds, _ := s.cmd.Flags().GetInt("seconds") // the flag exists
+		err := s.cl.SaveDebugBundle(s.ctx, f, client.WithSeconds(seconds))
 		line.clear()
 		if model.CodeOf(err) == model.Unavailable {
 			s.note("%s", bundleBySignal)
@@ -128,25 +126,26 @@ The command works without a leader. The exit status is 3 if a node doesn't respo
 
 // logLevel prints the log level of every node. With an argument, it first changes the level temporarily. It returns an
 // error if a node did not respond.
-func logLevel(s *session) error {
-	op := client.Op{Name: "cluster.loglevel.list"}
-	if len(s.args) > 0 {
+func logLevel(s *session) (err error) {
+	var levels []spec.LogLevel
+	if len(s.args) == 0 {
+		levels, err = s.cl.ListLogLevels(s.ctx)
+	} else {
 		request := spec.LogLevelRequest{Level: s.args[0]}
 		if s.cmd.Flags().Changed("for") {
 			request.For = s.text("for")
 		}
 
-		op = client.Op{Name: "cluster.loglevel.set", Body: request}
+		levels, err = s.cl.SetLogLevel(s.ctx, request)
 	}
 
-	var levels spec.List[spec.LogLevel]
-	if err := s.cl.Call(s.ctx, op, &levels); err != nil {
+	if err != nil {
 		return err
 	}
 
 	var items []json.RawMessage
 	var missing []string
-	for _, l := range levels.Items {
+	for _, l := range levels {
 		items = append(items, model.ToJSON(l))
 		if l.Error != "" {
 			missing = append(missing, l.Node)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 
@@ -88,16 +87,20 @@ muster drift mode --help.`,
 // showSync prints the status of a host with its reason. JSON and YAML instead show everything that keeps the host from
 // being in sync.
 func showSync(s *session, op client.Op) error {
-	var doc, host json.RawMessage
-	err := s.cl.Call(s.ctx, op, &doc)
-	if err == nil && !s.whole() {
-		if err = s.cl.Call(s.ctx, client.Op{Name: "hosts.show", Params: op.Params}, &host); err == nil {
-			doc, err = s.withStatus(op, field(parse(host), "uuid"), doc)
-		}
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
 	}
 
-	if err != nil {
-		return err
+	if !s.whole() {
+		host, err := s.cl.GetHost(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
+		if err != nil {
+			return err
+		}
+
+		if doc, err = s.withStatus(op.Params["org"], host.UUID, doc); err != nil {
+			return err
+		}
 	}
 
 	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
@@ -134,23 +137,16 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 
 // noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
 func (s *session) noteWaiting(host map[string]string) error {
-	var doc json.RawMessage
-	err := s.cl.Call(s.ctx, client.Op{Name: "host.instance.show", Params: host}, &doc)
+	instance, err := s.cl.GetMachine(s.ctx, host["org"], host["env"], host["host"])
 	if model.CodeOf(err) == model.NotFound { // the host has no machine
 		return nil
 	}
 
-	if why := field(parse(doc), "waiting"); err == nil && why != "" {
-		s.note("the host is not receiving changes: %s", why)
+	if err == nil && instance.Waiting != "" {
+		s.note("the host is not receiving changes: %s", instance.Waiting)
 	}
 
 	return err
-}
-
-// syncStatus returns whether a host is in its desired state, and the resources that are not.
-func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, err error) {
-	err = s.cl.Call(s.ctx, client.Op{Name: "host.sync.show", Params: host}, &status)
-	return status, err
 }
 
 // listHostDrift prints the resources of a host that are not in sync.
@@ -164,7 +160,7 @@ func listHostDrift(s *session, op client.Op) error {
 		return s.printList(items, nil)
 	}
 
-	status, err := s.syncStatus(op.Params)
+	status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 	if err == nil {
 		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
 	}
@@ -195,7 +191,7 @@ func showDrift(s *session) error {
 
 	id := strings.Trim(s.args[1], "/")
 	if !s.whole() {
-		status, err := s.syncStatus(op.Params)
+		status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 		if err != nil {
 			return err
 		}
@@ -293,15 +289,9 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 		return "", true
 	}
 
-	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
-	op.Params["app"] = parts[1]
-	op.Params["file"] = parts[3]
-	if s.on("show-secrets") {
-		op.Query = withParam(nil, "reveal")
-	}
-
-	var diff spec.FileDiff
-	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+	diff, err := s.cl.DiffMachineFile(s.ctx, host["org"], host["env"], host["host"], parts[1], parts[3],
+		client.WithReveal(s.on("show-secrets")))
+	if err != nil {
 		s.note("cannot show the diff of %s: %s", oneLine(id), oneLine(err.Error()))
 		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
 	}
@@ -323,19 +313,20 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 // playbookDiffs returns the diffs of the drifted files of a playbook, each preceded by an empty line. Errors are
 // printed as notes.
 func (s *session) playbookDiffs(host map[string]string, name string) string {
-	op := client.Op{Name: "host.instance.status.show", Params: maps.Clone(host), Query: withParam(nil, "diff")}
-	op.Params["coll"] = collection.Playbooks
-	op.Params["sensor"] = name
+	sensor, err := s.cl.ReadSensor(s.ctx, host["org"], host["env"], host["host"], collection.Playbooks, name,
+		client.WithDiff(true))
 
-	var doc struct {
-		Status map[string]struct{ Diffs []spec.FileDiff }
+	var status struct{ Diffs []spec.FileDiff }
+	if value, ok := sensor.Status[name]; ok {
+		err = json.Unmarshal(value, &status)
 	}
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+
+	if err != nil {
 		s.note("cannot show the diffs of playbook %s: %s", oneLine(name), oneLine(err.Error()))
 	}
 
 	var b strings.Builder
-	for _, file := range doc.Status[name].Diffs {
+	for _, file := range status.Diffs {
 		b.WriteString("\n")
 		for line := range strings.Lines(file.Diff) {
 			b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")

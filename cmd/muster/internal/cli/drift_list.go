@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
@@ -64,7 +65,7 @@ func listFleetDrift(s *session) error {
 func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 	op.Query = maps.Clone(op.Query)
 	op.Query.Set("group", by)
-	op.Query.Set("limit", fleetPage)
+	op.Query.Set("limit", strconv.Itoa(fleetPage))
 	var groups []model.DriftGroup
 	for {
 		var page model.DriftList

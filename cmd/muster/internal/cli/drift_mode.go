@@ -221,15 +221,10 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 		columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
 }
 
-func (s *session) enforcement(host map[string]string) (e model.Enforcement, err error) {
-	err = s.cl.Call(s.ctx, client.Op{Name: "host.enforcement.show", Params: host}, &e)
-	return e, err
-}
-
 // printEnforcement prints the effective drift modes of a host and its resources. Below a table, it notes whether the
 // host is paused or its agent is disconnected.
 func (s *session) printEnforcement(host map[string]string) error {
-	enforcement, err := s.enforcement(host)
+	enforcement, err := s.cl.GetEnforcement(s.ctx, host["org"], host["env"], host["host"])
 	if err != nil {
 		return err
 	}

@@ -141,11 +141,7 @@ func (s *session) expectDirectory(local *sitedir.Tree) {
 
 // unfinishedRollouts returns the rollouts that keep the expected site from being fully applied.
 func (s *session) unfinishedRollouts() ([]model.Rollout, error) {
-	return client.List[model.Rollout](s.ctx, s.cl, client.Op{
-		Name:   "rollouts.list",
-		Params: map[string]string{"org": s.expected.org},
-		Query:  url.Values{"unfinished_site": {s.expected.site}},
-	})
+	return s.cl.ListRollouts(s.ctx, s.expected.org, client.WithUnfinishedSite(s.expected.site))
 }
 
 // revisionsInState returns the revisions of some rollouts that are in a state.
@@ -161,9 +157,8 @@ func (s *session) revisionsInState(
 
 	slices.Sort(numbers)
 	for _, number := range slices.Compact(numbers) {
-		var rev model.RevisionDetails
-		params := map[string]string{"org": s.expected.org, "revision": strconv.Itoa(number)}
-		if err := s.cl.Call(s.ctx, client.Op{Name: "revisions.show", Params: params}, &rev); err != nil {
+		rev, err := s.cl.GetRevision(s.ctx, s.expected.org, strconv.Itoa(number))
+		if err != nil {
 			return nil, err
 		}
 
@@ -295,15 +290,11 @@ func (s *session) waitForExpected(ctx context.Context, r *report) error {
 
 // expectedHosts returns the hosts of a selector.
 func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []model.HostSummary, err error) {
-	op := client.Op{
-		Name:   "fleet.hosts.list",
-		Params: map[string]string{"org": s.expected.org},
-		Query:  url.Values{"q": {selector}, "limit": {fleetPage}, "sort": {"name"}},
-	}
-
+	cursor := ""
 	for {
-		var page spec.HostList
-		if err := s.cl.Call(ctx, op, &page); err != nil {
+		page, err := s.cl.SelectHosts(ctx, s.expected.org,
+			client.WithQ(selector), client.WithSort("name"), client.WithLimit(fleetPage), client.WithCursor(cursor))
+		if err != nil {
 			return nil, err
 		}
 
@@ -312,7 +303,7 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 			return hosts, nil
 		}
 
-		op.Query.Set("cursor", page.Cursor)
+		cursor = page.Cursor
 	}
 }
 
@@ -453,8 +444,7 @@ func (s *session) checkExpected(
 func (s *session) blockingRollout(ctx context.Context, hosts map[string]string) (model.RolloutProgress, error) {
 	var none, blocking model.RolloutProgress
 	org := s.expected.org
-	op := client.Op{Name: "rollouts.list", Params: map[string]string{"org": org}, Query: url.Values{"state": {"open"}}}
-	open, err := client.List[model.Rollout](ctx, s.cl, op)
+	open, err := s.cl.ListRollouts(ctx, org, client.WithState("open"), client.WithLimit(recentRollouts))
 	if err != nil {
 		return none, err
 	}

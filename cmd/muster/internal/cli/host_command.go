@@ -4,16 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -251,7 +247,7 @@ func showHost(s *session, op client.Op) error {
 	// hosts. JSON and YAML print the document unchanged.
 	if !s.whole() && s.form != "name" {
 		var err error
-		if doc, err = s.withStatus(op, field(parse(doc), "uuid"), doc); err != nil {
+		if doc, err = s.withStatus(op.Params["org"], field(parse(doc), "uuid"), doc); err != nil {
 			return err
 		}
 	}
@@ -287,10 +283,7 @@ func showHost(s *session, op client.Op) error {
 // hostParams holds the host's path parameters.
 func (s *session) noteHostProblems(host *model.Host, hostParams map[string]string) error {
 	for _, num := range host.Failed {
-		var change model.ChangeView
-		params := maps.Clone(hostParams)
-		params["num"] = strconv.Itoa(num)
-		err := s.cl.Call(s.ctx, client.Op{Name: "host.changes.show", Params: params}, &change)
+		change, err := s.cl.GetChange(s.ctx, hostParams["org"], hostParams["env"], hostParams["host"], num)
 		if model.CodeOf(err) == model.NotFound { // the change was deleted after the host was read
 			continue
 		}
@@ -316,15 +309,9 @@ func (s *session) noteHostProblems(host *model.Host, hostParams map[string]strin
 }
 
 // withStatus adds the status from the list of hosts to a document about a host.
-func (s *session) withStatus(op client.Op, hostID string, doc json.RawMessage) (json.RawMessage, error) {
-	query := url.Values{"q": {model.Term("id", hostID)}}
-	var list spec.HostList
-	if err := s.cl.Call(s.ctx,
-		client.Op{
-			Name:   "fleet.hosts.list",
-			Params: map[string]string{"org": op.Params["org"]},
-			Query:  query,
-		}, &list); err != nil {
+func (s *session) withStatus(org, hostID string, doc json.RawMessage) (json.RawMessage, error) {
+	list, err := s.cl.SelectHosts(s.ctx, org, client.WithQ(model.Term("id", hostID)))
+	if err != nil {
 		return nil, err
 	}
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // confirmTimeout is how long a connected agent has to confirm a pause. It allows for a new leader, which must first
@@ -38,8 +37,8 @@ func (s *session) waitForPauses(ctx context.Context) error {
 		var remaining []map[string]string
 		mayConfirm := false
 		for _, host := range unconfirmed {
-			var e model.Enforcement
-			if err := s.cl.Call(ctx, client.Op{Name: "host.enforcement.show", Params: host}, &e); err != nil {
+			e, err := s.cl.GetEnforcement(ctx, host["org"], host["env"], host["host"], client.Pinned(host))
+			if err != nil {
 				return false, err
 			}
 

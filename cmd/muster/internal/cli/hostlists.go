@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -32,14 +31,13 @@ func (g listGap) String() string {
 
 // listGaps returns the hosts that lack a host list, if concerns is true for them or for a member of that list.
 func (s *session) listGaps(ctx context.Context, org string, concerns func(spec.HostOfList) bool) ([]listGap, error) {
-	op := client.Op{Name: "hostlists.undelivered.list", Params: map[string]string{"org": org}}
-	var lists spec.List[spec.UndeliveredList]
-	if err := s.cl.Call(ctx, op, &lists); err != nil {
+	lists, err := s.cl.ListUndeliveredLists(ctx, org)
+	if err != nil {
 		return nil, err
 	}
 
 	var gaps []listGap
-	for _, list := range lists.Items {
+	for _, list := range lists {
 		hasMember := slices.ContainsFunc(list.Members, concerns)
 		for _, reader := range list.Readers {
 			if hasMember || concerns(reader.HostOfList) {

@@ -3,7 +3,6 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -147,14 +146,11 @@ func (s *session) hostsNamed(name string) ([]model.HostSummary, error) {
 		return nil, err
 	}
 
-	hosts, err := client.List[model.HostSummary](s.ctx, s.cl.Direct(), client.Op{
-		Name:   "fleet.hosts.list",
-		Params: map[string]string{"org": org},
-		Query:  url.Values{"q": {model.Term("name", name)}, "limit": {fleetPage}},
-	})
+	hosts, err := s.cl.Direct().SelectHosts(s.ctx, org,
+		client.WithQ(model.Term("name", name)), client.WithLimit(fleetPage))
 
 	// Selectors ignore case.
-	return slices.DeleteFunc(hosts, func(h model.HostSummary) bool { return h.Name != name }), err
+	return slices.DeleteFunc(hosts.Items, func(h model.HostSummary) bool { return h.Name != name }), err
 }
 
 // qualifiedNames returns ENVIRONMENT/HOST for each host, in alphabetical order.
@@ -205,11 +201,14 @@ func (s *session) selectorMeantBy(word string) string {
 		return "name:" + word
 	}
 
-	for _, k := range []kind{kindOfParam("role"), kindOfParam("env")} {
-		names, _ := s.listNames(client.Op{Name: k.route + ".list", Params: map[string]string{"org": s.org}}) // only a hint
-		if slices.Contains(names, word) {
-			return model.Term(k.flag, word)
-		}
+	// The result is only a hint, so errors don't matter.
+	roles, _ := s.cl.Direct().ListRoles(s.ctx, s.org, client.WithObfuscate(true))
+	if slices.ContainsFunc(roles, func(role model.Role) bool { return role.Name == word }) {
+		return model.Term("role", word)
+	}
+
+	if envs, _ := s.environmentNames(s.org); slices.Contains(envs, word) {
+		return model.Term("env", word)
 	}
 
 	return ""

@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -109,8 +107,8 @@ func startRun(s *session) (err error) {
 		return usagef("specify exactly one inventory command, as in muster inventory run facts -l '*'")
 	}
 
-	op := client.Op{Name: "inventory.runs.create", Body: &request}
-	if err := s.fill(&op, nil); err != nil {
+	org, err := s.organization()
+	if err != nil {
 		return err
 	}
 
@@ -122,8 +120,8 @@ func startRun(s *session) (err error) {
 		return s.previewRun(request)
 	}
 
-	var run spec.Run
-	if err := s.cl.Call(s.ctx, op, &run); err != nil {
+	run, err := s.cl.CreateRun(s.ctx, org, request)
+	if err != nil {
 		return err
 	}
 
@@ -132,7 +130,7 @@ func startRun(s *session) (err error) {
 	}
 
 	// Hosts that will never respond take precedence over the ones that will respond later.
-	err = s.followRun(op.Params["org"], run.ID)
+	err = s.followRun(org, run.ID)
 	if run.WithoutAgent > 0 && (err == nil || exitStatus(err) == exitWaitOver) {
 		return failedf("skipped %s without an agent: to exclude such hosts, add -agent:none to the selector",
 			hostCount(run.WithoutAgent))
@@ -278,14 +276,8 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 		return a.Value
 	}
 
-	var doc spec.Document
-	op := client.Op{
-		Name:   "host.inventory.documents.show",
-		Query:  url.Values{"version": {strconv.Itoa(a.Version)}},
-		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
-	}
-
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	doc, err := s.cl.GetDocument(s.ctx, org, a.Environment, a.Host, a.Command, client.WithVersion(a.Version))
+	if err != nil {
 		s.note("the response of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
 	}
 

@@ -3,9 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"slices"
-	"strconv"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
@@ -81,8 +79,7 @@ func (s *session) readLevelSettings(op client.Op) (levelSettings, error) {
 		return tree, err
 	}
 
-	query := url.Values{"obfuscate": {strconv.FormatBool(!s.on("show-secrets"))}}
-	roles, err := client.List[model.Role](s.ctx, s.cl, client.Op{Name: "roles.list", Params: op.Params, Query: query})
+	roles, err := s.cl.ListRoles(s.ctx, op.Params["org"], client.WithObfuscate(!s.on("show-secrets")))
 	for _, role := range roles {
 		tree.Roles = append(tree.Roles, roleSettings{role.Name, role.Settings})
 	}

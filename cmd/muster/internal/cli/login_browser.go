@@ -111,14 +111,15 @@ func (b browserLogin) redeem(ctx context.Context, s *session, code, expires stri
 		return model.Session{}, "", err
 	}
 
-	var session model.Session
 	body := spec.TokenRequest{
 		Code:        strings.TrimSpace(code),
 		Verifier:    b.verifier,
 		Description: sessionDescription(),
 		Expires:     expires,
 	}
-	if err := guest.Call(ctx, client.Op{Name: "login.token", Body: body}, &session); err != nil {
+
+	session, err := guest.RedeemCLICode(ctx, body)
+	if err != nil {
 		return session, "", err
 	}
 
@@ -196,7 +197,7 @@ func (s *session) reauthenticate(ctx context.Context, server, jwt string) (strin
 			return "", err
 		}
 
-		return jwt, cl.Call(ctx, client.Op{Name: "account.totp.verify", Body: spec.TOTPCode{Code: code}}, nil)
+		return jwt, cl.VerifyTOTP(ctx, spec.TOTPCode{Code: code})
 	}
 
 	return "", errStaleLogin("muster login")

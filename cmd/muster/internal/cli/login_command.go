@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -124,8 +125,8 @@ func logInWithPassword(s *session, server, user string) (session model.Session, 
 		return session, err
 	}
 
-	body := map[string]any{"description": sessionDescription(), "expires": s.text("expires")}
-	err = cl.Call(s.ctx, client.Op{Name: "account.sessions.create", Body: body}, &session)
+	body := spec.SessionRequest{Description: sessionDescription(), Expires: s.text("expires")}
+	session, err = cl.CreateSession(s.ctx, body)
 	if cfg.Code == "" && model.CodeOf(err) == model.Unauthenticated {
 		return session, fmt.Errorf("%w (if your account uses one-time codes, pass the current code with --code)", err)
 	}

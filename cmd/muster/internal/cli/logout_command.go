@@ -22,7 +22,7 @@ func logoutCommand() command {
 			at := all.Contexts[name]
 			cl, err := s.newClient(client.Config{URL: at.root(), JWT: at.Token})
 			if err == nil {
-				err = cl.Call(s.ctx, client.Op{Name: "account.sessions.delete", Params: map[string]string{"id": "current"}}, nil)
+				err = cl.DeleteSession(s.ctx, "current")
 			}
 
 			if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already

@@ -328,11 +328,11 @@ func (m machine) String() string {
 }
 
 func (s *session) machine(ctx context.Context, host map[string]string) (m machine, err error) {
-	if err = s.cl.Call(ctx, client.Op{Name: "hosts.show", Params: host}, &m.host); err != nil {
+	if m.host, err = s.cl.GetHost(ctx, host["org"], host["env"], host["host"], client.Pinned(host)); err != nil {
 		return m, err
 	}
 
-	err = s.cl.Call(ctx, client.Op{Name: "host.instance.show", Params: host}, &m.instance)
+	m.instance, err = s.cl.GetMachine(ctx, host["org"], host["env"], host["host"], client.Pinned(host))
 	if model.CodeOf(err) == model.NotFound {
 		return m, nil
 	}
@@ -413,8 +413,7 @@ func (s *session) waitForDestruction(ctx context.Context, host map[string]string
 		case err != nil:
 			return false, err
 		case i < 0:
-			timeline := client.Op{Name: "host.machine.timeline.show", Params: host}
-			entries, err = client.List[model.MachineEntry](ctx, s.cl, timeline)
+			entries, err = s.cl.ListMachineTimeline(ctx, host["org"], host["env"], host["host"], client.Pinned(host))
 			return err == nil, err
 		case all[i].Failed:
 			return true, failedf("the machine of %s was not destroyed: %s; to try again: muster machine retry %s",

@@ -20,7 +20,7 @@ type machineSteps struct {
 
 // next returns a line for each entry of the machine's timeline that has news since the previous call.
 func (t *machineSteps) next(ctx context.Context) (lines []string, err error) {
-	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.machine.timeline.show", Params: t.host})
+	all, err := t.cl.ListMachineTimeline(ctx, t.host["org"], t.host["env"], t.host["host"], client.Pinned(t.host))
 	if err != nil {
 		return nil, err
 	}

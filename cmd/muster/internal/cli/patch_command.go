@@ -123,13 +123,7 @@ func (s *session) refreshUpdates(org, query string) (err error) {
 func (s *session) refreshDocument(org, query, command, what string) (stale []string, err error) {
 	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
 	cl := s.cl.Direct()
-	var run spec.Run
-	err = cl.Call(s.ctx, client.Op{
-		Name:   "inventory.runs.create",
-		Params: map[string]string{"org": org},
-		Body:   spec.RunRequest{Command: command, Q: query},
-	}, &run)
-
+	run, err := cl.CreateRun(s.ctx, org, spec.RunRequest{Command: command, Q: query})
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
 		return nil, nil // the caller's next request fails too, with a clearer error
 	} else if err != nil {

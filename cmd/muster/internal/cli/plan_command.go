@@ -102,7 +102,7 @@ func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
 
 	doc, err := s.siteRequest(c)
 	if err == nil {
-		plan, err = s.planSite(siteOp(c.local.Organization, doc))
+		plan, err = s.planSite(c.local.Organization, doc)
 	}
 
 	if model.CodeOf(err) == model.Conflict {
@@ -166,7 +166,7 @@ func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal e
 	}
 
 	if err == nil {
-		p, err = s.planSite(siteOp(c.local.Organization, doc))
+		p, err = s.planSite(c.local.Organization, doc)
 	}
 
 	var hosts strings.Builder

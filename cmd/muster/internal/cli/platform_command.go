@@ -220,11 +220,9 @@ func cleanPlatform(s *session, op client.Op) error {
 
 	var failures []error
 	for _, o := range orphans {
-		op.Name = "platforms.machines.delete"
-		op.Params["id"] = o.ID
-
 		// A disk may be gone already, because it was deleted with its machine.
-		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound {
+		err := s.cl.DeleteOrphan(s.ctx, op.Params["org"], op.Params["plat"], o.ID)
+		if err != nil && model.CodeOf(err) != model.NotFound {
 			failures = append(failures, err)
 		}
 	}

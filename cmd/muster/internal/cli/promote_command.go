@@ -224,11 +224,9 @@ func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Tr
 	}
 
 	// A hotfix must start from the commit of the open rollout, which the table does not show.
-	var rev model.Revision
-	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org}}
-	op.Params["revision"] = strconv.Itoa(slices.Max(ro.Revisions))
-	if err := s.cl.Call(s.ctx, op, &rev); err == nil && rev.Commit != "" {
-		fmt.Fprintf(b, "  %s\n", oneLine("commit "+abbreviated(rev).Commit))
+	rev, err := s.cl.GetRevision(s.ctx, org, strconv.Itoa(slices.Max(ro.Revisions)))
+	if err == nil && rev.Commit != "" {
+		fmt.Fprintf(b, "  %s\n", oneLine("commit "+abbreviated(rev.Revision).Commit))
 	}
 }
 

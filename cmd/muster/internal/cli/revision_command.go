@@ -71,12 +71,8 @@ func readNewest[T any](s *session, op client.Op) ([]T, error) {
 		return nil, err
 	}
 
-	return readPages[T](s, s.cl, op, limit)
-}
-
-// readPages is like readNewest, with any client and limit.
-func readPages[T any](s *session, cl *client.Client, op client.Op, limit int) (all []T, err error) {
 	const pageSize = 500
+	var all []T
 	for {
 		op.Query.Set("limit", strconv.Itoa(pageSize))
 		if limit != 0 {
@@ -84,7 +80,7 @@ func readPages[T any](s *session, cl *client.Client, op client.Op, limit int) (a
 		}
 
 		var list spec.List[T]
-		if err := cl.Call(s.ctx, op, &list); err != nil {
+		if err := s.cl.Call(s.ctx, op, &list); err != nil {
 			return nil, err
 		}
 

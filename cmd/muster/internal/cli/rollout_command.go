@@ -149,29 +149,37 @@ func listRollouts(s *session) error {
 		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
 }
 
-// rolloutOp returns an operation on the rollout that the argument names. Without an argument, it picks the newest
-// rollout that allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other
-// than "retry", the user must choose.
+// recentRollouts is how many of the newest rollouts a command considers, so that it never reads the whole history.
+const recentRollouts = 100
+
+// rolloutOp returns an operation on the result of chosenRollout, with the query parameters that flags specify.
 func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
-	if len(s.args) > 0 {
-		id, err := s.rolloutID(s.args[0])
-		if err != nil {
-			return op, err
-		}
-
-		err = s.fill(&op, []string{id})
-		return op, err
-	}
-
-	list := client.Op{Name: "rollouts.list", Params: map[string]string{}}
-	if err := s.named("org", list.Params); err != nil {
-		return op, err
-	}
-
-	recent, err := client.List[model.Rollout](s.ctx, s.cl, list)
+	_, id, err := s.chosenRollout(verb)
 	if err != nil {
 		return op, err
+	}
+
+	err = s.fill(&op, []string{id})
+	return op, err
+}
+
+// chosenRollout returns the rollout that the argument names. Without an argument, it picks the newest rollout that
+// allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other than "retry",
+// the user must choose.
+func (s *session) chosenRollout(verb string) (org, id string, err error) {
+	if org, err = s.organization(); err != nil {
+		return "", "", err
+	}
+
+	if len(s.args) > 0 {
+		id, err = s.rolloutID(s.args[0])
+		return org, id, err
+	}
+
+	recent, err := s.cl.ListRollouts(s.ctx, org, client.WithLimit(recentRollouts))
+	if err != nil {
+		return "", "", err
 	}
 
 	// Actions lists what the user can currently do with a rollout.
@@ -179,17 +187,16 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		return verb != "" && !slices.Contains(ro.Actions, verb)
 	})
 	if len(recent) > 1 && verb != "" && verb != "retry" {
-		return op, usagef("you can %s %d rollouts: specify an ID from muster rollout list --state open",
+		return "", "", usagef("you can %s %d rollouts: specify an ID from muster rollout list --state open",
 			verb, len(recent))
 	}
 
 	if len(recent) == 0 {
-		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list",
+		return "", "", model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list",
 			cmp.Or(verb, "see"))
 	}
 
-	err = s.fill(&op, []string{recent[0].ID})
-	return op, err
+	return org, recent[0].ID, nil
 }
 
 // rolloutName returns what messages call a rollout: the number of its revision, which is easy to type, or its ID if it
@@ -213,9 +220,8 @@ func (s *session) rolloutID(name string) (string, error) {
 		return "", err
 	}
 
-	var rev model.Revision
-	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org, "revision": name}}
-	if err := s.cl.Direct().Call(s.ctx, op, &rev); err != nil {
+	rev, err := s.cl.Direct().GetRevision(s.ctx, org, name)
+	if err != nil {
 		return "", err
 	}
 
@@ -287,9 +293,8 @@ func (s *session) noteAfterCancel(org string, ro model.Rollout) {
 
 	// A host that has the oldest revision may lack the ones that joined it, but never the other way around.
 	number := ro.Revisions[0]
-	var rev model.RevisionDetails
-	op := client.Op{Name: "revisions.show", Params: map[string]string{"org": org, "revision": strconv.Itoa(number)}}
-	if err := s.cl.Call(s.ctx, op, &rev); err != nil {
+	rev, err := s.cl.GetRevision(s.ctx, org, strconv.Itoa(number))
+	if err != nil {
 		s.note("  to see which hosts keep it: muster revision show %d", number)
 		return
 	}
@@ -353,12 +358,7 @@ func (s *session) noteNextSteps(ro model.Rollout) {
 }
 
 // notePausedRollouts lists the rollouts in the response to a restore.
-func (s *session) notePausedRollouts(response []byte) error {
-	var restored spec.Restored
-	if err := json.Unmarshal(response, &restored); err != nil {
-		return fmt.Errorf("the backup was restored, but the list of its paused rollouts is unreadable: %w", err)
-	}
-
+func (s *session) notePausedRollouts(restored spec.Restored) {
 	if len(restored.Paused) > 0 {
 		s.note("these rollouts were open in the backup, and are paused; later changes of their hosts wait behind them:")
 	}
@@ -367,27 +367,25 @@ func (s *session) notePausedRollouts(response []byte) error {
 		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
 			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
 	}
-
-	return nil
 }
 
 // showRollout implements "muster rollout show". With --follow, it first waits for the rollout, prints it even if it
 // failed, and returns its outcome.
 func showRollout(s *session) error {
 	// The empty verb selects the newest rollout if there is no ID.
-	op, err := s.rolloutOp("rollouts.show", "")
+	org, id, err := s.chosenRollout("")
 	if err != nil {
 		return err
 	}
 
 	var outcome error
 	if s.isWaiting {
-		s.rollout.Add(op.Params["org"], op.Params["rollout"])
+		s.rollout.Add(org, id)
 		outcome = s.waitForHosts()
 	}
 
-	var progress model.RolloutProgress
-	if err := s.cl.Call(s.ctx, op, &progress); err != nil {
+	progress, err := s.cl.GetRollout(s.ctx, org, id)
+	if err != nil {
 		if outcome != nil {
 			return outcome
 		}
@@ -407,7 +405,7 @@ func showRollout(s *session) error {
 
 	var failed []model.RolloutHost
 	if progress.Failed > 0 {
-		failed, err = s.cl.ListRolloutHosts(s.ctx, op.Params["org"], progress.ID, client.WithState("failed"))
+		failed, err = s.cl.ListRolloutHosts(s.ctx, org, progress.ID, client.WithState("failed"))
 		if err != nil {
 			return err
 		}

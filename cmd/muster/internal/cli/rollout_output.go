@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,12 +53,12 @@ The cluster stores 64 KiB for each host. To retrieve up to 16 MiB from a host th
 // equal results, or with --follow streams the output until the rollout ends.
 func showRolloutOutput(s *session) error {
 	// The empty verb selects the newest rollout if there is no ID.
-	op, err := s.rolloutOp("rollouts.output.show", "")
+	org, id, err := s.chosenRollout("")
 	if err != nil {
 		return err
 	}
 
-	follower := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
+	follower := s.newOutputFollower(org, id)
 	follower.host = s.text("host")
 	full := s.on("full")
 	if full && s.on("follow") {
@@ -86,9 +85,9 @@ func showRolloutOutput(s *session) error {
 	}
 
 	if len(out.Groups) == 0 {
-		s.note("rollout %s has not run a command on these hosts", op.Params["rollout"])
+		s.note("rollout %s has not run a command on these hosts", id)
 	} else if out.Command != "" {
-		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
+		s.note("rollout %s: %s", id, oneLine(out.Command))
 	}
 
 	follower.allNames = true
@@ -104,7 +103,7 @@ func showRolloutOutput(s *session) error {
 // outputFollower prints the output of a rollout's commands.
 type outputFollower struct {
 	s                                 *session
-	params                            map[string]string
+	org, id                           string // of the rollout
 	host                              string // "" is all
 	stream, waitsForOffline, allNames bool
 	start                             time.Time
@@ -120,7 +119,8 @@ type outputFollower struct {
 func (s *session) newOutputFollower(org, id string) *outputFollower {
 	return &outputFollower{
 		s:        s,
-		params:   map[string]string{"org": org, "rollout": id},
+		org:      org,
+		id:       id,
 		start:    time.Now(),
 		status:   s.statusLine(),
 		streamed: map[string]string{},
@@ -129,24 +129,19 @@ func (s *session) newOutputFollower(org, id string) *outputFollower {
 	}
 }
 
-func (f *outputFollower) op(name string) client.Op {
-	return client.Op{Name: name, Params: f.params, Query: url.Values{}}
-}
-
 // fetch returns the rollout's output. If after is the Index of an earlier response, it asks only for newer results. 0
 // asks for all of them.
-func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.RolloutOutput, err error) {
-	op := f.op("rollouts.output.show")
+func (f *outputFollower) fetch(ctx context.Context, after uint64) (model.RolloutOutput, error) {
+	var opts []client.Option
 	if after > 0 {
-		op.Query.Set("after", strconv.FormatUint(after, 10))
+		opts = append(opts, client.WithAfter(strconv.FormatUint(after, 10)))
 	}
 
 	if f.host != "" {
-		op.Query.Set("host", f.host)
+		opts = append(opts, client.WithHost(f.host))
 	}
 
-	err = f.s.cl.Call(ctx, op, &out)
-	return out, err
+	return f.s.cl.GetRolloutOutput(ctx, f.org, f.id, opts...)
 }
 
 // printFull prints the results of one host, after retrieving what is missing in them. As a table, it prints nothing but
@@ -163,11 +158,8 @@ func (f *outputFollower) printFull(out model.RolloutOutput) error {
 			continue
 		}
 
-		op := f.op("rollouts.output.show")
-		op.Query.Set("host", g.Hosts[0])
-		op.Query.Set("full", g.Step)
-		var full model.RolloutOutput
-		if err := f.s.cl.Call(f.s.ctx, op, &full); err != nil {
+		full, err := f.s.cl.GetRolloutOutput(f.s.ctx, f.org, f.id, client.WithHost(g.Hosts[0]), client.WithFull(g.Step))
+		if err != nil {
 			return err
 		}
 
@@ -202,7 +194,7 @@ func (f *outputFollower) printFull(out model.RolloutOutput) error {
 func (f *outputFollower) noteTruncation(g model.OutputGroup) {
 	if g.Truncated {
 		f.s.note("for the full output, run: muster rollout output %s --host %s --full",
-			f.params["rollout"], oneLine(model.ShellWord(g.Hosts[0])))
+			f.id, oneLine(model.ShellWord(g.Hosts[0])))
 	}
 }
 
@@ -225,7 +217,7 @@ func (f *outputFollower) follow(ctx context.Context) error {
 				return err
 			}
 		case exitStatus(err) != exitUnreachable || time.Since(lastResponse) > outputOutage:
-			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
+			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.id)
 		}
 
 		// Poll quickly at first, so that waiting for the next poll adds at most a tenth to the time of a short command.
@@ -304,10 +296,9 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 // line. It remembers the streamed text, so that printRest does not repeat it.
 func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
 	var live model.LiveOutput
-	op := f.op("rollouts.live.show")
 	if f.stream && f.s.tabular() {
-		op.Query.Set("after", f.cursor)
-		_ = f.s.cl.Call(ctx, op, &live) // on error, the final results still include these lines
+		// After an error, the final results still include these lines.
+		live, _ = f.s.cl.GetLiveOutput(ctx, f.org, f.id, client.WithAfter(f.cursor))
 	}
 
 	f.mu.Lock()
@@ -482,8 +473,8 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 // finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
 // prints the whole output now. It returns the rollout's outcome.
 func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGroup) error {
-	var progress model.RolloutProgress
-	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &progress); err != nil {
+	progress, err := f.s.cl.GetRollout(ctx, f.org, f.id)
+	if err != nil {
 		return err
 	}
 
@@ -517,7 +508,7 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 
 	if progress.Hosts > 1 || progress.State != model.RolloutSucceeded {
 		r := &report{s: f.s, line: f.status, start: f.start, progress: progress}
-		r.hosts, _ = f.s.cl.ListRolloutHosts(ctx, f.params["org"], progress.ID) // the summary has counts without them
+		r.hosts, _ = f.s.cl.ListRolloutHosts(ctx, f.org, progress.ID) // the summary has counts without them
 		r.note("%s", r.summary(outcome))
 		r.noteRolloutSteps()
 	}

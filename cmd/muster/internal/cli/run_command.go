@@ -212,7 +212,7 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 // nil when ctx ends.
 func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
 	errInterrupted := errors.New(
-		"interrupted; commands that have started may continue: see muster rollout output " + f.params["rollout"])
+		"interrupted; commands that have started may continue: see muster rollout output " + f.id)
 	select {
 	case <-ctx.Done():
 		return nil
@@ -245,13 +245,7 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 }
 
 func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
-	op := f.op("rollouts.cancel")
-	if kill {
-		op.Query.Set("kill", "true")
-	}
-
-	var ro model.Rollout
-	err := f.s.cl.Call(ctx, op, &ro)
+	_, err := f.s.cl.CancelRollout(ctx, f.org, f.id, client.WithKill(kill))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.status.clear()

@@ -62,12 +62,26 @@ func (s *session) organizationFor(dir string) (string, error) {
 
 	org, err := s.configuredOrganization(dir)
 	if err == nil && org == "" {
-		org, err = s.onlyName(client.Op{Name: "organizations.list"}, "organization",
-			"pass --org, set MUSTER_ORG, or run muster context set --org NAME", "muster org create NAME")
+		org, err = s.onlyOrganization()
 	}
 
 	s.org = org
 	return org, err
+}
+
+func (s *session) onlyOrganization() (string, error) {
+	orgs, err := s.cl.Direct().ListOrganizations(s.ctx, client.WithObfuscate(true)) // reading secrets would be audited
+	if err != nil {
+		return "", err
+	}
+
+	var names []string
+	for _, org := range orgs {
+		names = append(names, org.Name)
+	}
+
+	return onlyName(names, "organization",
+		"pass --org, set MUSTER_ORG, or run muster context set --org NAME", "muster org create NAME")
 }
 
 // environment returns the environment for a request that needs one: the environment in --env, or else the environment
@@ -100,17 +114,18 @@ func (s *session) onlyEnvironment() (string, error) {
 		return "", err
 	}
 
-	op := client.Op{Name: "environments.list", Params: map[string]string{"org": org}}
-	return s.onlyName(op, "environment", "pass --env", "muster env create NAME")
+	names, err := s.environmentNames(org)
+	if err != nil {
+		return "", err
+	}
+
+	return onlyName(names, "environment", "pass --env", "muster env create NAME")
 }
 
-// onlyName returns the name of the only object that op lists. If there are several, the error says how to choose one.
-// If there is none, it names the command that creates one.
-func (s *session) onlyName(op client.Op, kind, choose, create string) (string, error) {
-	names, err := s.listNames(op)
+// onlyName returns the only element of names. If there are several, the error says how to choose one. If there is none,
+// it names the command that creates one.
+func onlyName(names []string, kind, choose, create string) (string, error) {
 	switch {
-	case err != nil:
-		return "", err
 	case len(names) == 0:
 		return "", usagef("there is no %s that you can list: %s, or create one with %s", kind, choose, create)
 	case len(names) > 1:
@@ -120,13 +135,10 @@ func (s *session) onlyName(op client.Op, kind, choose, create string) (string, e
 	return names[0], nil
 }
 
-// listNames returns the names of the objects that op lists.
-func (s *session) listNames(op client.Op) (names []string, err error) {
-	// Reading secrets would be audited.
-	op.Query = withParam(op.Query, "obfuscate")
-	objects, err := client.List[struct{ Name string }](s.ctx, s.cl.Direct(), op)
-	for _, object := range objects {
-		names = append(names, object.Name)
+func (s *session) environmentNames(org string) (names []string, err error) {
+	envs, err := s.cl.Direct().ListEnvironments(s.ctx, org, client.WithObfuscate(true)) // reading secrets would be audited
+	for _, env := range envs {
+		names = append(names, env.Name)
 	}
 
 	return names, err

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/client"
 )
 
 func searchCommand() command {
@@ -19,13 +19,14 @@ func searchCommand() command {
 }
 
 func searchObjects(s *session) error {
-	op, err := s.fleetOperation("fleet.search", strings.Join(s.args, " "))
+	org, err := s.organization()
 	if err != nil {
 		return err
 	}
 
-	var found spec.SearchResults
-	if err := s.cl.Call(s.ctx, op, &found); err != nil {
+	limit, _ := s.cmd.Flags().GetInt("limit") // the flag exists
+	found, err := s.cl.Search(s.ctx, org, client.WithQ(strings.Join(s.args, " ")), client.WithLimit(limit))
+	if err != nil {
 		return err
 	}
 

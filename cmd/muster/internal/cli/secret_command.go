@@ -295,12 +295,7 @@ func sealSetting(s *session) error {
 
 	// Keep the part below the organization, and undo the escaping that Target applied.
 	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2])
-	var key model.SealingKey
-	err = s.cl.Call(s.ctx, client.Op{
-		Name:   "organizations.sealing-key.show",
-		Params: map[string]string{"org": op.Params["org"]},
-		Query:  url.Values{"setting": {path}},
-	}, &key)
+	key, err := s.cl.GetSealingKey(s.ctx, op.Params["org"], client.WithSetting(path))
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,7 +19,7 @@ import (
 const selectorArgument = "[SELECTOR...]"
 
 // fleetPage is how many items one request asks for.
-const fleetPage = "10000"
+const fleetPage = 10_000
 
 // selectorFlag adds --selector, and --env, which narrows the selector.
 func selectorFlag(f *pflag.FlagSet) {
@@ -96,13 +97,12 @@ func (s *session) hostSelector() (string, error) {
 		return "", err
 	}
 
-	show := client.Op{Name: "hosts.show"}
-	if err := s.fill(&show, []string{name.Environment, name.Host}); err != nil {
+	org, err := s.organization()
+	if err != nil {
 		return "", err
 	}
 
-	var host model.Host
-	err = s.cl.Call(s.ctx, show, &host)
+	host, err := s.cl.GetHost(s.ctx, org, name.Environment, name.Host, client.WithObfuscate(true))
 	return model.Term("id", host.UUID), err
 }
 
@@ -126,7 +126,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 	}
 
 	limited := op.Query.Has("limit")
-	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
+	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), strconv.Itoa(fleetPage)))
 	hosts := []model.HostSummary{}
 	for {
 		var page spec.HostList

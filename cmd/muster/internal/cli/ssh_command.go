@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 )
 
@@ -120,8 +119,7 @@ func sshName(params map[string]string) string {
 var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
 
 func (s *session) hostKey(params map[string]string) (string, error) {
-	var key spec.SSHHostKey
-	err := s.cl.Call(s.ctx, client.Op{Name: "host.ssh.key.show", Params: params}, &key)
+	key, err := s.cl.GetSSHHostKey(s.ctx, params["org"], params["env"], params["host"])
 	if err == nil && !hostKeyLine.MatchString(key.Key) {
 		err = errors.New("the response has no host key: check that --server is a Muster server")
 	}

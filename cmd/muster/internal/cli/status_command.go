@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -68,14 +69,12 @@ func showStatus(s *session) error {
 
 // groupHosts counts the selected hosts by a selector key.
 func (s *session) groupHosts(key string) (list spec.HostList, err error) {
-	op, err := s.fleetOperation("fleet.hosts.list", s.givenSelector())
+	org, err := s.organization()
 	if err != nil {
 		return list, err
 	}
 
-	op.Query.Set("group", key)
-	op.Query.Set("limit", "1")
-	err = s.cl.Call(s.ctx, op, &list)
+	list, err = s.cl.SelectHosts(s.ctx, org, client.WithQ(s.givenSelector()), client.WithGroup(key), client.WithLimit(1))
 	s.noteWarnings(list.Warnings)
 	return list, err
 }

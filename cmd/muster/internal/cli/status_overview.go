@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -67,21 +66,21 @@ func (s *session) readOverview() (*statusOverview, error) {
 	}
 
 	env := s.text("env")
-	query := url.Values{"state": {"open"}}
+	open := []client.Option{client.WithState("open"), client.WithLimit(recentRollouts)}
 	if env != "" {
-		query.Set("environment", env)
+		open = append(open, client.WithEnvironment(env))
 	}
 
-	if o.Rollouts, err = readSection[model.Rollout](s, "rollouts.list", org, query); err != nil {
+	if o.Rollouts, err = emptyIfForbidden(s.cl.ListRollouts(s.ctx, org, open...)); err != nil {
 		return nil, err
 	}
 
-	waiting := url.Values{"state": {string(model.RequestWaiting)}}
-	if o.Approvals, err = readSection[model.StoredRequest](s, "requests.list", org, waiting); err != nil {
+	waiting := client.WithState(string(model.RequestWaiting))
+	if o.Approvals, err = emptyIfForbidden(s.cl.ListStoredRequests(s.ctx, org, waiting)); err != nil {
 		return nil, err
 	}
 
-	if o.Promotions, err = readSection[model.Track](s, "tracks.list", org, url.Values{}); err != nil {
+	if o.Promotions, err = emptyIfForbidden(s.cl.ListTracks(s.ctx, org)); err != nil {
 		return nil, err
 	}
 
@@ -94,9 +93,8 @@ func (s *session) readOverview() (*statusOverview, error) {
 	return o, nil
 }
 
-// readSection returns the items of a list. It is empty if the caller may not read the list.
-func readSection[T any](s *session, route, org string, query url.Values) ([]T, error) {
-	items, err := client.List[T](s.ctx, s.cl, client.Op{Name: route, Params: map[string]string{"org": org}, Query: query})
+// emptyIfForbidden returns the items of a list, which are never nil. It ignores a lack of permission to read them.
+func emptyIfForbidden[T any](items []T, err error) ([]T, error) {
 	if model.CodeOf(err) == model.Forbidden {
 		err = nil
 	}

@@ -66,7 +66,7 @@ func (s *session) readTokens() (tokens []map[string]any, err error) {
 
 	envs := []string{s.text("env")}
 	if envs[0] == "" {
-		if envs, err = s.listNames(client.Op{Name: "environments.list", Params: map[string]string{"org": org}}); err != nil {
+		if envs, err = s.environmentNames(org); err != nil {
 			return nil, err
 		}
 	}

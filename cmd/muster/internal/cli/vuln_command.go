@@ -137,14 +137,12 @@ func (s *session) printVulnerablePackages(items []spec.VulnerablePackage) error 
 
 // readVulnerability returns what a CVE or advisory means for the hosts that match a selector.
 func (s *session) readVulnerability(id, query string) (doc spec.Vulnerability, err error) {
-	op := client.Op{Name: "vulnerabilities.show"}
-	if err := s.fill(&op, []string{id}); err != nil {
+	org, err := s.organization()
+	if err != nil {
 		return doc, err
 	}
 
-	op.Query.Set("q", query)
-	err = s.cl.Call(s.ctx, op, &doc)
-	return doc, err
+	return s.cl.GetVulnerability(s.ctx, org, id, client.WithQ(query))
 }
 
 func showVulnerability(s *session) error {

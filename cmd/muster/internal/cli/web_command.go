@@ -9,9 +9,6 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-
-	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 )
 
 func webCommand() command {
@@ -33,8 +30,8 @@ machine, pass --print, because other users can see the browser's arguments.`,
 // openWeb implements "muster web". It requests a one-time sign-in code, prints an address of the web interface that
 // contains it, and opens that in a browser unless --print is set.
 func openWeb(s *session) error {
-	var answer spec.SignInCode
-	if err := s.cl.Call(s.ctx, client.Op{Name: "account.signin_code"}, &answer); err != nil {
+	answer, err := s.cl.CreateSignInCode(s.ctx)
+	if err != nil {
 		return err
 	}
 
