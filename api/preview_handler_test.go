@@ -2,8 +2,11 @@ package api_test
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -184,4 +187,43 @@ func TestHugeApplicationsAreNotConverted(t *testing.T) {
 		{"POST", convert, `{"name": "a", "yaml": "defaults: {a: ` + values + `}"}`, 400, "too large"},
 		{"POST", convert, `{"document": {"parameters": [{"key": "a", "value": ` + values + `}]}}`, 413, "muster app edit"},
 	})
+}
+
+func TestInvalidApplicationHasAPathForEachMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	check := func(err error, fields string, want ...string) {
+		t.Helper()
+		invalid, ok := errors.AsType[*model.Error](err)
+		if !ok || len(invalid.Messages) != len(want) || !slices.Equal(invalid.Paths, want) {
+			t.Errorf("%s: got %#v, want the paths %q", fields, err, want)
+		}
+	}
+
+	// The first file has two instances, so the second file's index changes when the application is expanded.
+	files := `"files": [{"name": "a", "path": "/${item}", "each": ["x", "y"], "content": "a"}, {"name": "b", `
+	for fields, want := range map[string][]string{
+		files + `"path": "b", "content": "b", "when": "yes"}]`:        {"files[1].when", "files[1]"},
+		files + `"path": "/b", "content": "b", "mdoe": "644"}]`:       {"files[1].mdoe"},
+		files + `"path": "${", "content": "b"}]`:                      {"files[1].path"},
+		files + `"path": "${'b'}", "content": "b"}]`:                  {"files[1]"},
+		files + `"path": "/b", "content": "b", "each": "${1}"}]`:      {"files[1].each"},
+		files + `"path": "/b", "content": "${"}]`:                     {"files[1].content"},
+		files + `"path": "/b", "content": "${x}", "each": [1]}]`:      {"files[1].content"},
+		`"handlers": [{"on": ["nothing"]}]`:                           {"handlers[0].on"},
+		`"parameters": [{"key": "a"}, {"key": "b", "value": "${x}"}]`: {"parameters[1].value"},
+	} {
+		body := json.RawMessage(`{"document": {"name": "draft", "format": 2, ` + fields + `}}`)
+		check(s.admin.Call(t.Context(), client.Op{Name: "host.preview", Params: host(), Body: body}, nil), fields, want...)
+	}
+
+	for fields, want := range map[string]string{
+		`"users": [{"name": "anna"}, {"name": "not valid"}]`: "users[1]",
+		`"users": [{"name": "anna", "shel": "/bin/sh"}]`:     "users[0]",
+		`"users": [{"name": 1}]`:                             "users[0].name",
+	} {
+		body := json.RawMessage(`{"name": "draft", ` + fields + `}`)
+		op := client.Op{Name: "applications.create", Params: map[string]string{"org": "acme"}, Body: body, Strict: true}
+		check(s.admin.Call(t.Context(), op, nil), fields, want)
+	}
 }

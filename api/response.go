@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -157,6 +158,12 @@ func problem(err error, requestID string) spec.Problem {
 		p.Error = make([]string, len(e.Messages))
 		for i, text := range e.Messages {
 			p.Error[i] = shorten(text)
+		}
+
+		if cmp.Or(e.Paths...) != "" {
+			for _, path := range e.Paths {
+				p.Paths = append(p.Paths, shorten(path))
+			}
 		}
 	}
 

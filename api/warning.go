@@ -30,12 +30,12 @@ func checkDocument(c *call, want jsontext.Kind) error {
 		return err
 	}
 
-	unused := model.UnusedParts(c.route.Body.Type, c.body)
-	if len(unused) > 0 && isStrict(c) {
-		return &model.Error{Code: model.Invalid, Messages: unused}
+	unused := model.FindUnusedParts(c.route.Body.Type, c.body)
+	if len(unused.Messages) > 0 && isStrict(c) {
+		return &unused
 	}
 
-	c.addWarnings(unused)
+	c.addWarnings(unused.Messages)
 	return nil
 }
 

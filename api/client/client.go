@@ -575,6 +575,7 @@ func decodeError(resp *http.Response, b []byte) error {
 	}
 
 	e.Messages = p.Error
+	e.Paths = p.Paths
 	if p.Code != "" {
 		e.Code = p.Code
 	}

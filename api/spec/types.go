@@ -100,6 +100,8 @@ type Problem struct {
 	Status    int        `json:"status"` // HTTP status code
 	Code      model.Code `json:"code"`
 	RequestID string     `json:"requestId"` // id of the request in the server's log
+	// Paths has the field that each message is about, such as files[1].when, or "" for a message about no single field.
+	Paths []string `json:"paths,omitempty"`
 }
 
 // ContentTypeProblem is the content type of a Problem.

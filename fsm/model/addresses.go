@@ -1,6 +1,7 @@
 package model
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -45,8 +46,8 @@ func (a *Application) validateReactions(c *checker) {
 		handler := &a.Handlers[i]
 		for j, do := range handler.Do {
 			if do.Action == "update" && handler.FollowsResources() {
-				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, because all resources are "+
-					"already kept in their desired state: remove it", i, j)
+				c.failField(fmt.Sprintf("handlers[%d].do[%d]", i, j), "update has no effect after a resource has changed, "+
+					"because all resources are already kept in their desired state: remove it")
 			}
 		}
 	}
@@ -77,8 +78,9 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 		entry := &a.Entries[i]
 		address := "resource://" + entry.Collection + "/" + entry.Name
 		if entry.IsOnce() && executed[address] {
-			c.fail("%s has once, but a handler would run it on every host: remove it from the handler, "+
-				"because it runs by itself whenever its script or environment is new", entry.Label())
+			c.failAt(ItemPath("resources", i),
+				"%s has once, but a handler would run it on every host: remove it from the handler, "+
+					"because it runs by itself whenever its script or environment is new", entry.Label())
 		}
 
 		if entry.Collection != collection.Commands || executed[address] || entry.IsOnce() || entry.isGuard() {
@@ -86,7 +88,8 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 		}
 
 		if check, _ := entry.attributes()["check"].(string); check == "" {
-			c.fail("%s would never run: add a check, once, or a handler with the action execute on %s",
+			c.failAt(ItemPath("resources", i),
+				"%s would never run: add a check, once, or a handler with the action execute on %s",
 				entry.Label(), address)
 		}
 	}

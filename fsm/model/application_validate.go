@@ -1,6 +1,8 @@
 package model
 
 import (
+	"cmp"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -37,10 +39,10 @@ func (a *Application) Validate() error {
 	a.validateReactions(&c)
 	a.validatePlaybooks(&c)
 	for i := range a.Trees {
-		a.Trees[i].checkLinks(&c)
+		c.within(ItemPath("trees", i), func() { a.Trees[i].checkLinks(&c) })
 	}
 
-	c.check(CheckName("application", a.Name))
+	c.within("name", func() { c.check(CheckName("application", a.Name)) })
 	a.validateRequirements(&c)
 	if a.IsTemplate() {
 		a.validateTemplate(&c)
@@ -49,18 +51,27 @@ func (a *Application) Validate() error {
 
 	a.validateFormat(&c)
 
+	paths := map[any]string{}
+	for _, p := range a.parts() {
+		paths[p.value] = p.place()
+	}
+
 	// Handling holds the options that the application and each of its resources can set, such as the drift rule.
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
 	declared.Trees = nil // trees are validated below, because their files have different naming rules
 	for _, r := range declared.Resources() {
-		r.validate(&c)
-		c.handling(r.Ref().Type, r.Ref().Name, r.Handled())
+		c.within(paths[r], func() {
+			r.validate(&c)
+			c.handling(r.Ref().Type, r.Ref().Name, r.Handled())
+		})
 	}
 
 	for i := range a.Trees {
-		a.Trees[i].validate(&c)
-		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
+		c.within(ItemPath("trees", i), func() {
+			a.Trees[i].validate(&c)
+			c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
+		})
 	}
 
 	a.validateMemberships(&c)
@@ -69,7 +80,7 @@ func (a *Application) Validate() error {
 	a.validateEntries(&c)
 	a.validateParameters(&c)
 	for i := range a.Handlers {
-		a.validateHandler(&c, i)
+		c.within(ItemPath("handlers", i), func() { a.validateHandler(&c, i) })
 	}
 
 	return c.err()
@@ -79,16 +90,35 @@ func (a *Application) Validate() error {
 // zero value is ready to use.
 type checker struct {
 	messages []string
+	paths    []string // see Error.Paths
 	seen     map[[2]string]bool
 }
 
-func (c *checker) fail(format string, args ...any) {
-	c.messages = append(c.messages, Errorf(Invalid, format, args...).Messages...)
+func (c *checker) fail(format string, args ...any) { c.failAt("", format, args...) }
+
+// failAt reports a problem with the field at path.
+func (c *checker) failAt(path, format string, args ...any) {
+	c.messages = append(c.messages, fmt.Sprintf(format, args...))
+	c.paths = append(c.paths, path)
+}
+
+// failField is like failAt, and starts the message with the path.
+func (c *checker) failField(path, format string, args ...any) {
+	c.failAt(path, "%s: %s", path, fmt.Sprintf(format, args...))
+}
+
+// within calls validate, and assigns path to the problems that it reports without one.
+func (c *checker) within(path string, validate func()) {
+	start := len(c.paths)
+	validate()
+	for i := start; i < len(c.paths); i++ {
+		c.paths[i] = cmp.Or(c.paths[i], path)
+	}
 }
 
 func (c *checker) check(err error) {
 	if err != nil {
-		c.messages = append(c.messages, err.Error())
+		c.fail("%v", err)
 	}
 }
 
@@ -295,13 +325,16 @@ func (r *Repository) Source() (aptsource.Source, error) {
 func (a *Application) validateParameters(c *checker) {
 	for i := range a.Parameters {
 		p := &a.Parameters[i]
-		c.check(p.Validate())
-		if p.Generate != 0 && a.Format != Format2 {
-			c.fail(`parameters[%d].generate: this needs "format: 2"`, i)
-		}
+		place := ItemPath("parameters", i)
+		c.within(place, func() {
+			c.check(p.Validate())
+			if p.Generate != 0 && a.Format != Format2 {
+				c.failField(place+".generate", `this needs "format: 2"`)
+			}
 
-		c.unique("parameter name", p.Name)
-		c.unique("parameter key", p.Key)
+			c.unique("parameter name", p.Name)
+			c.unique("parameter key", p.Key)
+		})
 	}
 }
 

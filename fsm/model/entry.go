@@ -326,12 +326,14 @@ func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
 		if !slices.Contains(places(), e.Placed()) {
-			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages,
+			c.failAt(ItemPath("resources", i),
+				"%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages,
 				BeforeFiles, BeforeServices, AfterServices)
 		}
 
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {
-			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one",
+			c.failAt(ItemPath("resources", i),
+				"%s edits %s, which the application also describes as a whole, so each would undo the other: keep one",
 				e.Label(), file)
 		}
 	}

@@ -41,6 +41,9 @@ type Error struct {
 	Code     Code
 	Messages []string
 	Err      error // the cause, for the log; never shown to a client
+	// Paths has the field of a document that each message is about, such as "files[1].when", or "" for a message about
+	// no single field. It may be nil.
+	Paths []string
 	// RetryAfter is how long a client should wait after Unavailable; 0: unknown.
 	RetryAfter time.Duration
 }
@@ -69,6 +72,11 @@ func (e *Error) Unwrap() error { return e.Err }
 // Errorf returns an error with a code and one message.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Messages: []string{fmt.Sprintf(format, args...)}}
+}
+
+// InvalidAt returns an Invalid error with one message about the field at path.
+func InvalidAt(path, format string, args ...any) *Error {
+	return &Error{Code: Invalid, Messages: []string{fmt.Sprintf(format, args...)}, Paths: []string{path}}
 }
 
 // CodeOf returns the code of the first *Error in the chain of err, Internal if there is none, and "" for nil.

@@ -32,6 +32,7 @@ type Evaluator func(template string, item json.RawMessage) (json.RawMessage, err
 type ExpansionError struct {
 	Part  string // such as "file site"; "" for the whole application
 	Place string // such as "files[2]", if the part is an item of one of the application's lists
+	Path  string // of the field that failed, such as "files[2].when", if it is known
 	Err   error
 }
 
@@ -39,6 +40,25 @@ func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+
 
 // Unwrap returns the cause.
 func (e *ExpansionError) Unwrap() error { return e.Err }
+
+// fieldError is an error in one field of a part.
+type fieldError struct {
+	field string
+	err   error
+}
+
+func (e *fieldError) Error() string { return e.field + ": " + e.err.Error() }
+func (e *fieldError) Unwrap() error { return e.err }
+
+// failure returns the error for a part whose expansion failed with err.
+func (p part) failure(err error) *ExpansionError {
+	path := p.place()
+	if inField, ok := errors.AsType[*fieldError](err); ok {
+		path += "." + inField.field
+	}
+
+	return &ExpansionError{Part: p.label(), Place: p.place(), Path: path, Err: err}
+}
 
 // Expand turns a format 2 application, in which every string is a template, into the ordinary application for one host.
 // It evaluates "when", "each" and the templates in fields by calling evaluate, which supplies the host's settings and
@@ -53,7 +73,7 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	// refer to exist by then.
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
-			return nil, &ExpansionError{p.label(), p.place(), err}
+			return nil, p.failure(err)
 		}
 	}
 
@@ -73,7 +93,7 @@ func (a *ApplicationRow) ExpandPartly(evaluate Evaluator) (*ApplicationRow, []*E
 	var failures []*ExpansionError
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
-			failures = append(failures, &ExpansionError{p.label(), p.place(), err})
+			failures = append(failures, p.failure(err))
 		}
 	}
 
@@ -95,6 +115,7 @@ func (a *ApplicationRow) newExpander(evaluate Evaluator) *expander {
 		evaluate:  evaluate,
 		instances: map[string][]string{},
 		seen:      map[string]bool{},
+		origins:   map[string]string{},
 	}
 }
 
@@ -112,7 +133,7 @@ func (x *expander) finish() *ExpansionError {
 		}
 
 		if err != nil {
-			return &ExpansionError{Part: "risky", Err: err}
+			return &ExpansionError{Part: "risky", Path: "risky", Err: err}
 		}
 	}
 
@@ -121,11 +142,23 @@ func (x *expander) finish() *ExpansionError {
 	}
 
 	if err := doc.Validate(); err != nil {
-		return &ExpansionError{Err: err}
+		return &ExpansionError{Path: x.originOf(err), Err: err}
 	}
 
 	x.to.Cost.Size = x.bytes
 	return nil
+}
+
+// originOf returns the path of the declared part that caused the first problem in the expanded application, or "".
+// The paths in err don't fit the declaration, because "when" and "each" shift the items of a list.
+func (x *expander) originOf(err error) string {
+	invalid, ok := errors.AsType[*Error](err)
+	if !ok || len(invalid.Paths) == 0 {
+		return ""
+	}
+
+	instance, _, _ := strings.Cut(invalid.Paths[0], ".")
+	return x.origins[instance]
 }
 
 // Unexpanded returns a copy of a format 2 application without its resources and handlers. It is the starting point of
@@ -214,6 +247,7 @@ type expander struct {
 	evaluate     Evaluator
 	instances    map[string][]string // addresses of the parts so far, by their declared address
 	seen         map[string]bool     // packages, services and accounts so far, as JSON
+	origins      map[string]string   // paths of the declared parts, by the paths of their instances
 	items, bytes int
 
 	// early validates each resource before it is added, so that errors can name their part. If it is nil, only the
@@ -235,7 +269,7 @@ func (x *expander) part(p part) error {
 
 	items, err := x.itemsOf(declaration)
 	if err != nil {
-		return fmt.Errorf("each: %w", err)
+		return &fieldError{"each", err}
 	}
 
 	fields := p.fields()
@@ -253,7 +287,7 @@ func (x *expander) part(p part) error {
 
 		// The key becomes part of the instance's name, so it has to be unique.
 		if other, duplicate := indexOfKey[item.Key]; duplicate && hasInstances(p) {
-			return fmt.Errorf("each: items %d and %d are both named %.80q", other, i, item.Key)
+			return &fieldError{"each", fmt.Errorf("items %d and %d are both named %.80q", other, i, item.Key)}
 		}
 
 		indexOfKey[item.Key] = i
@@ -309,11 +343,12 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 
 	value, err := EvaluateJSON(condition, x.with(item))
 	if err != nil {
-		return false, fmt.Errorf("when: %w", err)
+		return false, &fieldError{"when", err}
 	}
 
 	if text := string(value); text != "true" && text != "false" {
-		return false, fmt.Errorf("when: gives %s, not true or false", JSONKind(jsontext.Value(value).Kind()))
+		kind := JSONKind(jsontext.Value(value).Kind())
+		return false, &fieldError{"when", fmt.Errorf("gives %s, not true or false", kind)}
 	}
 
 	return string(value) == "true", nil
@@ -400,7 +435,7 @@ func (x *expander) instance(p part, fields map[string]any, item Item, binding Bi
 	}
 
 	if resource, ok := expanded.(Resource); ok && x.early != nil {
-		x.early.messages = nil
+		x.early = &checker{seen: x.early.seen}
 		resource.validate(x.early)
 		if err := x.early.err(); err != nil {
 			return err
@@ -427,7 +462,7 @@ func (x *expander) evaluateFields(p part, fields map[string]any, item Item) (sec
 		}
 
 		if fields[f.name], err = x.field(fields[f.name], f.value.Type(), item.Value, allowSecrets); err != nil {
-			return "", fmt.Errorf("%s: %w", f.name, err)
+			return "", &fieldError{f.name, err}
 		}
 	}
 
@@ -479,6 +514,7 @@ func (x *expander) add(p part, v preserver) error {
 	// p.list is the JSON name of the application's list, such as "files".
 	for _, f := range fieldsOf(nil, reflect.ValueOf(&x.to.Document).Elem()) {
 		if f.name == p.list {
+			x.origins[ItemPath(p.list, f.value.Len())] = p.place()
 			f.value.Set(reflect.Append(f.value, reflect.ValueOf(v).Elem()))
 		}
 	}
@@ -551,7 +587,7 @@ func (x *expander) resolveActions(h *Handler) error {
 
 		x.items += len(addresses)
 		if x.items > maxItems {
-			return fmt.Errorf("do: the application would have more than %d items", maxItems)
+			return &fieldError{"do", fmt.Errorf("the application would have more than %d items", maxItems)}
 		}
 
 		for _, address := range addresses {

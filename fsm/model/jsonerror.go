@@ -2,6 +2,7 @@ package model
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"reflect"
@@ -23,14 +24,15 @@ func decodeError(data []byte, err error) error {
 	}
 
 	place := JSONPlace(wrong.JSONPointer)
+	path := jsonPath(wrong.JSONPointer)
 	given := JSONKind(wrong.JSONKind)
 	if wrong.JSONKind == '0' && len(wrong.JSONValue) > 0 {
 		given = "the number " + string(wrong.JSONValue)
 	} else if wrong.Err != nil {
-		return Errorf(Invalid, "%s cannot be read: %v", place, wrong.Err)
+		return InvalidAt(path, "%s cannot be read: %v", place, wrong.Err)
 	}
 
-	return Errorf(Invalid, "%s must be %s, not %s", place, kindFor(wrong.GoType), given)
+	return InvalidAt(path, "%s must be %s, not %s", place, kindFor(wrong.GoType), given)
 }
 
 // SyntaxError converts err, which a jsontext.Decoder returned for data, to an Invalid error that says where the JSON is
@@ -60,7 +62,10 @@ func SyntaxError(data []byte, err error) error {
 }
 
 // JSONPlace formats a pointer as settings[0].value.
-func JSONPlace(at jsontext.Pointer) string {
+func JSONPlace(at jsontext.Pointer) string { return cmp.Or(jsonPath(at), "the document") }
+
+// jsonPath is like JSONPlace, but returns "" for the whole document.
+func jsonPath(at jsontext.Pointer) string {
 	var b strings.Builder
 	for token := range at.Tokens() {
 		if strings.Trim(token, "0123456789") == "" {
@@ -68,10 +73,6 @@ func JSONPlace(at jsontext.Pointer) string {
 		} else {
 			b.WriteString("." + token)
 		}
-	}
-
-	if b.Len() == 0 {
-		return "the document"
 	}
 
 	return strings.TrimPrefix(b.String(), ".")

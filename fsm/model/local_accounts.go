@@ -92,10 +92,11 @@ func (a *Application) validateMemberships(c *checker) {
 	usedByUsers := a.groupsOfUsers()
 	for i := range a.Users {
 		u := &a.Users[i]
-		u.validateAsMember(c, groupsOf[u.Name], usedByUsers)
+		c.within(ItemPath("users", i), func() { u.validateAsMember(c, groupsOf[u.Name], usedByUsers) })
 		for _, group := range u.Groups {
 			if u.Ensure != Absent && members[group] != nil && !members[group][u.Name] {
-				c.fail("user %q has the group %q, whose members don't include the user: add the user there too", u.Name, group)
+				c.failAt(ItemPath("users", i),
+					"user %q has the group %q, whose members don't include the user: add the user there too", u.Name, group)
 			}
 		}
 	}

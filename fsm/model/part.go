@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -47,7 +48,10 @@ func isPart(v any) bool {
 }
 
 // place returns the part's position for error messages, such as "files[2]".
-func (p part) place() string { return fmt.Sprintf("%s[%d]", p.list, p.index) }
+func (p part) place() string { return ItemPath(p.list, p.index) }
+
+// ItemPath returns the path of an item in one of a document's lists, such as "files[2]".
+func ItemPath(list string, index int) string { return fmt.Sprintf("%s[%d]", list, index) }
 
 func (p part) name() string { return reflect.ValueOf(p.value).Elem().FieldByName("Name").String() }
 
@@ -245,7 +249,7 @@ func (c *checker) refuseFormat2(p part) {
 	}
 
 	if field != "" {
-		c.fail(`%s.%s: this needs "format: 2"`, p.place(), field)
+		c.failField(p.place()+"."+field, `this needs "format: 2"`)
 	}
 }
 
@@ -253,7 +257,7 @@ func (c *checker) refuseFormat2(p part) {
 // result of Expand, it also rejects the fields that require format 2.
 func (a *Application) validateFormat(c *checker) {
 	if a.Format < 0 || a.Format > Format2 {
-		c.fail("format is %d: use 2, or leave it out", a.Format)
+		c.failAt("format", "format is %d: use 2, or leave it out", a.Format)
 	}
 
 	if !a.expanded {
@@ -288,15 +292,17 @@ func (a *Application) validateTemplate(c *checker) {
 	}
 
 	for _, p := range parts {
-		c.declaration(p)
+		c.within(p.place(), func() { c.declaration(p) })
 		if h, ok := p.value.(*Handler); ok {
-			a.validateDeclaredHandler(c, p, h, addresses)
+			c.within(p.place(), func() { a.validateDeclaredHandler(c, p, h, addresses) })
 			continue
 		}
 
 		var own checker // resources may share a path if their conditions exclude each other
 		own.declaredPart(p)
-		c.messages = append(c.messages, own.messages...)
+		for _, message := range own.messages {
+			c.failAt(p.place(), "%s", message)
+		}
 	}
 }
 
@@ -333,9 +339,9 @@ func (c *checker) unknownFields(prefix string, doc reflect.Value) {
 func (c *checker) failUnknownField(prefix, name string, known []string) {
 	name = fmt.Sprintf("%.40s", name)
 	if near := typo.Nearest(name, known); near != "" {
-		c.fail("%s%s: unknown field: did you mean %q?", prefix, name, near)
+		c.failField(prefix+name, "unknown field: did you mean %q?", near)
 	} else {
-		c.fail("%s%s: unknown field: use one of %s", prefix, name, strings.Join(known, ", "))
+		c.failField(prefix+name, "unknown field: use one of %s", strings.Join(known, ", "))
 	}
 }
 
@@ -345,11 +351,11 @@ func (c *checker) declaration(p part) {
 	d := p.declaration()
 	isTemplate := func(value json.RawMessage) bool { return value[0] == '"' && len(TemplatesIn(value)) > 0 }
 	if len(d.When) > 0 && !isTemplate(d.When) && string(d.When) != "true" && string(d.When) != "false" {
-		c.fail(`%s.when: write true, false, or an expression such as "${port > 0}"`, p.place())
+		c.failField(p.place()+".when", `write true, false, or an expression such as "${port > 0}"`)
 	}
 
 	if len(d.Each) > 0 && !isTemplate(d.Each) && d.Each[0] != '[' && d.Each[0] != '{' {
-		c.fail(`%s.each: write a list, an object, or an expression such as "${sites}"`, p.place())
+		c.failField(p.place()+".each", `write a list, an object, or an expression such as "${sites}"`)
 	}
 
 	name := p.name()
@@ -358,13 +364,14 @@ func (c *checker) declaration(p part) {
 		// The handler has no name, or the name may be a template, as for a package, and is checked once it has been evaluated
 		// for a host.
 	case collection.IsTemplate(name):
-		c.fail("%s.name: this name cannot be a template: write a plain one; each adds the key of the item to it", p.place())
+		c.failField(p.place()+".name",
+			"this name cannot be a template: write a plain one; each adds the key of the item to it")
 		// With "each", files, directories and generic resources are named NAME[KEY] automatically. Other kinds are not, so a
 		// fixed name would be the same for every item.
 	case len(d.Each) > 0 && !hasInstances(p):
-		c.fail(`%s.name: with each, the name must depend on the item: write "${item}" or "${item.name}"`, p.place())
+		c.failField(p.place()+".name", `with each, the name must depend on the item: write "${item}" or "${item.name}"`)
 	case strings.ContainsAny(name, "[]"):
-		c.fail("%s.name: brackets are reserved for the instances of each: remove them", p.place())
+		c.failField(p.place()+".name", "brackets are reserved for the instances of each: remove them")
 	case !p.expands("name") || p.list == "directories" || len(d.When) == 0:
 		// Only conditional packages, services, accounts and repositories may repeat a name, because their conditions may
 		// exclude each other.
@@ -429,7 +436,7 @@ func decodePart(p part, fields map[string]any) (preserver, error) {
 	}
 
 	if field := untypedField(v); field != "" {
-		return nil, fmt.Errorf("%s: gives a string, which this field cannot be", field)
+		return nil, &fieldError{field, errors.New("gives a string, which this field cannot be")}
 	}
 
 	return v, nil
@@ -454,8 +461,9 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 		isResource := watched && exists(on)
 		isLifecycleEvent := on == "_install" || on == "_uninstall"
 		if !isResource && !isLifecycleEvent && a.Parameter(on) == nil {
-			c.fail("%s.on: %.80q is not a parameter or resource: write a key, _install, _uninstall, file://NAME, "+
-				"tree://NAME, package://NAME or resource://COLLECTION/NAME", p.place(), on)
+			c.failField(p.place()+".on",
+				"%.80q is not a parameter or resource: write a key, _install, _uninstall, file://NAME, "+
+					"tree://NAME, package://NAME or resource://COLLECTION/NAME", on)
 		}
 	}
 
@@ -466,7 +474,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 		// after expansion.
 		isLiteral := len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0
 		if !exists(do.Resource) || (isLiteral && addresses[do.Resource]) {
-			a.validateAction(c, label, do)
+			c.within(label, func() { a.validateAction(c, label, do) })
 		}
 	}
 

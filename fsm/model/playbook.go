@@ -40,7 +40,8 @@ func (a *Application) validatePlaybooks(c *checker) {
 		seen = append(seen, name)
 		tree := a.Tree(name)
 		if tree == nil {
-			c.fail("%s names the tree %.200q, which the application does not have: add a tree with exactly this name",
+			c.failAt(ItemPath("resources", i),
+				"%s names the tree %.200q, which the application does not have: add a tree with exactly this name",
 				a.Entries[i].Label(), name)
 			continue
 		}

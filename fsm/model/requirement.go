@@ -46,13 +46,13 @@ func (a *Application) validateRequirements(c *checker) {
 
 	for _, follower := range a.FollowedBy {
 		if err := CheckName("application", follower.Application); err != nil {
-			c.fail("followedBy: %v", err)
+			c.failField("followedBy", "%v", err)
 		}
 	}
 
 	for i, warning := range a.Warnings {
 		if warning.Text == "" || len(warning.Text) > maxWarningBytes {
-			c.fail("warnings[%d]: text must have 1 to %d bytes", i, maxWarningBytes)
+			c.failField(ItemPath("warnings", i), "text must have 1 to %d bytes", maxWarningBytes)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (x *expander) requirements() *ExpansionError {
 	for _, follower := range x.from.Document.FollowedBy {
 		applies, err := x.when(follower.When, nil)
 		if err != nil {
-			return &ExpansionError{Part: "followedBy", Err: err}
+			return &ExpansionError{Part: "followedBy", Path: "followedBy", Err: err}
 		}
 
 		if applies {
@@ -91,7 +91,7 @@ func (x *expander) requirements() *ExpansionError {
 	for _, warning := range x.from.Document.Warnings {
 		applies, err := x.when(warning.When, nil)
 		if err != nil {
-			return &ExpansionError{Part: "warnings", Err: err}
+			return &ExpansionError{Part: "warnings", Path: "warnings", Err: err}
 		}
 
 		if applies {

@@ -118,5 +118,5 @@ func (c *checker) err() error {
 		return nil
 	}
 
-	return &Error{Code: Invalid, Messages: c.messages}
+	return &Error{Code: Invalid, Messages: c.messages, Paths: c.paths}
 }

@@ -18,13 +18,17 @@ const maxUnused = 5
 // UnusedParts finds the parts of a JSON document that would silently have no effect, such as unknown fields and handler
 // triggers that can never fire. t is the Go type that the document decodes into. It returns one message for each of the
 // first maxUnused findings. It doesn't report invalid JSON or wrong types, which the decoder does.
-func UnusedParts(t reflect.Type, doc []byte) []string {
+func UnusedParts(t reflect.Type, doc []byte) []string { return FindUnusedParts(t, doc).Messages }
+
+// FindUnusedParts is like UnusedParts, but returns the messages with their paths, as an Invalid error. It has no
+// messages if every part is used.
+func FindUnusedParts(t reflect.Type, doc []byte) Error {
 	w := unusedFinder{dec: jsontext.NewDecoder(bytes.NewBuffer(doc)), fields: map[reflect.Type][]field{}}
 	if t != nil {
 		_ = w.value(t) // the decoder reports it
 	}
 
-	return w.found
+	return Error{Code: Invalid, Messages: w.found, Paths: w.paths}
 }
 
 // unusedFinder walks a document as a token stream, so that a large document doesn't have to be decoded into memory.
@@ -32,6 +36,7 @@ type unusedFinder struct {
 	dec    *jsontext.Decoder
 	fields map[reflect.Type][]field
 	found  []string
+	paths  []string // of each message in found
 }
 
 func (w *unusedFinder) report(at jsontext.Pointer, text string) {
@@ -41,6 +46,7 @@ func (w *unusedFinder) report(at jsontext.Pointer, text string) {
 
 	if len(w.found) < maxUnused {
 		w.found = append(w.found, text)
+		w.paths = append(w.paths, jsonPath(at))
 	}
 }
 

@@ -35,10 +35,11 @@ export const writes = signal(0);
 
 /** ApiError is a refused request. Its status is 0 if no answer came. */
 export class ApiError extends Error {
-  constructor(status, messages, headers = new Headers(), code = "") {
+  constructor(status, messages, headers = new Headers(), code = "", paths = []) {
     super(messages.join("; "));
     this.status = status;
     this.messages = messages;
+    this.paths = paths;
     this.code = code;
     this.requestId = headers.get("X-Request-Id");
     this.retryAfter = Number(headers.get("Retry-After"));
@@ -147,8 +148,9 @@ async function sendOnce({ method = "GET", path, query, body, etag, headers, as, 
   const { status } = response;
   const isJSON = data && /[/+]json/.test(response.headers.get("Content-Type"));
   if (status >= 400) {
-    const { error: messages, code } = (isJSON && JSON.parse(data)) || {};
-    throw new ApiError(status, Array.isArray(messages) ? messages : [`the server responded with status ${status}`], response.headers, code);
+    const { error, code, paths } = (isJSON && JSON.parse(data)) || {};
+    const messages = Array.isArray(error) ? error : [`the server responded with status ${status}`];
+    throw new ApiError(status, messages, response.headers, code, paths);
   }
   if (typeof as === "function" && data) data = as(data);
   else if (isJSON && !as) data = parseJSON(data);

@@ -30,28 +30,6 @@ export function written(doc) {
   return sorted(stated.map(([key, value]) => [key, LISTS.includes(key) ? value?.map((part) => writtenPart(key, part)) : value]));
 }
 
-/**
- * Returns the path in a document of what a message of the server is about. It reads "files[1].path: …" and "file site on web1: when: …".
- * @returns {(string | number)[]}
- */
-export function placeOf(message, doc) {
-  const indexed = message.match(/\b[a-z]+\[\d+\](\.\w+|\[\d+\])*(?=:)/)?.[0].match(/\w+/g);
-  const unknown = message.match(/no field "([^"]*)"/)?.slice(1) ?? [];
-  if (LISTS.includes(indexed?.[0])) return [...indexed.map((step) => (/^\d+$/.test(step) ? Number(step) : step)), ...unknown];
-  if (unknown.length > 0) return unknown;
-  const text = message.replaceAll('"', "").replace(/^application [^:]*: /, "");
-  for (const list of LISTS.filter((key) => Array.isArray(doc[key]))) {
-    const noun = list === "resources" ? "[a-zA-Z. ]+" : list.replace(/ies$/, "y").replace(/s$/, "");
-    const rest = text.match(new RegExp(`^(?:the )?${noun} (.*)`, "s"))?.[0] ?? "";
-    const label = ` ${rest.split(/ on |: |\[/)[0]} `;
-    const index = doc[list].findIndex((part, i) => label.includes(` ${toText(part?.key ?? part?.name ?? i + 1)} `));
-    if (index < 0) continue;
-    const field = rest.split(": ").find((word) => propertyOf(doc[list][index], word) !== undefined);
-    return [list, index, field ?? (list === "files" && /line \d+/.test(rest) ? "content" : "name")];
-  }
-  return text.match(/^\w+(?=:)/) ?? [];
-}
-
 /** Returns the form of a stored value in which fields of other types than text may hold templates. These are edited as JSON. */
 export function allowTemplates(schema, ...values) {
   const { pretty, advanced, half, items, properties } = schema;

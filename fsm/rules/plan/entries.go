@@ -63,7 +63,7 @@ func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 		e := &app.Document.Entries[i]
 		for _, t := range e.Templates() {
 			if err := parseAttribute(r, app.OrgID, t.Text).err; err != nil {
-				return model.Errorf(model.Invalid, "%s: %v", e.Label(), attributeError(t.Attribute, err))
+				return model.InvalidAt(model.ItemPath("resources", i), "%s: %v", e.Label(), attributeError(t.Attribute, err))
 			}
 		}
 	}

@@ -205,7 +205,7 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	c := newCompiled(r, app)
 	for _, t := range doc.FieldTemplates() {
 		if err := c.templates[t.Text].err; err != nil {
-			return model.Errorf(model.Invalid, "%s: %v", t.Place, err)
+			return model.InvalidAt(t.Place, "%s: %v", t.Place, err)
 		}
 	}
 
@@ -220,7 +220,8 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 		}
 
 		if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
-			return model.Errorf(model.Invalid, "files[%d].content: %v", i, err)
+			path := model.ItemPath("files", i) + ".content"
+			return model.InvalidAt(path, "%s: %v", path, err)
 		}
 	}
 
@@ -231,16 +232,17 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 // parameter. Defaults are evaluated in order.
 func (c *compiled) checkDefaults(parameters []model.Parameter) error {
 	for i, p := range parameters {
+		path := model.ItemPath("parameters", i) + ".value"
 		for _, text := range model.TemplatesIn(p.Value) {
 			if err := c.templates[text].err; err != nil {
-				return model.Errorf(model.Invalid, "parameters[%d].value: %v", i, err)
+				return model.InvalidAt(path, "%s: %v", path, err)
 			}
 		}
 
 		for _, later := range parameters[i:] {
 			if c.defaults[p.Key].Names[later.Key] {
-				return model.Errorf(model.Invalid,
-					"parameters[%d].value: it reads %q, but may read only earlier parameters: change their order", i, later.Key)
+				return model.InvalidAt(path,
+					"%s: it reads %q, but may read only earlier parameters: change their order", path, later.Key)
 			}
 		}
 	}
@@ -360,11 +362,15 @@ func expandFor(
 // application that failed, if it is known.
 func expansionFailure(app *model.ApplicationRow, host *model.HostRow, err error) error {
 	failure, ok := errors.AsType[*model.ExpansionError](err)
-	if !ok || failure.Part == "" {
-		return model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, err)
+	if !ok {
+		failure = &model.ExpansionError{}
 	}
 
-	return model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, failure.Part, host.Name, failure.Err)
+	if failure.Part == "" {
+		return model.InvalidAt(failure.Path, "application %s on %s: %v", app.Name, host.Name, err)
+	}
+
+	return model.InvalidAt(failure.Path, "application %s: %s on %s: %v", app.Name, failure.Part, host.Name, failure.Err)
 }
 
 // inputs returns a digest of everything that an expansion may depend on: the application, and the settings, computed
@@ -449,7 +455,7 @@ func (c *compiled) expand(
 	renderer *Renderer, app *model.ApplicationRow, vars, facts variables,
 ) (*model.ApplicationRow, error) {
 	if err := checkCompatibility(&app.Document, vars, facts); err != nil {
-		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
+		return nil, &model.ExpansionError{Part: "compatibility", Path: "compatibility", Err: err}
 	}
 
 	if renderer.err != nil {
@@ -457,8 +463,8 @@ func (c *compiled) expand(
 	}
 
 	var checker jsonschema.Checker
-	for _, p := range app.Document.Parameters {
-		if err := c.checkValue(&checker, p.Key, vars); err != nil {
+	for i, p := range app.Document.Parameters {
+		if err := c.checkValue(&checker, i, p.Key, vars); err != nil {
 			return nil, err
 		}
 	}
@@ -505,8 +511,8 @@ func (re *Renderer) fieldEvaluator() model.Evaluator {
 	}
 }
 
-// checkValue returns an error if the value of a parameter does not match its schema.
-func (c *compiled) checkValue(checker *jsonschema.Checker, key string, vars variables) error {
+// checkValue returns an error if the value of the parameter at index does not match its schema.
+func (c *compiled) checkValue(checker *jsonschema.Checker, index int, key string, vars variables) error {
 	schema := c.schemas[key]
 	if schema == nil {
 		return nil
@@ -515,6 +521,7 @@ func (c *compiled) checkValue(checker *jsonschema.Checker, key string, vars vari
 	if err := checker.CheckMasked(schema, vars[key], c.maskOf(key, vars)); err != nil {
 		return &model.ExpansionError{
 			Part: "parameter " + key,
+			Path: model.ItemPath("parameters", index),
 			Err:  fmt.Errorf("the value does not match the schema: %w", err),
 		}
 	}

@@ -71,8 +71,8 @@ func (p *planner) expandPartly() (*model.ApplicationRow, []*model.ExpansionError
 	}
 
 	var checker jsonschema.Checker
-	for _, param := range app.Document.Parameters {
-		add(renderer.compiled.checkValue(&checker, param.Key, vars))
+	for i, param := range app.Document.Parameters {
+		add(renderer.compiled.checkValue(&checker, i, param.Key, vars))
 	}
 
 	expanded, ofParts := app.ExpandPartly(renderer.fieldEvaluator())

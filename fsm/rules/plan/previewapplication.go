@@ -55,7 +55,8 @@ func PreviewApplication(
 	for i := range doc.Files {
 		file := &doc.Files[i]
 		if err := renderer.inlineContent(expanded, file); err != nil {
-			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, file.Name, host.Name, err)
+			return doc, model.InvalidAt(declaredFilePath(&app.Document, file)+".content",
+				"application %s: file %s on %s: %v", app.Name, file.Name, host.Name, err)
 		}
 
 		size += len(*cmp.Or(file.Content, new(string)))
@@ -70,13 +71,29 @@ func PreviewApplication(
 		entry := &doc.Entries[i]
 		want, _ := collection.ParseObject(entry.Attributes) // Validate has checked them
 		if _, _, err := renderer.entry(entry, want); err != nil {
-			return doc, model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, entry.Label(), host.Name, err)
+			return doc, model.InvalidAt(declaredEntryPath(&app.Document, entry),
+				"application %s: %s on %s: %v", app.Name, entry.Label(), host.Name, err)
 		}
 
 		entry.Attributes = model.ToJSON(want)
 	}
 
 	return doc, nil
+}
+
+// declaredFilePath returns the path of the declaration in doc from which a file was expanded.
+func declaredFilePath(doc *model.Application, file *model.File) string {
+	return model.ItemPath("files", slices.IndexFunc(doc.Files, func(f model.File) bool {
+		return f.Name == file.Name || (doc.IsTemplate() && f.Name == model.InstanceOf(file.Name))
+	}))
+}
+
+// declaredEntryPath is like declaredFilePath for an item of "resources".
+func declaredEntryPath(doc *model.Application, entry *model.Entry) string {
+	return model.ItemPath("resources", slices.IndexFunc(doc.Entries, func(e model.Entry) bool {
+		hasName := e.Name == entry.Name || (doc.IsTemplate() && e.Name == model.InstanceOf(entry.Name))
+		return hasName && e.Collection == entry.Collection
+	}))
 }
 
 // previewDocument returns a copy of a shared document whose files and entries may be modified. Passwords are masked,

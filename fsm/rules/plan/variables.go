@@ -101,7 +101,7 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		return
 	}
 
-	for _, param := range app.Document.Parameters {
+	for i, param := range app.Document.Parameters {
 		template, ok := re.defaults[param.Key]
 		if !ok || re.err != nil {
 			continue
@@ -127,7 +127,11 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		}
 
 		if err != nil {
-			re.err = &model.ExpansionError{Part: "parameter " + param.Key, Err: fmt.Errorf("value: %w", err)}
+			re.err = &model.ExpansionError{
+				Part: "parameter " + param.Key,
+				Path: model.ItemPath("parameters", i) + ".value",
+				Err:  fmt.Errorf("value: %w", err),
+			}
 		}
 
 		re.defaults[param.Key] = value

@@ -2,7 +2,7 @@
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath, send, STRICT, withQuery } from "../api.js";
 import { useEdit } from "../draft.js";
-import { isFormat2, placeOf, written } from "../format2.js";
+import { isFormat2, written } from "../format2.js";
 import { command } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
 import { CopyButton } from "../parts/copy.js";
@@ -45,9 +45,9 @@ function faultOf(edited, name) {
   return edited.name !== name && `Keep the name ${name}. Change the name in the menu of this page.`;
 }
 
-/** Returns the line of the text that a message of the server is about, or 0. A line of a content counts from its beginning. */
-function errorLine(message, text, { document, lines }) {
-  const place = placeOf(message, document);
+/** Returns the line of the text that an error's first message is about, or 0. A line of a content counts from its beginning. */
+function errorLine({ messages: [message], paths: [path] }, text, lines) {
+  const place = path?.match(/\w+/g) ?? [];
   const line = [3, 2, 1].map((length) => lines[place.slice(0, length).join(".")]).find(Boolean) ?? 0;
   const isInBlock = place.at(-1) === "content" && /:\s*\|/.test(text.split("\n")[line - 1] ?? "");
   return line + (isInBlock ? Number(message.match(/line (\d+)/)?.[1] ?? 0) : 0);
@@ -84,9 +84,10 @@ function Document({ definition, source, stored }) {
     setRefusal({ text: edit.value, error });
     source.reload();
   };
-  const refused = ((refusal.text === edit.value && refusal.error) || (preview.current && preview.error))?.messages?.[0];
+  const error = (refusal.text === edit.value && refusal.error) || (preview.current && preview.error);
+  const refused = error?.messages?.[0];
   const faultLine = Number(expansion.error?.messages?.[0]?.match(/^line (\d+)/i)?.[1] ?? 0);
-  const line = refused && edited && !fault ? errorLine(refused, edit.value, expansion.data) : faultLine || undefined;
+  const line = refused && edited && !fault ? errorLine(error, edit.value, expansion.data.lines) : faultLine || undefined;
   const repeated = refusal.text === edit.value && refusal.error?.status === 400; // the plan says it
   const request = fault || !expansion.current ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: edited };
   return html`
