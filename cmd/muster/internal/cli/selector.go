@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,7 +20,7 @@ import (
 const selectorArgument = "[SELECTOR...]"
 
 // fleetPage is how many items one request asks for.
-const fleetPage = "10000"
+const fleetPage = 10_000
 
 // selectorFlag adds --selector, and --env, which narrows the selector.
 func selectorFlag(f *pflag.FlagSet) {
@@ -97,13 +98,12 @@ func (s *session) hostSelector() (string, error) {
 		return "", err
 	}
 
-	show := client.Op{Name: "hosts.show"}
-	if err := s.fill(&show, []string{name.Environment, name.Host}); err != nil {
+	org, err := s.organization()
+	if err != nil {
 		return "", err
 	}
 
-	var host model.Host
-	err = s.cl.Call(s.ctx, show, &host)
+	host, err := s.cl.GetHost(s.ctx, org, name.Environment, name.Host, client.WithObfuscate(true))
 	return model.Term("id", host.UUID), err
 }
 
@@ -147,7 +147,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 // readHostPages reads a list of hosts, and prints the server's warnings. It reads all pages, unless op has a limit.
 func readHostPages(s *session, op client.Op) (spec.HostList, error) {
 	limited := op.Query.Has("limit")
-	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
+	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), strconv.Itoa(fleetPage)))
 	hosts := []model.HostSummary{}
 	for {
 		var page spec.HostList
