@@ -167,10 +167,11 @@ func InUse(why string) Plan { return Plan{Effect: Stays, Detail: why, InUse: tru
 func Applying(c Collection, id string, want State) func(context.Context) error {
 	return func(ctx context.Context) error {
 		raw, err := json.Marshal(want)
-		if err == nil {
-			_, err = c.Apply(ctx, id, raw)
+		if err != nil {
+			return err
 		}
 
+		_, err = c.Apply(ctx, id, raw)
 		return err
 	}
 }

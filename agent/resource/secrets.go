@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -35,12 +34,13 @@ func SecretsOf(ctx context.Context) collection.Secrets {
 func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
 	d, err := c.Check(withSecrets(ctx, secrets), id, want)
-	if err == nil && d.Empty() {
-		var wrong []sys.WrongLabel
-		wrong, err = findWrongLabels(ctx, c, id, want)
-		if len(wrong) > 0 {
-			d = LabelDiff(wrong)
-		}
+	if err != nil || !d.Empty() {
+		return d.masked(secrets), secrets.MaskError(err)
+	}
+
+	wrong, err := findWrongLabels(ctx, c, id, want)
+	if len(wrong) > 0 {
+		d = LabelDiff(wrong)
 	}
 
 	return d.masked(secrets), secrets.MaskError(err)
@@ -50,12 +50,13 @@ func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (
 func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
 	d, err := c.Apply(withSecrets(ctx, secrets), id, want)
-	if err == nil {
-		var corrected []sys.WrongLabel
-		corrected, err = correctLabels(ctx, c, id, want)
-		if d.Empty() && len(corrected) > 0 {
-			d = LabelDiff(corrected)
-		}
+	if err != nil {
+		return d.masked(secrets), secrets.MaskError(err)
+	}
+
+	corrected, err := correctLabels(ctx, c, id, want)
+	if d.Empty() && len(corrected) > 0 {
+		d = LabelDiff(corrected)
 	}
 
 	return d.masked(secrets), secrets.MaskError(err)

@@ -80,12 +80,14 @@ func readFile(m Opener, name string) ([]byte, error) {
 func ReadRegistry(m Opener) (*Registry, error) {
 	r := &Registry{}
 	data, err := readFile(m, RegistryFile)
-	if err == nil && data != nil {
-		err = json.Unmarshal(data, r)
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read the removed accounts in %s: %w", RegistryFile, err)
+	}
+
+	if data != nil {
+		if err := json.Unmarshal(data, r); err != nil {
+			return nil, fmt.Errorf("read the removed accounts in %s: %w", RegistryFile, err)
+		}
 	}
 
 	if r.Locked == nil {

@@ -199,12 +199,14 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	}
 
 	d, err := c.compare(ctx, id, a)
-	if err == nil && !d.Empty() {
-		err = c.apply(ctx, id, a)
-	}
-
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("archive %s: %w", id, err)
+	}
+
+	if !d.Empty() {
+		if err := c.apply(ctx, id, a); err != nil {
+			return resource.Diff{}, fmt.Errorf("archive %s: %w", id, err)
+		}
 	}
 
 	return d, nil
@@ -331,20 +333,28 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 func (c *Collection) listRemovable(have *manifest) []string {
 	gone := map[string]*member{}
 	for _, name := range slices.Backward(paths(have.Members)) {
-		m := have.Members[name]
-		i, err := c.sys.Lstat(name)
-		var entries []string
-		if err == nil && i.Type.IsDir() {
-			entries, err = c.sys.ReadDir(name)
-		}
-
-		stays := func(base string) bool { return gone[name+"/"+base] == nil }
-		if err == nil && m.Original == nil && i.Type == m.Type && !slices.ContainsFunc(entries, stays) {
+		if m := have.Members[name]; c.isRemovable(name, m, gone) {
 			gone[name] = m
 		}
 	}
 
 	return paths(gone)
+}
+
+// isRemovable reports whether the archive has created a member, and it contains nothing but the members in gone.
+func (c *Collection) isRemovable(name string, m *member, gone map[string]*member) bool {
+	i, err := c.sys.Lstat(name)
+	if err != nil || m.Original != nil || i.Type != m.Type {
+		return false
+	}
+
+	if !i.Type.IsDir() {
+		return true
+	}
+
+	entries, err := c.sys.ReadDir(name)
+	stays := func(base string) bool { return gone[name+"/"+base] == nil }
+	return err == nil && !slices.ContainsFunc(entries, stays)
 }
 
 // SELinux implements resource.FileOwner.

@@ -251,15 +251,18 @@ func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err
 		m.Original = earlier.Original
 	} else if !ch.isBelowReplacedMember(name) {
 		m.Original, err = ch.keepOriginal(ctx, name, m.Type.IsDir())
+		if err != nil {
+			return err
+		}
 	}
 
-	if err == nil && m.Original != nil && m.Original.Type.IsDir() != m.Type.IsDir() {
-		err = fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member",
+	if m.Original != nil && m.Original.Type.IsDir() != m.Type.IsDir() {
+		return fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member",
 			name)
 	}
 
 	m.Shared = m.Shared || (m.Original != nil && m.Type.IsDir())
-	return err
+	return nil
 }
 
 // isBelowReplacedMember reports whether a path leads through a link or file of the earlier archive, which becomes a

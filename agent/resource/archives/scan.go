@@ -49,11 +49,15 @@ func (c *Collection) scan(
 
 		return nil
 	})
-	if err == nil && len(s.members) == 0 {
-		err = errors.New("no member is left to unpack: check strip and exclude")
+	if err != nil {
+		return s.members, err
 	}
 
-	return s.members, err
+	if len(s.members) == 0 {
+		return s.members, errors.New("no member is left to unpack: check strip and exclude")
+	}
+
+	return s.members, nil
 }
 
 func isPlainText(s string) bool {

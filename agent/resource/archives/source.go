@@ -171,13 +171,18 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 	go func() {
 		defer w.Close()
 
-		result, err := c.sys.Run(ctx, command)
-		if err == nil && result.ExitCode != 0 {
-			err = fmt.Errorf("%s %w", command.Argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
-		}
-
-		exitWriter.CloseWithError(err)
+		exitWriter.CloseWithError(c.runChecked(ctx, command))
 	}()
 
 	return consume(io.MultiReader(r, exitReader))
+}
+
+// runChecked runs a program, and returns an error if its exit status is not zero.
+func (c *Collection) runChecked(ctx context.Context, command sys.Command) error {
+	result, err := c.sys.Run(ctx, command)
+	if err != nil || result.ExitCode == 0 {
+		return err
+	}
+
+	return fmt.Errorf("%s %w", command.Argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
 }

@@ -71,11 +71,15 @@ func (s store) path(name string) string { return filepath.Join(string(s), name) 
 func (s store) load() (*manifest, error) {
 	m := &manifest{Members: map[string]*member{}}
 	data, err := os.ReadFile(s.path(manifestFile))
-	if err == nil {
-		err = json.Unmarshal(data, m)
+	if errors.Is(err, fs.ErrNotExist) {
+		return m, nil
 	}
 
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
+	}
+
+	if err := json.Unmarshal(data, m); err != nil {
 		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
 	}
 

@@ -2,6 +2,7 @@ package archives
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -190,9 +191,8 @@ func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error 
 
 			err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
 			for _, name := range names[1:] {
-				if copyErr := ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]); err == nil {
-					err = copyErr
-				}
+				copyErr := ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0])
+				err = cmp.Or(err, copyErr)
 			}
 
 			return err
@@ -239,27 +239,33 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 
 	defer f.Close()
 
-	err = m.fill(f, &limitedReader{ctx, content, m.Size})
-	if err == nil {
-		err = ch.sys.SELinux().LabelNew(f, name)
-	}
-
-	// For a larger archive, writeFiles syncs the whole file system once instead.
-	if err == nil && len(ch.members) < manyFiles {
-		err = f.Sync()
-	}
-
-	if err == nil {
-		err = dir.Rename(tempFile, path.Base(name))
-	}
-
-	if err != nil {
+	if err := ch.fillAndRename(dir, f, name, m, &limitedReader{ctx, content, m.Size}); err != nil {
 		return fmt.Errorf("write %s: %w", name, errors.Join(err, dir.Remove(tempFile)))
 	}
 
 	i, err := sys.Stat(f)
 	m.Stamp = stampOf(i)
 	return err
+}
+
+// fillAndRename turns f, the temporary file in dir, into the member with this name.
+func (ch *change) fillAndRename(dir *os.Root, f *os.File, name string, m *member, content io.Reader) error {
+	if err := m.fill(f, content); err != nil {
+		return err
+	}
+
+	if err := ch.sys.SELinux().LabelNew(f, name); err != nil {
+		return err
+	}
+
+	// For a larger archive, writeFiles syncs the whole file system once instead.
+	if len(ch.members) < manyFiles {
+		if err := f.Sync(); err != nil {
+			return err
+		}
+	}
+
+	return dir.Rename(tempFile, path.Base(name))
 }
 
 // fill writes a member's content to the new file f, verifies its digest, and sets the owner, mode and time.

@@ -108,11 +108,15 @@ func (c *Collection) execute(ctx context.Context, w collection.Command) (resourc
 	}
 
 	d, err := c.check(ctx, w)
-	if err == nil && !d.Empty() {
-		err = fmt.Errorf("it ran, but then %v", d.Observed[collection.Differs])
+	if err != nil {
+		return out, err
 	}
 
-	return out, err
+	if !d.Empty() {
+		return out, fmt.Errorf("it ran, but then %v", d.Observed[collection.Differs])
+	}
+
+	return out, nil
 }
 
 // Read returns an error: only the check of a command knows its state.

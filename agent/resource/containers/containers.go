@@ -127,10 +127,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	switch {
 	case err != nil || found.Empty():
 	case want.Ensure == resource.Absent:
-		err = ct.refuseForeign(ctx)
-		if err == nil {
-			err = ct.remove(ctx)
-		}
+		err = ct.removeOwn(ctx)
 	case found.remedy == reloadNetwork:
 		err = ct.reloadNetwork(ctx)
 	case found.remedy == wait:
@@ -144,6 +141,15 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	}
 
 	return found.Diff, nil
+}
+
+// removeOwn removes the container, unless someone else has created it.
+func (ct *container) removeOwn(ctx context.Context) error {
+	if err := ct.refuseForeign(ctx); err != nil {
+		return err
+	}
+
+	return ct.remove(ctx)
 }
 
 // Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules. A

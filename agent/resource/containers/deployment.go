@@ -98,16 +98,19 @@ func (ct *container) rollBack(ctx context.Context, want *collection.Container, f
 		return failure
 	}
 
-	err := ct.ensureImage(ctx, ct.Current, want)
-	if err == nil {
-		err = ct.switchTo(ctx, ct.Current)
-	}
-
-	if err != nil {
+	if err := ct.switchBack(ctx, want); err != nil {
 		return fmt.Errorf("the new version failed, and so did the previous one: %w\nthe previous version: %w", failure, err)
 	}
 
 	return fmt.Errorf("rolled back to the previous version, because the new one failed: %w", failure)
+}
+
+func (ct *container) switchBack(ctx context.Context, want *collection.Container) error {
+	if err := ct.ensureImage(ctx, ct.Current, want); err != nil {
+		return err
+	}
+
+	return ct.switchTo(ctx, ct.Current)
 }
 
 // switchTo restarts the container as version v, and makes v the current version if it works.
@@ -176,18 +179,24 @@ func (ct *container) restart(ctx context.Context, v *version) error {
 	}
 
 	start := time.Now()
-	_, err := ct.run(ctx, "systemctl", "start", "--", unitName(ct.name))
-	if exit, ok := errors.AsType[*resource.ExitError](err); ok && strings.Contains(exit.Stderr, "journalctl") {
-		err = errors.New("it could not be started") // the log has the reason
-	} else if err == nil {
-		err = ct.waitUntilReady(ctx, v)
-	}
-
-	if err != nil {
+	if err := ct.startAndWait(ctx, v); err != nil {
 		return fmt.Errorf("%w%s", err, ct.quoteLog(ctx, start))
 	}
 
 	return ct.noteRules(ctx, v)
+}
+
+func (ct *container) startAndWait(ctx context.Context, v *version) error {
+	_, err := ct.run(ctx, "systemctl", "start", "--", unitName(ct.name))
+	if exit, ok := errors.AsType[*resource.ExitError](err); ok && strings.Contains(exit.Stderr, "journalctl") {
+		return errors.New("it could not be started") // the log has the reason
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return ct.waitUntilReady(ctx, v)
 }
 
 // stop stops the unit, if systemd knows it.

@@ -73,15 +73,7 @@ func (ct *container) compare(ctx context.Context, want *collection.Container) (f
 
 // compareUnrecorded is compare for a container of which no version has worked yet.
 func (ct *container) compareUnrecorded(ctx context.Context, want *collection.Container) (finding, error) {
-	// A check must not make Podman set up its storage. No container runs until Podman has created this file.
-	live := new(liveState)
-	_, err := os.Lstat("/run/libpod/alive")
-	if err == nil {
-		live, err = ct.inspect(ctx)
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-
+	live, err := ct.inspectIfSetUp(ctx)
 	switch {
 	case err == nil && ct.isForeign(live):
 		return differs(foreignText), nil
@@ -92,6 +84,20 @@ func (ct *container) compareUnrecorded(ctx context.Context, want *collection.Con
 	}
 
 	return finding{Diff: textfile.Presence(resource.Absent, ct.Changing || live.ID != "")}, nil
+}
+
+func (ct *container) inspectIfSetUp(ctx context.Context) (*liveState, error) {
+	// A check must not make Podman set up its storage. No container runs until Podman has created this file.
+	_, err := os.Lstat("/run/libpod/alive")
+	if errors.Is(err, fs.ErrNotExist) {
+		return new(liveState), nil
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	return ct.inspect(ctx)
 }
 
 // compareAttributes returns the attributes that differ. It shows no variables, because the current ones may be secret

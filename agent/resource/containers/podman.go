@@ -33,14 +33,18 @@ func (c *Collection) run(ctx context.Context, argv ...string) (string, error) {
 func (c *Collection) runCommand(ctx context.Context, command sys.Command) (string, error) {
 	command.Limit = maxOutput
 	result, err := c.editor.Machine.Run(ctx, command)
-	if err == nil && result.ExitCode != 0 {
+	if err != nil {
+		return result.Stdout, err
+	}
+
+	if result.ExitCode != 0 {
 		// Podman prints its retries and warnings before the error.
 		lines := strings.Split(strings.TrimSpace(result.Stderr), "\n")
 		exit := &resource.ExitError{Code: result.ExitCode, Stderr: strings.TrimPrefix(lines[len(lines)-1], "Error: ")}
-		err = fmt.Errorf("%s %w", command.Argv[0], exit)
+		return result.Stdout, fmt.Errorf("%s %w", command.Argv[0], exit)
 	}
 
-	return result.Stdout, err
+	return result.Stdout, nil
 }
 
 // isMissing reports whether Podman failed because it, or the container or image, does not exist.

@@ -62,12 +62,14 @@ func (c *Collection) load(name string) (*container, error) {
 
 	ct := &container{Collection: c, name: name}
 	file, err := c.editor.Get(recordPart(name))
-	if err == nil && file.Exists {
-		err = json.Unmarshal(file.Data, &ct.record)
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read the record of container %s: %w", name, err)
+	}
+
+	if file.Exists {
+		if err := json.Unmarshal(file.Data, &ct.record); err != nil {
+			return nil, fmt.Errorf("read the record of container %s: %w", name, err)
+		}
 	}
 
 	return ct, nil

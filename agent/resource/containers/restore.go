@@ -168,11 +168,15 @@ func (ct *container) neededByOthers() (needed record, err error) {
 // removeUnlessUsed removes a volume, network or image, if it exists and no container uses it.
 func (ct *container) removeUnlessUsed(ctx context.Context, kind, name string) error {
 	// "exists" compares the whole name, whereas "volume rm" would accept it as the start of another volume's name.
-	_, err := ct.run(ctx, "podman", kind, "exists", "--", name)
-	if err == nil {
-		_, err = ct.run(ctx, "podman", kind, "rm", "--", name)
+	if _, err := ct.run(ctx, "podman", kind, "exists", "--", name); err != nil {
+		return ignoreMissingOrUsed(err)
 	}
 
+	_, err := ct.run(ctx, "podman", kind, "rm", "--", name)
+	return ignoreMissingOrUsed(err)
+}
+
+func ignoreMissingOrUsed(err error) error {
 	// Podman exits with status 1 if the object is missing, and 2 if it is in use. An image with several tags may have
 	// been tagged by someone who wants to keep it.
 	exit, ok := errors.AsType[*resource.ExitError](err)

@@ -79,12 +79,15 @@ func (c *Collection) resolve(
 	ctx context.Context, id string, raw json.RawMessage,
 ) (absent bool, declared posix.Declared, err error) {
 	w, err := parse(id, raw)
-	if err == nil && w.Ensure != resource.Absent {
-		declared, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
-	}
-
 	if err != nil {
 		return false, declared, fmt.Errorf("directory %s: %w", id, err)
+	}
+
+	if w.Ensure != resource.Absent {
+		declared, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
+		if err != nil {
+			return false, declared, fmt.Errorf("directory %s: %w", id, err)
+		}
 	}
 
 	return w.Ensure == resource.Absent, declared, nil
@@ -173,9 +176,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	case absent:
 		err = c.remove(id)
 	case create:
-		if err = c.sys.MkdirAll(path.Dir(id)); err == nil {
-			err = c.sys.Mkdir(id, declared.Attr(defaultPerm))
-		}
+		err = c.create(id, declared)
 	default:
 		err = declared.Set(c.sys, id, info)
 	}
@@ -185,6 +186,14 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	}
 
 	return diff, nil
+}
+
+func (c *Collection) create(id string, declared posix.Declared) error {
+	if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
+		return err
+	}
+
+	return c.sys.Mkdir(id, declared.Attr(defaultPerm))
 }
 
 func (c *Collection) remove(id string) error {

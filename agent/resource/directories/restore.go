@@ -29,10 +29,11 @@ func (c *Collection) Record(
 	}
 
 	i, exists, err := c.lstat(id)
-	if err == nil && exists {
-		o, err = resource.Found(posix.AttrOf(c.sys, i))
+	if err != nil || !exists {
+		return resource.Original{Dir: path.Dir(id)}, err
 	}
 
+	o, err = resource.Found(posix.AttrOf(c.sys, i))
 	o.Dir = path.Dir(id)
 	return o, err
 }

@@ -252,12 +252,16 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	// run runs a tool in the temporary directory, and returns the first line of its output.
 	run := func(argv ...string) (string, error) {
 		r, err := d.sys.Run(ctx, sys.Command{Argv: argv, Dir: dir})
-		if err == nil && r.ExitCode != 0 {
-			err = fmt.Errorf("%s failed: %s", argv[0], apt.ErrorText(r))
+		if err != nil {
+			return "", err
+		}
+
+		if r.ExitCode != 0 {
+			return "", fmt.Errorf("%s failed: %s", argv[0], apt.ErrorText(r))
 		}
 
 		line, _, _ := strings.Cut(r.Stdout, "\n")
-		return line, err
+		return line, nil
 	}
 
 	// The result is PACKAGE=VERSION, which makes apt download exactly the installed version.

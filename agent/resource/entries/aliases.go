@@ -57,24 +57,37 @@ func (k hosts) Revert(ctx context.Context, id, state string, restoreFiles func()
 // original lines, calls edit to change the host's own lines, and removes the wanted aliases from all other lines.
 func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit func() error) error {
 	notes, err := k.editor.Lines(takenAliases(id))
-	for i := len(notes) - 1; i >= 0 && err == nil; i-- {
-		if alias, index, line := parseTaken(notes[i]); !slices.Contains(wanted, alias) {
-			if err = k.returnAlias(ctx, id, alias, index, line); err == nil {
-				notes = slices.Delete(notes, i, i+1)
-				err = k.editor.Set(ctx, takenAliases(id), notes...)
-			}
+	if err != nil {
+		return err
+	}
+
+	for i := len(notes) - 1; i >= 0; i-- {
+		alias, index, line := parseTaken(notes[i])
+		if slices.Contains(wanted, alias) {
+			continue
+		}
+
+		if err := k.returnAlias(ctx, id, alias, index, line); err != nil {
+			return err
+		}
+
+		notes = slices.Delete(notes, i, i+1)
+		if err := k.editor.Set(ctx, takenAliases(id), notes...); err != nil {
+			return err
 		}
 	}
 
-	if err == nil {
-		err = edit()
+	if err := edit(); err != nil {
+		return err
 	}
 
-	for i := 0; i < len(wanted) && err == nil; i++ {
-		err = k.takeAlias(ctx, id, wanted[i])
+	for _, alias := range wanted {
+		if err := k.takeAlias(ctx, id, alias); err != nil {
+			return err
+		}
 	}
 
-	return err
+	return nil
 }
 
 // takeAlias removes an alias from the lines of other hosts, so that it resolves only to id. It saves those lines in a

@@ -124,6 +124,10 @@ func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 // declared, the existing ones are preserved.
 func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
+	if err != nil {
+		return resource.Diff{}, nil, err
+	}
+
 	diff := textfile.Presence(entry.Ensure, len(addresses) > 0)
 	wantedAddresses := canonicalSet(entry.Addresses, "")
 	if entry.Ensure == resource.Absent {
@@ -148,7 +152,7 @@ func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry
 	var exclusive []string
 	switch {
 	// exclusive stays empty, so an absent host gives back all the aliases that it took.
-	case err != nil, entry.Ensure == resource.Absent:
+	case entry.Ensure == resource.Absent:
 	case entry.Aliases == nil: // no aliases are declared, so the lines of other hosts stay as they are
 		return diff, edit, nil
 	default:
@@ -157,15 +161,18 @@ func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry
 	}
 
 	// The host's own lines are right, but another line may still have one of its aliases.
-	if err == nil && diff.Empty() {
-		var reason string
-		reason, err = k.compareAliases(ctx, id, exclusive)
+	if diff.Empty() {
+		reason, err := k.compareAliases(ctx, id, exclusive)
+		if err != nil {
+			return resource.Diff{}, nil, err
+		}
+
 		if reason != "" {
 			diff = textfile.Ineffective(reason)
 		}
 	}
 
-	return diff, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
+	return diff, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, nil
 }
 
 // rewriteHosts returns the replacements for the lines that mention names[0]. Each address gets one line with all the

@@ -158,10 +158,17 @@ func (k sshKeys) Plan(ctx context.Context, id string, want *collection.SSHKeys) 
 	old, diff, err := set.compare(func(diff *resource.Diff, old []string) {
 		diff.Add("keys", want.Keys, reportedKeys(old))
 	})
+	if err != nil {
+		return resource.Diff{}, nil, err
+	}
+
 	var modes map[string]uint32
 	var obstacle error
-	if err == nil && !set.absent {
+	if !set.absent {
 		modes, obstacle, err = k.checkAccess(set.part.Path, set.part.Owner)
+		if err != nil {
+			return resource.Diff{}, nil, err
+		}
 	}
 
 	if diff.Empty() && obstacle != nil {
@@ -177,7 +184,7 @@ func (k sshKeys) Plan(ctx context.Context, id string, want *collection.SSHKeys) 
 		}
 
 		return obstacle
-	}, err
+	}, nil
 }
 
 // write sets the modes, creates ~/.ssh if necessary, and replaces the keys old with the declared ones.

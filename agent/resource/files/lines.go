@@ -38,7 +38,11 @@ func (c *Collection) Explain(ctx context.Context, id string, raw json.RawMessage
 	}
 
 	w, wanted, err := parse(id, raw)
-	if err == nil && wanted == nil && c.contents != nil {
+	if err != nil {
+		return
+	}
+
+	if wanted == nil && c.contents != nil {
 		wanted, err = c.contents(w.Digest)
 	}
 

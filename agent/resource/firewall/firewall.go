@@ -100,16 +100,8 @@ func (c *Collection) withSnapshot(ctx context.Context, do func(snap snapshot) er
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	var script []byte
-	lock, err := os.Open(dir)
-	if err == nil {
-		defer lock.Close()
-		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX)
-	}
-
-	if err == nil {
-		script, err = os.ReadFile(scriptFile)
-	}
+	lock, script, err := lockAndReadScript()
+	defer lock.Close()
 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the firewall rules: %w", err)
@@ -137,6 +129,22 @@ func (c *Collection) withSnapshot(ctx context.Context, do func(snap snapshot) er
 	}
 
 	return do(snap)
+}
+
+// lockAndReadScript locks the directory, and reads the script file in it. The caller closes lock even after an error.
+// It is nil if the directory could not be opened.
+func lockAndReadScript() (lock *os.File, script []byte, err error) {
+	lock, err = os.Open(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+		return lock, nil, err
+	}
+
+	script, err = os.ReadFile(scriptFile)
+	return lock, script, err
 }
 
 // expectedListing returns what nft would list after loading script, which it finds out in an empty network namespace.

@@ -34,14 +34,7 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 		return err
 	}
 
-	err := ch.recover(ctx)
-	if err == nil {
-		_, err = ch.git(ctx, "init", "--quiet")
-	}
-
-	if err == nil {
-		err = ch.move(ctx)
-	}
+	err := ch.initAndMove(ctx)
 
 	// switchTo removes the marker before it writes the first file, so nothing is lost if the marker is still there.
 	if _, statErr := c.sys.Lstat(path.Join(ch.dir, ".git", cloning)); err != nil && fresh && statErr == nil {
@@ -49,6 +42,18 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 	}
 
 	return err
+}
+
+func (ch *change) initAndMove(ctx context.Context) error {
+	if err := ch.recover(ctx); err != nil {
+		return err
+	}
+
+	if _, err := ch.git(ctx, "init", "--quiet"); err != nil {
+		return err
+	}
+
+	return ch.move(ctx)
 }
 
 // makeDirectory creates the directory of a new checkout, or takes over an existing one, and sets ch.repository. Without
@@ -80,9 +85,11 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 			c.sys.UserName(int(nearest.UID)))
 	// The directory does not exist yet.
 	case ch.directory == nil:
-		if err = c.sys.MkdirAll(path.Dir(dir)); err == nil {
-			err = c.sys.Mkdir(dir, ch.attr(0o755))
+		if err := c.sys.MkdirAll(path.Dir(dir)); err != nil {
+			return err
 		}
+
+		err = c.sys.Mkdir(dir, ch.attr(0o755))
 	case ownerDiffers:
 		err = c.sys.Chown(dir, ch.owner.UID, ch.owner.GID)
 	}
@@ -161,12 +168,14 @@ func (co *checkout) recover(ctx context.Context) error {
 	for _, r := range co.edited {
 		// Unlike "git stash push", create and store leave the files as they are.
 		stash, err := r.git(ctx, "stash", "create")
-		if err == nil && stash != "" {
-			_, err = r.git(ctx, "stash", "store", "--message=found after an interrupted checkout", stash)
-		}
-
 		if err != nil {
 			return err
+		}
+
+		if stash != "" {
+			if _, err := r.git(ctx, "stash", "store", "--message=found after an interrupted checkout", stash); err != nil {
+				return err
+			}
 		}
 	}
 

@@ -198,11 +198,11 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 		err = c.clone(ctx, &ch)
 	}
 
-	if err == nil {
-		err = c.verify(ctx, id, want)
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("checkout %s: %w", id, err)
 	}
 
-	if err != nil {
+	if err := c.verify(ctx, id, want); err != nil {
 		return resource.Diff{}, fmt.Errorf("checkout %s: %w", id, err)
 	}
 
@@ -212,11 +212,15 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 // verify checks the result, and thereby learns which files to watch.
 func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage) error {
 	d, err := c.Check(ctx, id, want)
-	if err == nil && !d.Empty() {
-		err = fmt.Errorf("git succeeded, but the checkout still differs: %v", d.Observed)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if !d.Empty() {
+		return fmt.Errorf("git succeeded, but the checkout still differs: %v", d.Observed)
+	}
+
+	return nil
 }
 
 // Watch uses inotify on the tracked files, HEAD, the branch, the index and the configuration.

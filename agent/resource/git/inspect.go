@@ -129,12 +129,12 @@ func (co *checkout) readPosition(ctx context.Context) error {
 		co.files = slices.Insert(co.files, 0, path.Join(co.dir, ".git", head))
 	}
 
-	if err == nil && co.Commit != applied && co.Commit != "" {
-		var ahead bool
-		ahead, err = co.hasLocalCommits(ctx, head)
-		co.ahead = co.ahead || ahead
+	if err != nil || co.Commit == applied || co.Commit == "" {
+		return errors.Join(urlErr, err)
 	}
 
+	ahead, err := co.hasLocalCommits(ctx, head)
+	co.ahead = co.ahead || ahead
 	return errors.Join(urlErr, err)
 }
 

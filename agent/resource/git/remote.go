@@ -147,23 +147,32 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 		return to, fmt.Errorf("the repository has no branch or tag %s", revision)
 	}
 
-	// The switch has fetched a tag or commit already. A branch is fetched here.
-	if to.Branch != "" {
-		revision = "refs/remotes/origin/" + to.Branch
-		if err = ch.checkBranch(ctx, to.Branch); err == nil {
-			_, err = ch.remote(ctx, command, "+refs/heads/"+to.Branch+":"+revision)
-		}
-	}
-
 	if err != nil {
 		return to, err
 	}
 
-	if to.Commit, err = ch.commitOf(ctx, revision); err == nil && to.Commit == "" {
-		err = fmt.Errorf("the repository has no commit %s", revision)
+	// The switch has fetched a tag or commit already. A branch is fetched here.
+	if to.Branch != "" {
+		revision = "refs/remotes/origin/" + to.Branch
+		if err := ch.checkBranch(ctx, to.Branch); err != nil {
+			return to, err
+		}
+
+		if _, err := ch.remote(ctx, command, "+refs/heads/"+to.Branch+":"+revision); err != nil {
+			return to, err
+		}
 	}
 
-	return to, err
+	to.Commit, err = ch.commitOf(ctx, revision)
+	if err != nil {
+		return to, err
+	}
+
+	if to.Commit == "" {
+		return to, fmt.Errorf("the repository has no commit %s", revision)
+	}
+
+	return to, nil
 }
 
 // checkBranch returns an error if resetting a branch would discard commits.

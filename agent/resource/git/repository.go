@@ -32,8 +32,12 @@ type repository struct {
 // git as itself, but the user must still exist.
 func (c *Collection) open(ctx context.Context, dir, owner string) (r repository, err error) {
 	user, known, err := c.sys.LookupUser(ctx, owner)
-	if err == nil && (!known || (user.GID < 0 && user.UID != os.Geteuid())) {
-		err = fmt.Errorf("user %q does not exist on this machine; create it first or change owner", owner)
+	if err != nil {
+		return repository{}, err
+	}
+
+	if !known || (user.GID < 0 && user.UID != os.Geteuid()) {
+		return repository{}, fmt.Errorf("user %q does not exist on this machine; create it first or change owner", owner)
 	}
 
 	r = repository{sys: c.sys, dir: dir, owner: user}
@@ -42,8 +46,8 @@ func (c *Collection) open(ctx context.Context, dir, owner string) (r repository,
 	}
 
 	// r.as stays nil if the agent already runs as the owner.
-	if err != nil || r.owner.UID == os.Geteuid() {
-		return r, err
+	if r.owner.UID == os.Geteuid() {
+		return r, nil
 	}
 
 	groups, err := c.sys.Groups()
@@ -64,15 +68,22 @@ func (r repository) checkProtected() error {
 		return nil
 	}
 
-	err := r.sys.CheckProtected(r.dir)
-	for _, name := range []string{".git", ".git/config"} {
-		if _, statErr := r.sys.StatProtected(path.Join(r.dir, name)); err == nil && !isMissing(statErr) {
-			err = statErr
-		}
+	if err := r.checkPathsProtected(); err != nil {
+		return fmt.Errorf("git does not run as root in %s; make one user the owner of the whole checkout: %w", r.dir, err)
 	}
 
-	if err != nil {
-		return fmt.Errorf("git does not run as root in %s; make one user the owner of the whole checkout: %w", r.dir, err)
+	return nil
+}
+
+func (r repository) checkPathsProtected() error {
+	if err := r.sys.CheckProtected(r.dir); err != nil {
+		return err
+	}
+
+	for _, name := range []string{".git", ".git/config"} {
+		if _, err := r.sys.StatProtected(path.Join(r.dir, name)); err != nil && !isMissing(err) {
+			return err
+		}
 	}
 
 	return nil
@@ -159,11 +170,15 @@ func (r repository) each(ctx context.Context, commands ...[]string) error {
 // tool runs a program other than git in the directory, as its owner.
 func (r repository) tool(ctx context.Context, argv ...string) error {
 	result, err := r.sys.Run(ctx, sys.Command{Argv: argv, Dir: r.dir, As: r.as, Limit: 1000})
-	if err == nil && result.ExitCode != 0 {
-		err = fmt.Errorf("%s %w", argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
+	if err != nil {
+		return err
 	}
 
-	return err
+	if result.ExitCode != 0 {
+		return fmt.Errorf("%s %w", argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
+	}
+
+	return nil
 }
 
 // Markers are files in .git that tell the next call what was interrupted.

@@ -86,10 +86,11 @@ func (co *checkout) drop(ctx context.Context, submodules []repository) error {
 
 func (r repository) deleteTracked(ctx context.Context) error {
 	empty, err := r.git(ctx, "hash-object", "-t", "tree", "--stdin")
-	if err == nil {
-		_, err = r.git(ctx, "read-tree", "--reset", "-u", empty)
+	if err != nil {
+		return err
 	}
 
+	_, err = r.git(ctx, "read-tree", "--reset", "-u", empty)
 	return err
 }
 

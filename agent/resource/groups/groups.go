@@ -351,9 +351,13 @@ func (c *Collection) change(ctx context.Context, id string, w Want, d resource.D
 // changeGroup creates, renumbers or removes the group. A number that it frees is never chosen for another group.
 func (c *Collection) changeGroup(ctx context.Context, id string, w Want, d resource.Diff) error {
 	old, exists, err := c.observe(id)
-	if err == nil && exists {
+	if err != nil {
+		return err
+	}
+
+	if exists {
 		err = accounts.Retire(c.sys, accounts.Retired{Name: id, Number: old.GID, IsGroup: true})
-	} else if err == nil && w.GID == nil {
+	} else if w.GID == nil {
 		w.GID, err = accounts.ChooseNumber(ctx, c.sys, accounts.NewAccount{Name: id, IsGroup: true, IsSystem: w.System})
 	}
 

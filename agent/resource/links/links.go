@@ -43,16 +43,22 @@ func (c *Collection) inspect(name string) (e entry, err error) {
 		return e, err
 	}
 
-	e.Info, err = c.sys.Lstat(name)
-	if err == nil && e.Type == fs.ModeSymlink {
-		e.target, e.Info, err = c.sys.Readlink(name)
-	}
-
+	e, err = c.readEntry(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return entry{}, nil
 	}
 
 	e.exists = true
+	return e, err
+}
+
+func (c *Collection) readEntry(name string) (e entry, err error) {
+	e.Info, err = c.sys.Lstat(name)
+	if err != nil || e.Type != fs.ModeSymlink {
+		return e, err
+	}
+
+	e.target, e.Info, err = c.sys.Readlink(name)
 	return e, err
 }
 

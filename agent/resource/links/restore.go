@@ -63,7 +63,7 @@ func (c *Collection) Record(
 }
 
 // keep stores a copy of a file, and returns its digest and attributes.
-func (c *Collection) keep(name string, copies resource.Copies) (digest string, _ sys.Attr, err error) {
+func (c *Collection) keep(name string, copies resource.Copies) (string, sys.Attr, error) {
 	f, err := c.sys.Open(name)
 	if err != nil {
 		return "", sys.Attr{}, err
@@ -71,10 +71,11 @@ func (c *Collection) keep(name string, copies resource.Copies) (digest string, _
 	defer f.Close()
 
 	i, err := sys.Stat(f) // not by name: a user could exchange the file
-	if err == nil {
-		digest, err = copies.Keep(io.LimitReader(f, maxCopy))
+	if err != nil {
+		return "", sys.Attr{}, err
 	}
 
+	digest, err := copies.Keep(io.LimitReader(f, maxCopy))
 	return digest, posix.AttrOf(c.sys, i), err
 }
 

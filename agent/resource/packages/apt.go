@@ -173,10 +173,16 @@ func (p aptGet) commit(ctx context.Context, t transaction) error {
 // too.
 func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	r, err := apt.Run(ctx, p.sys, argv...)
-	if err == nil && r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
-		if err = p.configurePending(ctx); err == nil {
-			r, err = apt.Run(ctx, p.sys, argv...)
+	if err != nil {
+		return err
+	}
+
+	if r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
+		if err := p.configurePending(ctx); err != nil {
+			return err
 		}
+
+		r, err = apt.Run(ctx, p.sys, argv...)
 	}
 
 	switch {

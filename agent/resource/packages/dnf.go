@@ -35,10 +35,12 @@ func (p dnf) holds() holdList {
 }
 
 func (p dnf) read(ctx context.Context) (db database, err error) {
-	if db.packages, err = p.rpm.read(ctx); err == nil {
-		db.holds, err = p.holds().read(p.sys)
+	db.packages, err = p.rpm.read(ctx)
+	if err != nil {
+		return database{}, err
 	}
 
+	db.holds, err = p.holds().read(p.sys)
 	return db, err
 }
 

@@ -119,19 +119,24 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 }
 
 func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, err error) {
-	if m, err = c.manager(); err == nil {
-		w, err = parse(id, m.name, raw)
-	}
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("package %s: %w", id, err)
+		}
+	}()
 
-	if err == nil && (w.Recommends != nil || w.Repository != "") {
-		m.provider, err = m.withOptions(w)
-	}
-
+	m, err = c.manager()
 	if err != nil {
-		return m, w, fmt.Errorf("package %s: %w", id, err)
+		return m, w, err
 	}
 
-	return m, w, nil
+	w, err = parse(id, m.name, raw)
+	if err != nil || (w.Recommends == nil && w.Repository == "") {
+		return m, w, err
+	}
+
+	m.provider, err = m.withOptions(w)
+	return m, w, err
 }
 
 // Read returns "installed" and, for an installed package, "version", "hold" and "architecture".
@@ -188,16 +193,21 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 		return err
 	}
 
-	d, err := m.compare(ctx, id, w)
-	if err == nil && needsTransaction(d) {
-		err = m.preview(ctx, id, w)
-	}
-
+	err = m.previewIfNeeded(ctx, id, w)
 	if err == nil || isNotAvailable(err) || errors.Is(err, errShared) {
 		return nil
 	}
 
 	return fmt.Errorf("package %s: %w", id, err)
+}
+
+func (m manager) previewIfNeeded(ctx context.Context, id string, w Want) error {
+	d, err := m.compare(ctx, id, w)
+	if err != nil || !needsTransaction(d) {
+		return err
+	}
+
+	return m.preview(ctx, id, w)
 }
 
 // preview returns the error with which change would refuse.
@@ -269,29 +279,35 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 			holdsToLift = []string{id}
 		}
 
-		err = m.withoutHolds(ctx, holdsToLift, func() error { return m.changeOrUpdate(ctx, id, w) })
+		if err := m.withoutHolds(ctx, holdsToLift, func() error { return m.changeOrUpdate(ctx, id, w) }); err != nil {
+			return diff, err
+		}
 	}
 
-	if err == nil && w.Hold != nil && !w.removes() {
-		err = m.setHold(ctx, id, *w.Hold)
+	if w.Hold != nil && !w.removes() {
+		if err := m.setHold(ctx, id, *w.Hold); err != nil {
+			return diff, err
+		}
 	}
 
 	// A declared package may have come as a dependency, and would then go with the next cleanup.
-	if err == nil && !w.removes() {
-		err = m.setAutomatic(ctx, id, false)
+	if !w.removes() {
+		if err := m.setAutomatic(ctx, id, false); err != nil {
+			return diff, err
+		}
 	}
 
+	remaining, err := m.compare(ctx, id, w)
 	if err != nil {
 		return diff, err
 	}
 
-	remaining, err := m.compare(ctx, id, w)
-	if err == nil && !remaining.Empty() {
-		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v",
+	if !remaining.Empty() {
+		return diff, fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v",
 			m.name, remaining.Observed, remaining.Expected)
 	}
 
-	return diff, err
+	return diff, nil
 }
 
 // Watch reports every id whenever the package manager has changed anything.

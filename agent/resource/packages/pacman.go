@@ -103,6 +103,10 @@ var pacmanSection = pattern.Lazy(`(?m)^\[(.+)\]`)
 // to install anything. changes says that the command modifies the machine, so it must continue if the agent dies.
 func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Result, error) {
 	all, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
+	if err != nil {
+		return sys.Result{}, err
+	}
+
 	usable := all
 	for _, name := range without(captures(pacmanSection(), all), []string{"options"}) {
 		if _, err := p.sys.Lstat("/var/lib/pacman/sync/" + name + ".db"); errors.Is(err, fs.ErrNotExist) {
@@ -112,13 +116,11 @@ func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Resu
 	}
 
 	conf := pkgmgr.PacmanConf
-	if err == nil && usable != all {
+	if usable != all {
 		conf = "/run/muster-pacman.conf"
-		err = writeSettings(p.sys, conf, usable)
-	}
-
-	if err != nil {
-		return sys.Result{}, err
+		if err := writeSettings(p.sys, conf, usable); err != nil {
+			return sys.Result{}, err
+		}
 	}
 
 	c := pkgmgr.Command(append([]string{"pacman", "--noconfirm", "--config", conf}, args...)...)
@@ -355,12 +357,17 @@ func (p pacman) commit(ctx context.Context, t transaction) error {
 		return nil
 	}
 
+	return outdatedIf(p.runTransaction(ctx, t), "failed retrieving file", "failed to retrieve")
+}
+
+func (p pacman) runTransaction(ctx context.Context, t transaction) error {
 	args, err := p.arguments(ctx, t)
-	if err == nil {
-		_, err = p.run(ctx, true, args...)
+	if err != nil {
+		return err
 	}
 
-	return outdatedIf(err, "failed retrieving file", "failed to retrieve")
+	_, err = p.run(ctx, true, args...)
+	return err
 }
 
 func (p pacman) dependencies(ctx context.Context, names []string) ([]string, error) {

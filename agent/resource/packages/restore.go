@@ -34,24 +34,24 @@ func (c *Collection) Record(
 		return stream.record()
 	}
 
-	var recorded resource.Original
-	var automatic bool
-	db, s, err := m.find(ctx, id)
-	if err == nil && s.present() {
-		automatic, err = m.isAutomatic(ctx, db, s)
+	recorded, err := m.recordPackage(ctx, id, w, copies)
+	if err != nil {
+		return recorded, fmt.Errorf("package %s: %w", id, err)
 	}
 
-	if err == nil && s.present() {
-		// Replaced tells Restore that the declaration pins or removes the installed package, so its version has to be
-		// restored. If s is another package that merely provides the name id, only some package managers remove it.
-		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
-		recorded, err = resource.Found(original{
-			Version:   s.version,
-			Held:      db.isHeld(s.name),
-			Replaced:  w.Version != "" || removed,
-			Automatic: automatic,
-		})
-	} else if err == nil {
+	return recorded, nil
+}
+
+// recordPackage records an installed package. For a missing one, it keeps the names of all installed packages.
+func (m manager) recordPackage(
+	ctx context.Context, id string, w Want, copies resource.Copies,
+) (resource.Original, error) {
+	db, s, err := m.find(ctx, id)
+	if err != nil {
+		return resource.Original{}, err
+	}
+
+	if !s.present() {
 		var names []string
 		for _, other := range db.packages {
 			if other.present() {
@@ -59,14 +59,24 @@ func (c *Collection) Record(
 			}
 		}
 
-		recorded.Copy, err = copies.Keep(strings.NewReader(strings.Join(names, "\n")))
+		digest, err := copies.Keep(strings.NewReader(strings.Join(names, "\n")))
+		return resource.Original{Copy: digest}, err
 	}
 
+	automatic, err := m.isAutomatic(ctx, db, s)
 	if err != nil {
-		return recorded, fmt.Errorf("package %s: %w", id, err)
+		return resource.Original{}, err
 	}
 
-	return recorded, nil
+	// Replaced tells Restore that the declaration pins or removes the installed package, so its version has to be
+	// restored. If s is another package that merely provides the name id, only some package managers remove it.
+	removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
+	return resource.Found(original{
+		Version:   s.version,
+		Held:      db.isHeld(s.name),
+		Replaced:  w.Version != "" || removed,
+		Automatic: automatic,
+	})
 }
 
 // Restore implements resource.Restorer. A package that existed before stays, unless it is purged. A package that the

@@ -78,12 +78,17 @@ type survey struct {
 
 func (c *Collection) updater() (survey, error) {
 	m, err := c.manager()
-	u, ok := m.provider.(updater)
-	if err == nil && !ok {
-		err = fmt.Errorf("%s does not say which updates are for security: patching needs apt, dnf or zypper", m.name)
+	if err != nil {
+		return survey{}, err
 	}
 
-	return survey{manager: m, updater: u}, err
+	u, ok := m.provider.(updater)
+	if !ok {
+		return survey{}, fmt.Errorf(
+			"%s does not say which updates are for security: patching needs apt, dnf or zypper", m.name)
+	}
+
+	return survey{manager: m, updater: u}, nil
 }
 
 // readInstalled reads the package database into s. If several versions of a kernel are installed, it keeps the newest.
@@ -258,12 +263,12 @@ func (c *Collection) Updates(
 		return nil, "", err
 	}
 
-	err = c.exclusively(ctx, s.manager, func() error {
-		err := s.readOffers(ctx, declared)
-		if err == nil && len(s.offered) > 0 {
-			unclassified, err = s.unclassifiedReason(ctx)
+	err = c.exclusively(ctx, s.manager, func() (err error) {
+		if err := s.readOffers(ctx, declared); err != nil || len(s.offered) == 0 {
+			return err
 		}
 
+		unclassified, err = s.unclassifiedReason(ctx)
 		return err
 	})
 	if err != nil {

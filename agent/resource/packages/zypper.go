@@ -100,11 +100,11 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 	if ignoreHolds { // there is no option for this
 		const conf = "/run/muster-zypp.conf"
 		text, err := pkgmgr.ReadFile(p.sys, "/etc/zypp/zypp.conf")
-		if err == nil {
-			err = writeSettings(p.sys, conf, text+"\n[main]\nlocksfile.apply = false\n")
+		if err != nil {
+			return nil, err
 		}
 
-		if err != nil {
+		if err := writeSettings(p.sys, conf, text+"\n[main]\nlocksfile.apply = false\n"); err != nil {
 			return nil, err
 		}
 

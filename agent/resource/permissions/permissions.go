@@ -167,16 +167,11 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 
 // Apply sets the attributes of all matches.
 func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
-	d, changes, err := c.compare(ctx, id, want)
-	if err == nil {
-		err = c.set(changes)
-	}
+	d, changes, err := c.applyOnce(ctx, id, want)
 
 	// Some changes are safe only after the first pass has taken a directory away from its user.
-	if errors.Is(err, sys.ErrUnsafePath) && len(changes) > 0 {
-		if _, changes, err = c.compare(ctx, id, want); err == nil {
-			err = c.set(changes)
-		}
+	if errors.Is(err, sys.ErrUnsafePath) && changes > 0 {
+		_, _, err = c.applyOnce(ctx, id, want)
 	}
 
 	if err != nil {
@@ -184,6 +179,16 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	}
 
 	return d, nil
+}
+
+// applyOnce makes one pass over the paths. It also returns how many of them needed a change.
+func (c *Collection) applyOnce(ctx context.Context, id string, want json.RawMessage) (resource.Diff, int, error) {
+	d, changes, err := c.compare(ctx, id, want)
+	if err != nil {
+		return d, len(changes), err
+	}
+
+	return d, len(changes), c.set(changes)
 }
 
 // set carries out changes. It continues after a failure, so that one user's file cannot shield the others, and returns

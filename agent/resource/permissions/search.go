@@ -153,15 +153,19 @@ func (s *search) add(ctx context.Context, m match) error {
 	}
 
 	for _, name := range names {
-		entry := match{path: path.Join(m.path, name)}
-		if entry.Info, err = s.sys.Lstat(entry.path); err == nil {
-			err = s.add(ctx, entry)
-		}
-
-		if err != nil && !isMissing(err) {
+		if err := s.addPath(ctx, path.Join(m.path, name)); err != nil && !isMissing(err) {
 			return err
 		}
 	}
 
 	return nil
+}
+
+func (s *search) addPath(ctx context.Context, name string) error {
+	info, err := s.sys.Lstat(name)
+	if err != nil {
+		return err
+	}
+
+	return s.add(ctx, match{Info: info, path: name})
 }

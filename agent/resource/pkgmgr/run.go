@@ -133,12 +133,16 @@ func Change(ctx context.Context, r apt.Runner, argv ...string) (sys.Result, erro
 // Run is like Query, for a modified Command.
 func Run(ctx context.Context, r apt.Runner, c sys.Command) (sys.Result, error) {
 	result, err := r.Run(ctx, c)
-	if err == nil && (result.ExitCode != 0 || result.Truncated) {
-		reasons := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
-		err = fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(reasons, "; "))
+	if err != nil {
+		return result, err
 	}
 
-	return result, err
+	if result.ExitCode != 0 || result.Truncated {
+		reasons := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
+		return result, fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(reasons, "; "))
+	}
+
+	return result, nil
 }
 
 // reasonLines returns the lines from the first error on, or the last ones.
@@ -183,21 +187,7 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 
 	defer unix.Flock(int(lock.Fd()), unix.LOCK_UN) //nolint:errcheck // closing unlocks, too
 
-	attr := sys.Attr{Perm: 0o644, UID: -1, GID: -1}
-	file, target, err := e.OpenContent(name)
-
-	// The file exists, so keep its attributes. target is its path with links resolved.
-	if err == nil {
-		defer file.Close()
-
-		var info sys.Info
-		info, err = sys.Stat(file)
-		name = target
-		attr = sys.Attr{Perm: info.Perm, UID: int(info.UID), GID: int(info.GID)}
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = e.MkdirAll(path.Dir(name))
-	}
-
+	name, attr, err := prepareTarget(e, name)
 	if err != nil {
 		return err
 	}
@@ -213,6 +203,24 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 	}
 
 	return e.WriteFile(name, []byte(edit(text)), attr)
+}
+
+// prepareTarget returns a file's path with links resolved, and the attributes that it has to keep. For a missing file,
+// it creates the directory.
+func prepareTarget(e Editor, name string) (string, sys.Attr, error) {
+	file, target, err := e.OpenContent(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return name, sys.Attr{Perm: 0o644, UID: -1, GID: -1}, e.MkdirAll(path.Dir(name))
+	}
+
+	if err != nil {
+		return "", sys.Attr{}, err
+	}
+
+	defer file.Close()
+
+	info, err := sys.Stat(file)
+	return target, sys.Attr{Perm: info.Perm, UID: int(info.UID), GID: int(info.GID)}, err
 }
 
 // CutSection splits an INI file around a section, which ends with its last setting. Without the section, before is the

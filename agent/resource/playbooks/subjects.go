@@ -152,9 +152,12 @@ func (s *snapshot) addService(ctx context.Context, cl *claim, found *subject) bo
 	}
 
 	d, err := s.setWant(ctx, found, servicesCollection, want)
+	if err != nil {
+		return false
+	}
 
 	// Ansible accepts some units as enabled that the agent does not, such as ones that are enabled only until a reboot.
-	if err == nil && d.Expected["enabled"] != nil && !cl.wouldChange {
+	if d.Expected["enabled"] != nil && !cl.wouldChange {
 		delete(want, "enabled")
 		_, err = s.setWant(ctx, found, servicesCollection, want)
 	}

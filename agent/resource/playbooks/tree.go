@@ -89,11 +89,11 @@ func (c *Collection) openTree(dir string, entries []collection.TreeEntry) (*os.R
 		err = checkOnlyEntries(root, entries)
 	}
 
-	if err == nil {
-		err = root.Chmod(".", 0o700)
+	if err != nil {
+		return nil, errors.Join(err, root.Close())
 	}
 
-	if err != nil {
+	if err := root.Chmod(".", 0o700); err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
 

@@ -154,20 +154,25 @@ func (pacman) render(id string, s aptsource.Source, notes string) string {
 // same.
 func (p pacman) try(ctx context.Context, _, entry, dir string) error {
 	text, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
+	if err != nil {
+		return err
+	}
+
 	_, options, _ := pkgmgr.CutSection(text, "options")
 	conf := dir + "/pacman.conf"
-	if err == nil { // pacman 7 downloads as another user
-		err = errors.Join(p.sys.Chmod(dir, 0o755), p.sys.WriteFile(conf, []byte(options+"\n"+entry), readable))
+
+	// pacman 7 downloads as another user.
+	err = errors.Join(p.sys.Chmod(dir, 0o755), p.sys.WriteFile(conf, []byte(options+"\n"+entry), readable))
+	if err != nil {
+		return err
 	}
 
-	if err == nil { // without --noconfirm, it imports no key from a key server
-		_, err = pkgmgr.Query(ctx, p.sys, "pacman", "--config", conf, "--dbpath", dir, "-Sy")
+	// Without --noconfirm, it imports no key from a key server.
+	if _, err := pkgmgr.Query(ctx, p.sys, "pacman", "--config", conf, "--dbpath", dir, "-Sy"); err != nil {
+		return err
 	}
 
-	if err == nil {
-		_, err = pkgmgr.Change(ctx, p.sys, "pacman", "--config", conf, "-Syy")
-	}
-
+	_, err = pkgmgr.Change(ctx, p.sys, "pacman", "--config", conf, "-Syy")
 	return err
 }
 

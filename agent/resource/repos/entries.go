@@ -307,10 +307,16 @@ func (e entries) record(_ context.Context, id string, _ resource.Copies) (resour
 //
 // A release means that no application declares the repository any more.
 func (e entries) restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
-	var old string
 	current, err := e.entry(id)
-	if err == nil && !r.Purge {
-		err = r.Decode(&old)
+	if err != nil {
+		return resource.Plan{Effect: resource.Missing}, err
+	}
+
+	var old string
+	if !r.Purge {
+		if err := r.Decode(&old); err != nil {
+			return resource.Plan{Effect: resource.Missing}, err
+		}
 	}
 
 	plan := resource.Plan{
@@ -320,8 +326,8 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	}
 
 	switch {
-	case err != nil || current+old == "":
-		return resource.Plan{Effect: resource.Missing}, err
+	case current+old == "":
+		return resource.Plan{Effect: resource.Missing}, nil
 	case current == old:
 		return resource.Unchanged(), nil
 	case old == "":

@@ -160,11 +160,11 @@ func (p pacman) trusted(ctx context.Context) ([]string, error) {
 }
 
 func (p pacman) trust(ctx context.Context, file string, keys []string) error {
-	_, err := pkgmgr.Change(ctx, p.sys, "pacman-key", "--add", file)
-	if err == nil {
-		_, err = pkgmgr.Change(ctx, p.sys, append([]string{"pacman-key", "--lsign-key"}, keys...)...)
+	if _, err := pkgmgr.Change(ctx, p.sys, "pacman-key", "--add", file); err != nil {
+		return err
 	}
 
+	_, err := pkgmgr.Change(ctx, p.sys, append([]string{"pacman-key", "--lsign-key"}, keys...)...)
 	return err
 }
 

@@ -69,22 +69,29 @@ type request struct {
 
 // request detects the package manager, and parses the attributes and checks them against it.
 func (c *Collection) request(id string, raw json.RawMessage) (r request, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("repository %s: %w", id, err)
+		}
+	}()
+
 	m, err := c.detect()
-	if err == nil {
-		r.Want, r.source, err = parse(id, raw)
-		r.provider = c.providerOf(m)
-		r.skip = len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
-	}
-
-	if err == nil && !r.skip {
-		err = r.check(id, r.source)
-	}
-
 	if err != nil {
-		return r, fmt.Errorf("repository %s: %w", id, err)
+		return request{}, err
 	}
 
-	return r, nil
+	r.Want, r.source, err = parse(id, raw)
+	if err != nil {
+		return request{}, err
+	}
+
+	r.provider = c.providerOf(m)
+	r.skip = len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
+	if r.skip {
+		return r, nil
+	}
+
+	return r, r.check(id, r.source)
 }
 
 func checkOptions(s aptsource.Source, manager string, known []string) error {

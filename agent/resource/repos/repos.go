@@ -175,12 +175,14 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	}
 
 	d, err := r.compare(id)
-	if err == nil && !d.Empty() {
-		err = c.change(ctx, id, r, d)
-	}
-
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("repository %s: %w", id, err)
+	}
+
+	if !d.Empty() {
+		if err := c.change(ctx, id, r, d); err != nil {
+			return resource.Diff{}, fmt.Errorf("repository %s: %w", id, err)
+		}
 	}
 
 	return d, nil

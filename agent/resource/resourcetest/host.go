@@ -109,12 +109,14 @@ func (r Installed) Release(t *testing.T) {
 	t.Helper()
 	restorer := r.col.(resource.Restorer)
 	plan, err := restorer.Restore(t.Context(), r.id, r.release)
-	if err == nil && plan.Do != nil {
-		err = plan.Do(t.Context())
-	}
-
 	if err != nil {
 		t.Fatalf("release %s: %v", r.id, err)
+	}
+
+	if plan.Do != nil {
+		if err := plan.Do(t.Context()); err != nil {
+			t.Fatalf("release %s: %v", r.id, err)
+		}
 	}
 
 	if plan, err := restorer.Restore(t.Context(), r.id, r.release); err != nil || plan.Do != nil {

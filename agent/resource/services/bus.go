@@ -37,17 +37,22 @@ func (s systemd) dial(ctx context.Context) (*bus, error) {
 		return nil, fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err)
 	}
 
-	if err = conn.Auth(nil); err == nil {
-		err = conn.Hello()
-	}
-
-	if err != nil {
+	if err := greet(conn); err != nil {
 		return nil, errors.Join(fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err), conn.Close())
 	}
 
 	b := &bus{machine: s.sys, conn: conn, ch: make(chan *dbus.Signal, signalBuffer)}
 	conn.Signal(b.ch)
 	return b, nil
+}
+
+// greet authenticates a new connection and registers it with the bus.
+func greet(conn *dbus.Conn) error {
+	if err := conn.Auth(nil); err != nil {
+		return err
+	}
+
+	return conn.Hello()
 }
 
 func (b *bus) close() { _ = b.conn.Close() } // nothing to flush

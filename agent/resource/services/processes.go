@@ -32,11 +32,11 @@ func visitProcesses(file string, visit func(pid int, content string) error) erro
 		}
 
 		content, err := readProc(pid, file)
-		if err == nil {
-			err = visit(pid, content)
+		if err != nil {
+			return err
 		}
 
-		if err != nil {
+		if err := visit(pid, content); err != nil {
 			return err
 		}
 	}

@@ -85,16 +85,17 @@ func validateID(id string) error {
 
 // withProvider validates an id and calls do with the machine's provider. Its errors name the service.
 func withProvider[T any](c *Collection, id string, do func(provider) (T, error)) (T, error) {
-	var result, zero T
+	var zero T
 	p, _, err := c.detect()
-	if err == nil {
-		err = validateID(id)
+	if err != nil {
+		return zero, fmt.Errorf("service %s: %w", id, err)
 	}
 
-	if err == nil {
-		result, err = do(p)
+	if err := validateID(id); err != nil {
+		return zero, fmt.Errorf("service %s: %w", id, err)
 	}
 
+	result, err := do(p)
 	if err != nil {
 		return zero, fmt.Errorf("service %s: %w", id, err)
 	}
@@ -214,15 +215,15 @@ func parseAction(a resource.Action) (action, error) {
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	return withProvider(c, id, func(p provider) (resource.Output, error) {
 		parsed, err := parseAction(a)
-		if err == nil {
-			err = p.act(ctx, id, parsed)
+		if err != nil {
+			return resource.Output{}, err
 		}
 
-		if err == nil && parsed.verify {
-			err = checkSteady(ctx, p, id)
+		if err := p.act(ctx, id, parsed); err != nil || !parsed.verify {
+			return resource.Output{}, err
 		}
 
-		return resource.Output{}, err
+		return resource.Output{}, checkSteady(ctx, p, id)
 	})
 }
 
@@ -285,11 +286,11 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	}
 
 	p, _, err := c.detect()
-	if err == nil {
-		err = p.watch(ctx, valid, changed)
+	if err != nil {
+		return fmt.Errorf("watch services: %w", err)
 	}
 
-	if err != nil {
+	if err := p.watch(ctx, valid, changed); err != nil {
 		return fmt.Errorf("watch services: %w", err)
 	}
 
@@ -297,12 +298,13 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // List returns the services that systemd has loaded, or the init scripts.
-func (c *Collection) List(ctx context.Context) (names []string, err error) {
+func (c *Collection) List(ctx context.Context) ([]string, error) {
 	p, _, err := c.detect()
-	if err == nil {
-		names, err = p.list(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list of services: %w", err)
 	}
 
+	names, err := p.list(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list of services: %w", err)
 	}

@@ -100,21 +100,27 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	if stop {
-		err = s.stop(ctx, conn, u, disable)
-	}
-
-	if err == nil && (enable || disable) {
-		err = s.setEnabled(ctx, conn, name, u, enable)
-	}
-
-	if err == nil && start {
-		// systemd may forget that a one-shot unit has run, so the agent keeps its own record.
-		if err = conn.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
-			err = s.recordRun(u)
+		if err := s.stop(ctx, conn, u, disable); err != nil {
+			return diff, err
 		}
 	}
 
-	return diff, err
+	if enable || disable {
+		if err := s.setEnabled(ctx, conn, name, u, enable); err != nil {
+			return diff, err
+		}
+	}
+
+	if !start {
+		return diff, nil
+	}
+
+	if err := conn.job(ctx, "StartUnit", u.id); err != nil || !u.oneshot {
+		return diff, err
+	}
+
+	// systemd may forget that a one-shot unit has run, so the agent keeps its own record.
+	return diff, s.recordRun(u)
 }
 
 // stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would
@@ -189,10 +195,11 @@ func (s systemd) done(ctx context.Context, id string, a action, started time.Tim
 	defer conn.close()
 
 	u, err := s.inspect(ctx, conn, unitName(id))
-	if err == nil {
-		u, err = conn.unitWithoutJob(ctx, u.id)
+	if err != nil {
+		return false, err
 	}
 
+	u, err = conn.unitWithoutJob(ctx, u.id)
 	if err != nil {
 		return false, err
 	}
@@ -246,11 +253,11 @@ func (s systemd) watchService(ctx context.Context, b *bus, name string) (paths [
 
 	for _, name := range append(service.triggers, service.id) {
 		u, err := b.unit(ctx, name)
-		if err == nil {
-			err = b.watchUnit(ctx, u)
+		if err != nil {
+			return nil, err
 		}
 
-		if err != nil {
+		if err := b.watchUnit(ctx, u); err != nil {
 			return nil, err
 		}
 

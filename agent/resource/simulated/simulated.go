@@ -112,11 +112,11 @@ func openFake(name, file string) (*fakeCollection, error) {
 		return s, nil
 	}
 
-	if err == nil {
-		err = json.Unmarshal(b, &s.items)
+	if err != nil {
+		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
 	}
 
-	if err != nil {
+	if err := json.Unmarshal(b, &s.items); err != nil {
 		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
 	}
 
@@ -201,12 +201,7 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 		s.items[id] = next
 	}
 
-	data, err := json.Marshal(s.items)
-	if err == nil {
-		err = atomicfile.Write(s.file, data)
-	}
-
-	if err != nil {
+	if err := s.save(); err != nil {
 		delete(s.items, id)
 		if existed {
 			s.items[id] = old
@@ -216,6 +211,15 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	}
 
 	return diff, nil
+}
+
+func (s *fakeCollection) save() error {
+	data, err := json.Marshal(s.items)
+	if err != nil {
+		return err
+	}
+
+	return atomicfile.Write(s.file, data)
 }
 
 // compare returns how the recorded item differs from the desired attributes, and the item as it is after applying them.

@@ -102,10 +102,11 @@ func (c timerCollection) Record(
 	}
 
 	names, err := findOverrides(id)
-	if err == nil && len(names) > 0 {
-		o.State, err = json.Marshal(names)
+	if err != nil || len(names) == 0 {
+		return o, err
 	}
 
+	o.State, err = json.Marshal(names)
 	return o, err
 }
 

@@ -67,9 +67,7 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 	case state == "":
 		err = k.unmount(ctx, id)
 	default:
-		if err = k.activate(ctx, new(parseFstabLine(state))); err == nil {
-			err = k.verifyReverted(ctx, id, state)
-		}
+		err = k.reactivate(ctx, id, state)
 	}
 
 	if err != nil && !errors.Is(err, errNeedsUnmount) {
@@ -81,6 +79,15 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 	}
 
 	return err // nil or errNeedsUnmount
+}
+
+// reactivate mounts what the recorded state describes, and verifies the result.
+func (k mounts) reactivate(ctx context.Context, id, state string) error {
+	if err := k.activate(ctx, new(parseFstabLine(state))); err != nil {
+		return err
+	}
+
+	return k.verifyReverted(ctx, id, state)
 }
 
 // verifyReverted returns errNeedsUnmount if an option of the entry that is about to be restored is still in effect.
@@ -240,14 +247,15 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 // with nofail mount(8) succeeds even if the device is missing.
 func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
-
-	// Refuse a device path that an unprivileged user could redirect.
-	if err == nil && path.IsAbs(a.Device) {
-		err = k.checkPath(a.Device)
-	}
-
 	if err != nil {
 		return err
+	}
+
+	// Refuse a device path that an unprivileged user could redirect.
+	if path.IsAbs(a.Device) {
+		if err := k.checkPath(a.Device); err != nil {
+			return err
+		}
 	}
 
 	if live == nil {
@@ -277,25 +285,23 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 
 // mountElsewhere mounts a file system at a temporary path that only root can change, calls use with that path, and
 // unmounts it again.
-func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func(point string) error) error {
+func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func(point string) error) (err error) {
 	point := "/run/muster-mount-" + fileName(a.Path)
+	defer func() {
+		cleanupErr := errors.Join(k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
+		err = cmp.Or(err, cleanupErr)
+	}()
 
 	// An interrupted call may have left something mounted there.
-	err := k.unmount(ctx, point)
-	if err == nil {
-		err = k.mount(ctx, a, point)
-	}
-
-	if err == nil {
-		err = use(point)
-	}
-
-	cleanupErr := errors.Join(k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
-	if err != nil {
+	if err := k.unmount(ctx, point); err != nil {
 		return err
 	}
 
-	return cleanupErr
+	if err := k.mount(ctx, a, point); err != nil {
+		return err
+	}
+
+	return use(point)
 }
 
 // checkPath returns sys.ErrUnsafePath if an unprivileged user could redirect mount(8) by changing the path. It checks
@@ -345,9 +351,12 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 		return err
 	}
 
-	if err = k.checkPath(point); errors.Is(err, sys.ErrUnsafePath) {
+	switch err = k.checkPath(point); {
+	case errors.Is(err, sys.ErrUnsafePath):
 		err = k.mountElsewhere(ctx, a, func(source string) error { return k.Machine.Bind(source, point) })
-	} else if err == nil {
+	case err != nil:
+		return err
+	default:
 		// A mount helper, such as one for FUSE, may leave a daemon running.
 		_, err = k.Run(ctx, sys.Command{
 			Argv:          []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point},
@@ -428,11 +437,14 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 	err := k.checkPath(a.Path)
 
 	// A user could redirect the path, so pass mount(8) an open descriptor, and keep it from calling a helper.
-	if errors.Is(err, sys.ErrUnsafePath) { // a helper would resolve the name of the descriptor
+	switch {
+	case errors.Is(err, sys.ErrUnsafePath): // a helper would resolve the name of the descriptor
 		err = k.Machine.WithMountPoint(a.Path, func(pinned string) error {
 			return k.run(ctx, append(argv, "--no-canonicalize", "--internal-only", "--", live.Device, pinned)...)
 		})
-	} else if err == nil {
+	case err != nil:
+		return err
+	default:
 		err = k.run(ctx, append(argv, "--", live.Device, a.Path)...)
 	}
 
@@ -480,17 +492,21 @@ func (k mounts) unmount(ctx context.Context, point string) error {
 	}
 }
 
-func (k mounts) unmountTop(ctx context.Context, point string) error {
-	err := k.checkPath(point)
+func (k mounts) unmountTop(ctx context.Context, point string) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("%s stays mounted (fuser -vm shows what uses it): %w", point, err)
+		}
+	}()
+
+	err = k.checkPath(point)
 	if errors.Is(err, sys.ErrUnsafePath) {
-		err = k.Machine.Unmount(point)
-	} else if err == nil {
-		err = k.run(ctx, "umount", "--", point)
+		return k.Machine.Unmount(point)
 	}
 
 	if err != nil {
-		return fmt.Errorf("%s stays mounted (fuser -vm shows what uses it): %w", point, err)
+		return err
 	}
 
-	return nil
+	return k.run(ctx, "umount", "--", point)
 }

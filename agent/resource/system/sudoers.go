@@ -41,7 +41,12 @@ func (k sudoers) Read(_ context.Context, id string) (resource.State, error) {
 
 // policy returns the lines of the main file, and the index of the one that includes the directory, or -1.
 func (k sudoers) policy() (lines []string, include int, err error) {
-	if lines, err = k.Lines(textfile.AllLines(sudoersMain)); err == nil && len(lines) == 0 {
+	lines, err = k.Lines(textfile.AllLines(sudoersMain))
+	if err != nil {
+		return nil, -1, err
+	}
+
+	if len(lines) == 0 {
 		lines, err = k.Lines(textfile.AllLines("/usr" + sudoersMain)) // SUSE
 	}
 

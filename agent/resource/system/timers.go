@@ -166,11 +166,11 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	}})
 	values := assignments(out)
 	if values["ActiveState"] == "" {
-		if err == nil {
-			err = errors.New("systemctl show printed no state")
+		if err != nil {
+			return "", false, err
 		}
 
-		return "", false, err
+		return "", false, errors.New("systemctl show printed no state")
 	}
 
 	if values["ActiveState"] == "active" {
@@ -191,12 +191,14 @@ func (k timers) Current(ctx context.Context, id string) (string, error) {
 // difference.
 func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() error) error {
 	now, err := k.Current(ctx, id)
-	if err == nil && now != "" {
-		err = k.run(ctx, "systemctl", "stop", "--", timerUnit(id))
-	}
-
 	if err != nil {
 		return err
+	}
+
+	if now != "" {
+		if err := k.run(ctx, "systemctl", "stop", "--", timerUnit(id)); err != nil {
+			return err
+		}
 	}
 
 	if err := writeFiles(); err != nil {

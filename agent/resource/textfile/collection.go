@@ -260,10 +260,11 @@ func (c *Collection[A]) Record(
 	}
 
 	data, err := json.Marshal(saved)
-	if err == nil {
-		original.Copy, err = copies.Keep(bytes.NewReader(data))
+	if err != nil {
+		return original, err
 	}
 
+	original.Copy, err = copies.Keep(bytes.NewReader(data))
 	return original, err
 }
 

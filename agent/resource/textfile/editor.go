@@ -296,11 +296,7 @@ func (e *Editor) WithCandidate(
 	dir := path.Dir(name)
 	base := ".muster-check-" + path.Base(name)
 	loc := location{e.Machine, path.Join(dir, base)}
-	_, err := e.Machine.Lstat(dir)
-	if err == nil {
-		err = e.Machine.CheckProtected(dir)
-	}
-
+	err := e.checkExistsProtected(dir)
 	if errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
 		loc = location{e.host, path.Join(e.notes, base)}
 	} else if err != nil {
@@ -319,6 +315,14 @@ func (e *Editor) WithCandidate(
 	}
 
 	return removeErr
+}
+
+func (e *Editor) checkExistsProtected(dir string) error {
+	if _, err := e.Machine.Lstat(dir); err != nil {
+		return err
+	}
+
+	return e.Machine.CheckProtected(dir)
 }
 
 // RunValidator runs a program in whose arguments %s stands for the file to check.
@@ -352,9 +356,14 @@ func (e *Editor) Validate(ctx context.Context, command []string, name string, co
 func (e *Editor) Run(ctx context.Context, c sys.Command) (string, error) {
 	c.Limit = 8 << 10
 	r, err := e.Machine.Run(ctx, c)
-	if err == nil && r.ExitCode != 0 {
-		err = fmt.Errorf("%s %w", c.Argv[0], &resource.ExitError{Code: r.ExitCode, Stderr: cmp.Or(r.Stderr, r.Stdout)})
+	if err != nil {
+		return r.Stdout, err
 	}
 
-	return r.Stdout, err
+	if r.ExitCode != 0 {
+		exit := &resource.ExitError{Code: r.ExitCode, Stderr: cmp.Or(r.Stderr, r.Stdout)}
+		return r.Stdout, fmt.Errorf("%s %w", c.Argv[0], exit)
+	}
+
+	return r.Stdout, nil
 }

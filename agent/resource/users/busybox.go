@@ -141,19 +141,27 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 // setGroups makes a user a member of exactly these groups, besides the primary one.
 func (b busyBox) setGroups(ctx context.Context, id string, groups []string) error {
 	o, err := b.observe(id)
+	if err != nil {
+		return err
+	}
+
 	for _, g := range o.groups {
-		if err == nil && g != o.group && !slices.Contains(groups, g) {
-			err = b.tool(ctx, nil, "delgroup", id, g)
+		if g != o.group && !slices.Contains(groups, g) {
+			if err := b.tool(ctx, nil, "delgroup", id, g); err != nil {
+				return err
+			}
 		}
 	}
 
 	for _, g := range groups {
-		if err == nil && !slices.Contains(o.groups, g) {
-			err = b.tool(ctx, nil, "addgroup", id, g)
+		if !slices.Contains(o.groups, g) {
+			if err := b.tool(ctx, nil, "addgroup", id, g); err != nil {
+				return err
+			}
 		}
 	}
 
-	return err
+	return nil
 }
 
 // modify changes the groups of an account. Any other difference is an error, because BusyBox has

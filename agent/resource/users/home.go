@@ -50,12 +50,14 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 	}
 
 	canMove, err := c.ownsHome(old, home)
-	if err == nil && canMove {
-		err = c.checkHome(old.Home)
-	}
-
 	if err != nil {
 		return err
+	}
+
+	if canMove {
+		if err := c.checkHome(old.Home); err != nil {
+			return err
+		}
 	}
 
 	if err := c.sys.MkdirAll(path.Dir(home)); err != nil {

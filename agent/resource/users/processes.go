@@ -86,12 +86,12 @@ func (c *Collection) endSessions(ctx context.Context, u sys.User) error {
 			continue
 		}
 
-		// The exit status is ignored, because the user may have just logged out.
-		if err == nil {
-			_, err = c.sys.Run(ctx, sys.Command{Argv: []string{"loginctl", request.verb, "--", u.Name}})
+		if err != nil {
+			return fmt.Errorf("end the user's sessions: %w", err)
 		}
 
-		if err != nil {
+		// The exit status is ignored, because the user may have just logged out.
+		if _, err := c.sys.Run(ctx, sys.Command{Argv: []string{"loginctl", request.verb, "--", u.Name}}); err != nil {
 			return fmt.Errorf("end the user's sessions: %w", err)
 		}
 	}

@@ -76,12 +76,7 @@ func (c *Collection) renameCredentials(u sys.User, from, to string) error {
 	// Only root and crontab(1) can write to these directories.
 	for _, dir := range []string{"/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron"} {
 		name := path.Join(dir, u.Name)
-		info, err := os.Lstat(name + from)
-		if err == nil && info.Mode().IsRegular() {
-			err = os.Rename(name+from, name+to)
-		}
-
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := renameIfRegular(name+from, name+to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -98,6 +93,14 @@ func (c *Collection) renameCredentials(u sys.User, from, to string) error {
 	}
 
 	return nil
+}
+
+func renameIfRegular(from, to string) error {
+	if info, err := os.Lstat(from); err != nil || !info.Mode().IsRegular() {
+		return err
+	}
+
+	return os.Rename(from, to)
 }
 
 // ignoreUnreachable returns nil for the errors that a user can cause by rearranging the home. They must not prevent the
@@ -168,9 +171,16 @@ func (c *Collection) planRetention(r resource.Release, current account, data str
 
 	retention := resource.InUse("it owns " + data + ", so it is locked and has no additional groups")
 	processes, err := listProcesses(current.UID)
+	if err != nil {
+		return resource.Plan{}, err
+	}
+
 	endsProcesses := false
-	if err == nil && len(processes) > 0 && r.Dropped {
+	if len(processes) > 0 && r.Dropped {
 		endsProcesses, err = c.isPerson(current.User)
+		if err != nil {
+			return resource.Plan{}, err
+		}
 	}
 
 	if len(processes) > 0 && !endsProcesses {
@@ -178,8 +188,8 @@ func (c *Collection) planRetention(r resource.Release, current account, data str
 	}
 
 	isRevoked := current.Shadow == lockedEntry(t, current.Shadow) && len(current.Groups) == 0
-	if err != nil || (isRevoked && !endsProcesses) {
-		return retention, err
+	if isRevoked && !endsProcesses {
+		return retention, nil
 	}
 
 	retention.Do = func(ctx context.Context) error {

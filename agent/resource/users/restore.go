@@ -144,31 +144,15 @@ func (c *Collection) recreate(ctx context.Context, tools tools, id string, old a
 			name = id
 		}
 
-		err = tools.ensureGroup(ctx, name, old.GID)
-	}
-
-	if err == nil && !current.exists {
-		err = c.renameCredentials(old.User, revokedSuffix, "")
-	}
-
-	if err == nil && !current.exists {
-		p := plan{
-			gid:  old.GID,
-			Want: Want{UID: &old.UID, Home: old.Home, Shell: old.Shell, Gecos: old.Gecos, CreateHome: new(false)},
+		if err := tools.ensureGroup(ctx, name, old.GID); err != nil {
+			return err
 		}
-
-		for _, g := range groups {
-			if slices.Contains(old.Groups, g.Name) {
-				p.groups = append(p.groups, g.Name)
-			}
-		}
-
-		p.System = old.UID < firstPersonalID
-		err = tools.add(ctx, id, p)
 	}
 
-	if err != nil {
-		return err
+	if !current.exists {
+		if err := c.addAgain(ctx, tools, id, old, groups); err != nil {
+			return err
+		}
 	}
 
 	created, err := c.sys.Shadow(id)
@@ -184,6 +168,27 @@ func (c *Collection) recreate(ctx context.Context, tools tools, id string, old a
 
 	original.Hash = cmp.Or(old.Hash, created.Hash)
 	return c.setShadow(ctx, tools, id, created, original)
+}
+
+// addAgain adds a deleted account as it was recorded, and gives it its credentials back.
+func (c *Collection) addAgain(ctx context.Context, tools tools, id string, old account, groups []sys.Group) error {
+	if err := c.renameCredentials(old.User, revokedSuffix, ""); err != nil {
+		return err
+	}
+
+	p := plan{
+		gid:  old.GID,
+		Want: Want{UID: &old.UID, Home: old.Home, Shell: old.Shell, Gecos: old.Gecos, CreateHome: new(false)},
+	}
+
+	for _, g := range groups {
+		if slices.Contains(old.Groups, g.Name) {
+			p.groups = append(p.groups, g.Name)
+		}
+	}
+
+	p.System = old.UID < firstPersonalID
+	return tools.add(ctx, id, p)
 }
 
 // firstPersonalID is the lowest UID of a regular user. Lower ones belong to system users.

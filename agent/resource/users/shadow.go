@@ -178,11 +178,11 @@ func (c *Collection) applyShadow(ctx context.Context, t tools, id string, w Want
 
 	if w.locks() {
 		u, _, err := c.sys.LookupUser(ctx, id)
-		if err == nil {
-			err = c.endSessions(ctx, u)
+		if err != nil {
+			return err
 		}
 
-		if err != nil {
+		if err := c.endSessions(ctx, u); err != nil {
 			return err
 		}
 	}

@@ -203,11 +203,16 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 
 	lookUpGroup := func(name string) (sys.Group, error) {
 		g, ok, err := c.sys.LookupGroup(ctx, name)
-		if err == nil && !ok {
-			err = fmt.Errorf("group %q does not exist on this machine; create it first or change the group", name)
+		if err != nil {
+			return sys.Group{}, err
 		}
 
-		return g, err
+		if !ok {
+			return sys.Group{}, fmt.Errorf(
+				"group %q does not exist on this machine; create it first or change the group", name)
+		}
+
+		return g, nil
 	}
 
 	if w.Group != "" {
@@ -407,14 +412,15 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 // Apply creates, changes or removes the account. An account that cannot be removed is left locked.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
-	var diff resource.Diff
-	if err == nil {
-		err = c.withTools(ctx, func(t tools) (err error) {
-			diff, err = c.apply(ctx, t, id, p)
-			return err
-		})
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
 
+	var diff resource.Diff
+	err = c.withTools(ctx, func(t tools) (err error) {
+		diff, err = c.apply(ctx, t, id, p)
+		return err
+	})
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
