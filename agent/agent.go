@@ -390,18 +390,22 @@ func (a *Agent) deliver(envelope []byte) error {
 // handle decrypts and verifies a message, and passes its body to f. It logs and drops a message that is not from the
 // agent's organization or that the machine's owner does not allow.
 func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
-	var body T
-	err := a.keys.open(envelope, kind, &body)
-	if err == nil {
-		err = a.permit(body)
-	}
-
+	body, err := openPermitted[T](a, envelope, kind)
 	if err != nil {
 		a.log.Warn("dropped a message", "kind", kind, "error", err)
 		return nil
 	}
 
 	return f(body)
+}
+
+// openPermitted returns the body of a message, or an error if the agent must not act on it.
+func openPermitted[T any](a *Agent, envelope []byte, kind wire.Kind) (body T, err error) {
+	if err := a.keys.open(envelope, kind, &body); err != nil {
+		return body, err
+	}
+
+	return body, a.permit(body)
 }
 
 func neverFails[T any](f func(T)) func(T) error {

@@ -144,13 +144,7 @@ func (c *contents) putPart(p wire.Content) error {
 		return nil
 	}
 
-	f, err := os.OpenFile(part, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err == nil {
-		_, err = f.Write(p.Data)
-		err = errors.Join(err, f.Close())
-	}
-
-	if err != nil {
+	if err := appendToFile(part, p.Data); err != nil {
 		return fmt.Errorf("store part of a download: %w", err)
 	}
 
@@ -168,6 +162,16 @@ func (c *contents) putPart(p wire.Content) error {
 	}
 
 	return nil
+}
+
+func appendToFile(name string, data []byte) error {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+
+	_, err = f.Write(data)
+	return errors.Join(err, f.Close())
 }
 
 // complete renames a fully written file to its digest. The caller holds mu.

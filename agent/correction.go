@@ -167,28 +167,7 @@ func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, wa
 	// c is the code for this type of resource. Let it look up the desired states of its other resources through ctx. The
 	// "" and nil are the id and steps of an order from the orchestrator, which a correction does not have.
 	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
-	var diff resource.Diff
-
-	// For some types, applying one resource also applies the others. Refuse if that would overwrite drift that must stay.
-	err := a.checkCoupled(ctx, c, r)
-	if err == nil {
-		err = a.runRepair(ctx, r, want, func(call caller) (err error) {
-			diff, err = call.apply(ctx, r.id, want)
-			return err
-		})
-	}
-
-	// A restart or a handler that failed after an earlier correction also counts as drift, so retry it.
-	_, restartFailed := a.enforcer.failedRestart(r.collection, r.id)
-	if restartFailed && err == nil {
-		err = a.restartIfRunning(ctx, r)
-		a.enforcer.recordRestart(r.id, err != nil)
-	}
-
-	if err == nil && diff.Empty() {
-		err = a.repeatFailedActions(ctx, r)
-	}
-
+	diff, err := a.applyRepair(ctx, c, r, want)
 	end(!diff.Empty(), err)
 	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
 
@@ -196,6 +175,39 @@ func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, wa
 	if a.inventory != nil && r.collection == packagesCollection {
 		a.inventory.Refresh()
 	}
+}
+
+// applyRepair applies the desired state, and returns what it has changed even if a later step fails.
+func (a *Agent) applyRepair(
+	ctx context.Context, c resource.Collection, r repair, want json.RawMessage,
+) (diff resource.Diff, err error) {
+	// For some types, applying one resource also applies the others. Refuse if that would overwrite drift that must stay.
+	if err := a.checkCoupled(ctx, c, r); err != nil {
+		return diff, err
+	}
+
+	err = a.runRepair(ctx, r, want, func(call caller) (err error) {
+		diff, err = call.apply(ctx, r.id, want)
+		return err
+	})
+	if err != nil {
+		return diff, err
+	}
+
+	// A restart or a handler that failed after an earlier correction also counts as drift, so retry it.
+	if _, failed := a.enforcer.failedRestart(r.collection, r.id); failed {
+		err := a.restartIfRunning(ctx, r)
+		a.enforcer.recordRestart(r.id, err != nil)
+		if err != nil {
+			return diff, err
+		}
+	}
+
+	if !diff.Empty() {
+		return diff, nil
+	}
+
+	return diff, a.repeatFailedActions(ctx, r)
 }
 
 // checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. In a coupled
@@ -270,18 +282,23 @@ func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	}
 
 	call := caller{log: a.log, c: c, limit: a.stepTimeout}
-	st, err := call.read(ctx, service) // a restart would also start a stopped service
-	if err == nil && st["running"] == true {
-		err = a.checkMounts(ctx, expected, nil)
+	st, err := call.read(ctx, service)
+	if err != nil {
+		return fmt.Errorf("restart %s: %w", service, err)
 	}
 
-	if err == nil && st["running"] == true {
-		err = a.runRepair(ctx, r, nil, func(call caller) error {
-			_, err := call.act(ctx, service, resource.Action{Verb: "restart"})
-			return err
-		})
+	if st["running"] != true {
+		return nil // a restart would also start a stopped service
 	}
 
+	if err := a.checkMounts(ctx, expected, nil); err != nil {
+		return fmt.Errorf("restart %s: %w", service, err)
+	}
+
+	err = a.runRepair(ctx, r, nil, func(call caller) error {
+		_, err := call.act(ctx, service, resource.Action{Verb: "restart"})
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("restart %s: %w", service, err)
 	}

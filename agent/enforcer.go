@@ -145,11 +145,15 @@ func openEnforcer(a *Agent) *enforcer {
 // readJSON decodes a file of the state directory. It does nothing if the file does not exist.
 func readJSON(dir, name string, into any) error {
 	data, err := os.ReadFile(filepath.Join(dir, name))
-	if err == nil {
-		err = json.Unmarshal(data, into)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
 
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+
+	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 

@@ -68,11 +68,11 @@ func (k sealingKeys) public() []byte { return k.private()[0].PublicKey().Bytes()
 
 func (k sealingKeys) write(dir string) error {
 	data, err := json.Marshal(k)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(dir, sealingFile), data)
+	if err != nil {
+		return fmt.Errorf("store the agent's sealing key: %w", err)
 	}
 
-	if err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, sealingFile), data); err != nil {
 		return fmt.Errorf("store the agent's sealing key: %w", err)
 	}
 

@@ -34,10 +34,12 @@ func readMachineID(path string) (string, error) {
 
 // machineIDs returns the machine-id that the state directory dir is bound to, and the actual machine-id below root.
 func machineIDs(dir, root string) (bound, actual string, err error) {
-	if bound, err = readMachineID(filepath.Join(dir, machineFile)); err == nil {
-		actual, err = readMachineID(root + "/etc/machine-id")
+	bound, err = readMachineID(filepath.Join(dir, machineFile))
+	if err != nil {
+		return "", "", err
 	}
 
+	actual, err = readMachineID(root + "/etc/machine-id")
 	return bound, actual, err
 }
 

@@ -129,11 +129,8 @@ func (s *queries) remove(id string) {
 
 // reply queues a response. The returned channel is closed once it was sent or dropped.
 func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
-	out := &queuedResponse{query: q, done: make(chan struct{})}
-	sealed, err := wire.SealAnswer(q, a)
-	if err == nil {
-		out.envelope, err = s.agent.keys.seal(wire.KindAnswer, sealed)
-	}
+	envelope, err := s.sealAnswer(q, a)
+	out := &queuedResponse{query: q, envelope: envelope, done: make(chan struct{})}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,6 +145,15 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	s.answers = append(s.answers, out)
 	wakeUp(s.agent.outbox.wake)
 	return out.done
+}
+
+func (s *queries) sealAnswer(q wire.Query, a wire.Answer) ([]byte, error) {
+	sealed, err := wire.SealAnswer(q, a)
+	if err != nil {
+		return nil, err
+	}
+
+	return s.agent.keys.seal(wire.KindAnswer, sealed)
 }
 
 // sendAnswers publishes the waiting responses to the orchestrator's queries in order, and drops the ones whose query
@@ -291,14 +297,18 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
 	declared, secrets := collection.CutSecrets(want)
-	if isRunner(c) && err == nil {
+	if err != nil {
+		return secrets.MaskState(found), secrets.MaskError(err)
+	}
+
+	if isRunner(c) {
 		return a.describeRunner(ctx, resource.Ref{Collection: kind, ID: name}, found, secrets)
 	}
 
 	// Resource types that can edit any file do not reveal its lines in Read. For a managed resource, a check can still
 	// show the values of the declared attributes.
 	showsOnlyPresence := len(found) == 1 && found["present"] == true
-	if err == nil && want != nil && collection.Has(kind) && showsOnlyPresence {
+	if want != nil && collection.Has(kind) && showsOnlyPresence {
 		found, err = call.readByCheck(ctx, name, declared)
 	}
 

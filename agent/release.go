@@ -162,10 +162,11 @@ func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.D
 	var part []byte
 	err = caller{log: a.log, limit: limit}.guard(ctx, "preview", func(ctx context.Context) error {
 		out, err := a.predict(ctx, steps)
-		if err == nil {
-			part, err = wire.Compress(out)
+		if err != nil {
+			return err
 		}
 
+		part, err = wire.Compress(out)
 		return err
 	})
 	if err != nil {

@@ -101,13 +101,16 @@ func (ex *execution) restoreReplaced(ctx context.Context, releases []step) {
 func (ex *execution) revertRelease(ctx context.Context, s step) error {
 	want := ex.a.store.want(s.Collection, s.Resource)
 	return ex.callLocked(ctx, s, func(call caller) error {
-		_, err := call.apply(ctx, s.Resource, want)
-
-		// The release stopped the service, and the desired state may not say that it has to run.
-		if err == nil && s.Action == wire.ActionStop && wantsRunning(want) {
-			_, err = call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
+		if _, err := call.apply(ctx, s.Resource, want); err != nil {
+			return err
 		}
 
+		// If the release stopped the service, the desired state may not say that it has to run.
+		if s.Action != wire.ActionStop || !wantsRunning(want) {
+			return nil
+		}
+
+		_, err := call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
 		return err
 	})
 }
@@ -144,20 +147,25 @@ func (ex *execution) repairSuccessors(ctx context.Context, call caller, release 
 			continue
 		}
 
-		// The state recorded as this resource's original really belonged to the old name. Record it again, so that an
-		// uninstall restores the right state.
-		ex.guard(ctx, func(ctx context.Context) { ex.owned.RecordAgain(ctx, s.num) })
-		err := ex.a.ledger.Sync()
-		if err == nil {
-			_, err = call.apply(ctx, s.Resource, s.Want)
-		}
-
-		if err != nil {
+		if err := ex.applyAgain(ctx, call, s); err != nil {
 			return fmt.Errorf("%s went with it, and could not be applied again: %w", s.Resource, err)
 		}
 	}
 
 	return nil
+}
+
+// applyAgain repeats a step whose resource was removed under its old name.
+func (ex *execution) applyAgain(ctx context.Context, call caller, s step) error {
+	// The state recorded as this resource's original really belonged to the old name. Record it again, so that an
+	// uninstall restores the right state.
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.RecordAgain(ctx, s.num) })
+	if err := ex.a.ledger.Sync(); err != nil {
+		return err
+	}
+
+	_, err := call.apply(ctx, s.Resource, s.Want)
+	return err
 }
 
 // callLocked calls f with the collection of a step, while no check reads its resource.

@@ -118,11 +118,8 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 
 	call.limit = min(call.limit, cmp.Or(trial.Limit(s), call.limit)) // 0 means that the trial sets no limit
 	trial.steps++
-	err := call.guard(ctx, "record", func(ctx context.Context) error { return trial.Before(ctx, trial.steps, s, nil) })
-	if err == nil {
-		err = change(call)
-	}
-
+	record := func(ctx context.Context) error { return trial.Before(ctx, trial.steps, s, nil) }
+	err := recordAndChange(ctx, call, record, change)
 	if err != nil && trial.Pending() {
 		trial.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
 
@@ -131,6 +128,17 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	}
 
 	return err
+}
+
+// recordAndChange calls change only after record has saved what is needed to undo it.
+func recordAndChange(
+	ctx context.Context, call caller, record func(context.Context) error, change func(caller) error,
+) error {
+	if err := call.guard(ctx, "record", record); err != nil {
+		return err
+	}
+
+	return change(call)
 }
 
 // trialEnded updates the attempts and drops the pending restarts of a correction whose trial was reverted. It does

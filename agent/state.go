@@ -84,11 +84,11 @@ func readKeys(dir string) (k keys, err error) {
 
 func (k keys) write(dir string) error {
 	data, err := json.Marshal(k)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(dir, keysFile), data)
+	if err != nil {
+		return fmt.Errorf("store the agent's keys: %w", err)
 	}
 
-	if err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, keysFile), data); err != nil {
 		return fmt.Errorf("store the agent's keys: %w", err)
 	}
 
@@ -142,27 +142,36 @@ func OpenState(dir string) (*State, error) {
 		return nil, fmt.Errorf("lock the state directory: %w", err)
 	}
 
-	// If the identity file was deleted, remove the old keys and journal too, so that the machine enrolls as a new agent.
-	err = clearFormerIdentity(dir)
-	if err == nil {
-		err = s.loadKeys()
-	}
-
-	if err == nil {
-		s.Identity, err = ReadIdentity(dir)
-	}
-
-	if err == nil && s.Identity != nil && s.Identity.Agent != s.AgentID() {
-		err = fmt.Errorf("%s belongs to agent %s but keys.json to %s: the directory mixes two agents",
-			identityFile, s.Identity.Agent, s.AgentID())
-	}
-
-	if err != nil {
+	if err := s.load(dir); err != nil {
 		_ = lock.Close()
 		return nil, err
 	}
 
 	return s, nil
+}
+
+// load reads the keys and the identity from the locked directory.
+func (s *State) load(dir string) (err error) {
+	// If the identity file was deleted, remove the old keys and journal too, so that the machine enrolls as a new agent.
+	if err := clearFormerIdentity(dir); err != nil {
+		return err
+	}
+
+	if err := s.loadKeys(); err != nil {
+		return err
+	}
+
+	s.Identity, err = ReadIdentity(dir)
+	if err != nil {
+		return err
+	}
+
+	if s.Identity != nil && s.Identity.Agent != s.AgentID() {
+		return fmt.Errorf("%s belongs to agent %s but keys.json to %s: the directory mixes two agents",
+			identityFile, s.Identity.Agent, s.AgentID())
+	}
+
+	return nil
 }
 
 // clearFormerIdentity deletes the keys, the journal and related files if the identity file is gone, so that the machine

@@ -289,10 +289,11 @@ func (s *store) save() error {
 
 	// The checksum covers the encoded body, so the body is encoded first and then wrapped.
 	data, err := json.Marshal(body)
-	if err == nil {
-		data, err = json.Marshal(stored{Sum: wire.Digest(data), Body: data})
+	if err != nil {
+		return fmt.Errorf("write the expected resources as JSON: %w", err)
 	}
 
+	data, err = json.Marshal(stored{Sum: wire.Digest(data), Body: data})
 	if err != nil {
 		return fmt.Errorf("write the expected resources as JSON: %w", err)
 	}

@@ -30,14 +30,16 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 		id = last.ID
 	}
 
-	err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) })
-	if err == nil && correction {
-		err = a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
+	defer func() {
+		ended, _ := risky.ReadRecord(a.stateDir) // the guard may have ended it, too
+		a.enforcer.trialEnded(ended, true)
+	}()
+
+	if err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) }); err != nil || !correction {
+		return err
 	}
 
-	last, _ = risky.ReadRecord(a.stateDir) // the guard may have ended it, too
-	a.enforcer.trialEnded(last, true)
-	return err
+	return a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 }
 
 // openTrial starts or resumes a trial if the order has risky steps. A trial reverts the whole order unless the machine

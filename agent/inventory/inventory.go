@@ -310,11 +310,9 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 	}
 
 	d.Duration = time.Since(start)
-	if err == nil {
-		err = setValue(&d, value)
-	}
-
 	if err != nil {
+		d.Error = err.Error()
+	} else if err := setValue(&d, value); err != nil {
 		d.Error = err.Error()
 	}
 
@@ -370,16 +368,20 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 		}
 	}
 
-	value, err := parserOf(p.Format)(r.Stdout)
-	if err == nil {
-		err = setValue(&d, value)
-	}
-
-	if err != nil && d.Error == "" {
+	if err := setParsedValue(&d, p.Format, r.Stdout); err != nil && d.Error == "" {
 		d.Error = fmt.Sprintf("the output cannot be read as %s: %.400s", p.Format, err)
 	}
 
 	return d
+}
+
+func setParsedValue(d *wire.Document, format, output string) error {
+	value, err := parserOf(format)(output)
+	if err != nil {
+		return err
+	}
+
+	return setValue(d, value)
 }
 
 // setValue encodes a value with sorted keys, so that equal values have the same digest.

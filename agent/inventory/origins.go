@@ -62,12 +62,12 @@ func (l Linux) addAptOrigins(ctx context.Context, release osrelease.Release, pac
 		}
 
 		r, err := l.Execute(ctx, append(argv, args...))
-		if err == nil && r.ExitCode != 0 {
-			err = fmt.Errorf("exit status %d", r.ExitCode) // its message may have the password of a repository
-		}
-
 		if err != nil {
 			return fmt.Errorf("find the origins of the packages with apt-cache policy: %w", err)
+		}
+
+		if r.ExitCode != 0 { // its message may have the password of a repository
+			return fmt.Errorf("find the origins of the packages with apt-cache policy: exit status %d", r.ExitCode)
 		}
 
 		outputs = append(outputs, r.Stdout)

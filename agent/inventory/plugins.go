@@ -76,11 +76,7 @@ func Load(dir fs.FS) Commands {
 		},
 	}
 
-	entries, err := fs.ReadDir(dir, ".")
-	if err == nil {
-		_, err = statProtected(dir, ".")
-	}
-
+	entries, err := listProtected(dir)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			c.report("the plugin directory", "", err)
@@ -105,6 +101,17 @@ func Load(dir fs.FS) Commands {
 	return c
 }
 
+// listProtected returns the entries of a directory that passes the checks of statProtected.
+func listProtected(dir fs.FS) ([]fs.DirEntry, error) {
+	entries, err := fs.ReadDir(dir, ".")
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = statProtected(dir, ".")
+	return entries, err
+}
+
 // loadAllowed returns the names in AllowedFile. A file that cannot be read allows nothing.
 func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 	text, err := readProtected(dir, AllowedFile)
@@ -127,12 +134,7 @@ func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 // loadFile adds the plugins of one configuration file, one per section, and reports mistakes as problems. A plugin
 // replaces an earlier plugin with the same name, but never a built-in command.
 func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bool) {
-	var sections []*section
-	text, err := readProtected(dir, file)
-	if err == nil {
-		sections, err = parseINI(text)
-	}
-
+	sections, err := readSections(dir, file)
 	if err != nil {
 		c.report(file, strings.TrimSuffix(file, ".cfg"), err)
 	}
@@ -155,6 +157,15 @@ func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bo
 			c.Commands = append(c.Commands, p)
 		}
 	}
+}
+
+func readSections(dir fs.FS, file string) ([]*section, error) {
+	text, err := readProtected(dir, file)
+	if err != nil {
+		return nil, err
+	}
+
+	return parseINI(text)
 }
 
 func (c *Commands) report(file, command string, err error) {

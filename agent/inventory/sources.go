@@ -28,9 +28,7 @@ func (l Linux) Sources(ctx context.Context) (patch.Sources, error) {
 	var err error
 	switch {
 	case family == systems.Debian:
-		if err = l.addDpkgSources(&doc); err == nil {
-			err = l.addAptOrigins(ctx, release, doc.Packages)
-		}
+		err = l.addDebianSources(ctx, release, &doc)
 	case family == systems.Alpine:
 		err = l.addApkSources(&doc)
 	case l.stamp(pkgmgr.RPMFiles()) != "":
@@ -45,6 +43,14 @@ func (l Linux) Sources(ctx context.Context) (patch.Sources, error) {
 	doc.Packages = slices.Compact(doc.Packages)
 	doc.Kernel = l.runningKernel(doc.Packages)
 	return doc, err
+}
+
+func (l Linux) addDebianSources(ctx context.Context, release osrelease.Release, doc *patch.Sources) error {
+	if err := l.addDpkgSources(doc); err != nil {
+		return err
+	}
+
+	return l.addAptOrigins(ctx, release, doc.Packages)
 }
 
 // addSource adds a package to doc. It omits what the source has in common with the binary package.
@@ -66,11 +72,15 @@ func addSource(doc *patch.Sources, p patch.Package, installed time.Time) {
 // readDatabase calls each for the packages in a database of dpkg or apk, which need not exist.
 func (l Linux) readDatabase(path string, each func(fields map[string]string)) error {
 	f, err := os.Open(l.Root + path)
-	if err == nil {
-		err = errors.Join(readStanzas(f, each), f.Close())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
 
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+
+	if err := errors.Join(readStanzas(f, each), f.Close()); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 

@@ -36,11 +36,13 @@ func (v *Inventory) readSources(ctx context.Context) (patch.Sources, error) {
 	defer v.readingSources.Unlock()
 
 	doc, err := v.machine.Sources(ctx)
-	if err == nil && v.updates != nil {
-		err = v.updates.AddOldCode(ctx, &doc)
+	defer func() { v.hasOldCode.Store(len(doc.OldCode) > 0) }()
+
+	if err != nil || v.updates == nil {
+		return doc, err
 	}
 
-	v.hasOldCode.Store(len(doc.OldCode) > 0)
+	err = v.updates.AddOldCode(ctx, &doc)
 	return doc, err
 }
 

@@ -167,11 +167,7 @@ func (j *Journal) write(r record, sync bool) error {
 		return err
 	}
 
-	_, err = j.file.Write(line)
-	if err == nil && sync {
-		err = j.file.Sync()
-	}
-
+	err = writeTo(j.file, line, sync)
 	if err == nil {
 		j.size += int64(len(line))
 		return nil
@@ -189,6 +185,15 @@ func (j *Journal) write(r record, sync bool) error {
 	}
 
 	return err
+}
+
+// writeTo writes data to f, and flushes it to disk if sync is set.
+func writeTo(f File, data []byte, sync bool) error {
+	if _, err := f.Write(data); err != nil || !sync {
+		return err
+	}
+
+	return f.Sync()
 }
 
 // compact atomically replaces the file with one that has only the records needed to rebuild the current state. After an
@@ -212,16 +217,7 @@ func (j *Journal) compact() error {
 		return fmt.Errorf("create the new journal: %w", err)
 	}
 
-	_, err = f.Write(out)
-	if err == nil {
-		err = f.Sync()
-	}
-
-	if err == nil {
-		err = j.disk.Rename(next, path)
-	}
-
-	if err != nil {
+	if err := j.writeAndRename(f, out, next, path); err != nil {
 		_ = f.Close()
 		_ = j.disk.Remove(next)
 		return fmt.Errorf("write the new journal: %w", err)
@@ -238,6 +234,15 @@ func (j *Journal) compact() error {
 	}
 
 	return nil
+}
+
+// writeAndRename gives f its new name only after data is on disk.
+func (j *Journal) writeAndRename(f File, data []byte, from, to string) error {
+	if err := writeTo(f, data, true); err != nil {
+		return err
+	}
+
+	return j.disk.Rename(from, to)
 }
 
 // Close closes the file.

@@ -124,17 +124,7 @@ func startSupervisor(argv []string) (_ *supervisor, err error) {
 	cmd.Env = []string{"PATH=" + sys.SearchPath}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.ExtraFiles = make([]*os.File, 2)
-	var reportsErr, liveErr error
-	s.reports, cmd.ExtraFiles[0], reportsErr = os.Pipe()
-	s.live, cmd.ExtraFiles[1], liveErr = os.Pipe()
-	if err = errors.Join(reportsErr, liveErr); err == nil {
-		s.input, err = cmd.StdinPipe()
-	}
-
-	if err == nil {
-		err = cmd.Start()
-	}
-
+	err = s.startWithPipes(cmd)
 	for _, theirs := range cmd.ExtraFiles {
 		_ = theirs.Close() // nothing was written
 	}
@@ -155,6 +145,23 @@ func startSupervisor(argv []string) (_ *supervisor, err error) {
 	}
 
 	return s, s.reports.SetReadDeadline(time.Time{})
+}
+
+// startWithPipes connects s to cmd and starts it. The caller closes cmd.ExtraFiles, also after an error.
+func (s *supervisor) startWithPipes(cmd *exec.Cmd) (err error) {
+	var reportsErr, liveErr error
+	s.reports, cmd.ExtraFiles[0], reportsErr = os.Pipe()
+	s.live, cmd.ExtraFiles[1], liveErr = os.Pipe()
+	if err := errors.Join(reportsErr, liveErr); err != nil {
+		return err
+	}
+
+	s.input, err = cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+
+	return cmd.Start()
 }
 
 // close closes the pipes, which may be closed already.

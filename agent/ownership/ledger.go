@@ -221,12 +221,12 @@ func (l *Ledger) Copy(digest string) ([]byte, error) {
 	}
 
 	data, err := os.ReadFile(l.path(digest))
-	if err == nil && wire.Digest(data) != digest {
-		err = fmt.Errorf("%s is damaged", l.path(digest))
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read the copy of the original: %w", err)
+	}
+
+	if wire.Digest(data) != digest {
+		return nil, fmt.Errorf("read the copy of the original: %s is damaged", l.path(digest))
 	}
 
 	return data, nil
@@ -240,11 +240,7 @@ func (l *Ledger) Sync() error {
 
 	l.rewrite = l.rewrite || l.missing
 	l.missing = false
-	err := errors.Join(os.MkdirAll(l.dir, 0o700), l.syncCopies())
-	if err == nil {
-		err = l.writeRecords()
-	}
-
+	err := l.writePending()
 	l.rewrite = err != nil
 	if err != nil {
 		return fmt.Errorf("record the original state of resources: %w", err)
@@ -253,6 +249,15 @@ func (l *Ledger) Sync() error {
 	l.pending = nil
 	l.unsynced = nil
 	return nil
+}
+
+// writePending makes the copies durable before the records that refer to them.
+func (l *Ledger) writePending() error {
+	if err := errors.Join(os.MkdirAll(l.dir, 0o700), l.syncCopies()); err != nil {
+		return err
+	}
+
+	return l.writeRecords()
 }
 
 // manyCopies is the number of copies from which one sync of the file system is faster than one for each.

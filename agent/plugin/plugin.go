@@ -151,9 +151,8 @@ func (p *Program) call(ctx context.Context, d *Description, verb string, r reque
 		return []byte(o.Stdout), nil
 	}
 
-	if err == nil {
-		err = errors.New(oneLine(strings.TrimSuffix(o.Failure+": "+d.mask(r, o.Stderr), ": ")))
-	}
+	failure := errors.New(oneLine(strings.TrimSuffix(o.Failure+": "+d.mask(r, o.Stderr), ": ")))
+	err = cmp.Or(err, failure)
 
 	if o.TimedOut {
 		err = timeoutError{err}

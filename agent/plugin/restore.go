@@ -42,20 +42,27 @@ func (c *Collection) Record(
 		return resource.Original{}, hung.err
 	}
 
-	var state resource.State
-	d, r, err := c.prepare(ctx, id, want)
-	if err == nil && d.Keep {
-		return resource.Original{Exists: true}, nil // the plugin never restores resources, so there is nothing to read
-	} else if err == nil {
-		state, err = c.read(ctx, d, r)
-	}
-
+	found, err := c.readOriginal(ctx, id, want)
 	if errors.As(err, new(timeoutError)) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.hung = hang{err: err, version: version, until: time.Now().Add(hangMemory)}
 	}
 
+	return found, err
+}
+
+func (c *Collection) readOriginal(ctx context.Context, id string, want json.RawMessage) (resource.Original, error) {
+	d, r, err := c.prepare(ctx, id, want)
+	if err != nil {
+		return resource.Original{}, err
+	}
+
+	if d.Keep {
+		return resource.Original{Exists: true}, nil // the plugin never restores resources, so there is nothing to read
+	}
+
+	state, err := c.read(ctx, d, r)
 	return resource.Original{
 		Exists: state["present"] == true,
 		State:  encode(original{Found: state, Stated: r.Attributes}),
@@ -73,8 +80,12 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{Effect: resource.Stays, Detail: "its plugin cannot undo it"}, nil
 	}
 
+	if err != nil {
+		return resource.Plan{}, errors.Join(err, checkName(id))
+	}
+
 	var old original
-	if err == nil && len(release.State) > 0 {
+	if len(release.State) > 0 {
 		decoder := json.NewDecoder(bytes.NewReader(release.State))
 		decoder.UseNumber()
 		err = decoder.Decode(&old)

@@ -122,15 +122,21 @@ func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
 	}
 
 	history := resource.History{Original: found, Stated: slices.Collect(maps.Keys(t.Attributes))}
-	plan, err := c.Restore(ctx, t.Name, resource.Release{History: history})
-	if err == nil && plan.Do != nil {
-		err = plan.Do(ctx)
-	}
-
+	plan, err := t.restore(ctx, c, history)
 	if err != nil {
 		return errors.Join(applyErr, fmt.Errorf("%s was not put back as it was found: %w", t.Name, err))
 	}
 
 	t.print("ok", "restore", "%s", plan.Effect)
 	return applyErr
+}
+
+// restore plans the release of the resource and carries it out.
+func (t Trial) restore(ctx context.Context, c *Collection, history resource.History) (resource.Plan, error) {
+	plan, err := c.Restore(ctx, t.Name, resource.Release{History: history})
+	if err != nil || plan.Do == nil {
+		return plan, err
+	}
+
+	return plan, plan.Do(ctx)
 }

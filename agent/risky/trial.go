@@ -168,11 +168,11 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 		}
 
 		e, err := t.snapshot(ctx, num, s, previous)
-		if err == nil {
-			err = t.arm(ctx, s)
+		if err != nil {
+			return err
 		}
 
-		if err != nil {
+		if err := t.arm(ctx, s); err != nil {
 			return err
 		}
 

@@ -312,11 +312,11 @@ func (u *rollback) release(ctx context.Context, e entry, action string) (resourc
 	}
 
 	p, err := u.change.Release(ctx, u.steps[phase{e.Num, action}])
-	if err == nil && p.Do != nil {
-		err = p.Do(ctx)
+	if err != nil || p.Do == nil {
+		return p, err
 	}
 
-	return p, err
+	return p, p.Do(ctx)
 }
 
 // restore returns a resource to its snapshot. A snapshot cannot bring back everything, such as a removed package or

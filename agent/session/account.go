@@ -133,20 +133,17 @@ func checkPAM(ctx context.Context, account string) error {
 		return nil
 	}
 
-	rules, err := os.CreateTemp("/run", "muster-pam-")
-	if err == nil {
-		defer os.Remove(rules.Name())
-		_, err = fmt.Fprintf(rules, "auth required pam_permit.so\naccount include %s\npassword required pam_deny.so\n"+
-			"session required pam_permit.so\n", service)
-		err = errors.Join(err, rules.Close())
+	rules, err := writePAMRules(service)
+	canReplace := err == nil // a full disk must not keep out the administrator who would fix it
+	if rules != "" {
+		defer os.Remove(rules)
 	}
 
-	canReplace := err == nil // a full disk must not keep out the administrator who would fix it
 	var out []byte
 	err = onOwnThread(func() (err error) {
 		if canReplace && unix.Unshare(unix.CLONE_NEWNS) == nil &&
 			unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") == nil {
-			_ = unix.Mount(rules.Name(), target, "", unix.MS_BIND, "")
+			_ = unix.Mount(rules, target, "", unix.MS_BIND, "")
 		}
 
 		keepSELinuxContext()
@@ -159,6 +156,19 @@ func checkPAM(ctx context.Context, account string) error {
 	}
 
 	return nil
+}
+
+// writePAMRules writes a temporary file with rules that only run the account checks of a service. It returns the name
+// of the file even if it could not be filled.
+func writePAMRules(service string) (string, error) {
+	rules, err := os.CreateTemp("/run", "muster-pam-")
+	if err != nil {
+		return "", err
+	}
+
+	_, err = fmt.Fprintf(rules, "auth required pam_permit.so\naccount include %s\npassword required pam_deny.so\n"+
+		"session required pam_permit.so\n", service)
+	return rules.Name(), errors.Join(err, rules.Close())
 }
 
 // onOwnThread calls f on a thread that nothing else will use, so that f may change the thread's attributes. Programs

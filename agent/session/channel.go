@@ -265,12 +265,12 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (exit, error) {
 		files = []*os.File{noInput, theirStderr, theirStderr, theirStdin, theirStdout}
 	}
 
-	var started *process
-	err := p.err
-	if err == nil {
-		started, err = c.start(ctx, j, files...)
+	if p.err != nil {
+		p.closeTheirs()
+		return exit{}, p.err
 	}
 
+	started, err := c.start(ctx, j, files...)
 	p.closeTheirs()
 	if err != nil {
 		return exit{}, err

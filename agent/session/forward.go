@@ -106,10 +106,11 @@ func (s *server) dial(host string, port uint16) (conn *net.TCPConn, err error) {
 // client for root.
 func dialAs(ctx context.Context, uid int, to netip.AddrPort) (conn *net.TCPConn, err error) {
 	err = onOwnThread(func() (err error) {
-		if err = unix.Setfsuid(uid); err == nil {
-			conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, to)
+		if err := unix.Setfsuid(uid); err != nil {
+			return err
 		}
 
+		conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, to)
 		return err
 	})
 

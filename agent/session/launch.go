@@ -232,11 +232,11 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	cmd.Stdin = bytes.NewReader(text)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	out, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
+	if err != nil {
+		return wait, fmt.Errorf("start the process of the session: %w", err)
 	}
 
-	if err != nil {
+	if err := cmd.Start(); err != nil {
 		return wait, fmt.Errorf("start the process of the session: %w", err)
 	}
 

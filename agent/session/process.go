@@ -52,11 +52,12 @@ func (c *channel) start(ctx context.Context, j *job, files ...*os.File) (*proces
 	cmd.Stdout = &messages
 	cmd.Stderr = &messages
 	cmd.ExtraFiles = append([]*os.File{binary, theirControl, theirReport}, files[1:]...)
-	if err = errors.Join(p.err, ctx.Err()); err == nil {
-		err = onOwnThread(func() error { return c.startAsLogin(cmd) })
+	if err := errors.Join(p.err, ctx.Err()); err != nil {
+		p.close()
+		return nil, err
 	}
 
-	if err != nil {
+	if err := onOwnThread(func() error { return c.startAsLogin(cmd) }); err != nil {
 		p.close()
 		return nil, err
 	}
@@ -193,13 +194,14 @@ func (p *pipes) to() (ours, theirs *os.File) {
 }
 
 func (p *pipes) add(ours, theirs *os.File, err error) {
-	if err == nil {
-		p.ours = append(p.ours, ours)
-		p.theirs = append(p.theirs, theirs)
-		err = theirs.Chown(p.uid, -1)
+	if err != nil {
+		p.err = errors.Join(p.err, err)
+		return
 	}
 
-	p.err = errors.Join(p.err, err)
+	p.ours = append(p.ours, ours)
+	p.theirs = append(p.theirs, theirs)
+	p.err = errors.Join(p.err, theirs.Chown(p.uid, -1))
 }
 
 // closeTheirs closes the program's ends in this process.

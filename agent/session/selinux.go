@@ -72,14 +72,7 @@ func userSELinuxContext(ctx context.Context, account string) (string, error) {
 		return "", fmt.Errorf("look up the groups of %s: %w", account, err)
 	}
 
-	label, err := loginContext(policyDirectory(), account, strings.Split(string(groups), "\x00"), func(label string) bool {
-		_, err := askSELinux("context", label)
-		return err == nil
-	})
-	if err == nil && !canTransition(current, label) {
-		err = loadPolicyModule(ctx, current, label)
-	}
-
+	label, err := prepareLoginContext(ctx, current, account, strings.Split(string(groups), "\x00"))
 	if err == nil {
 		return label, nil
 	}
@@ -90,6 +83,20 @@ func userSELinuxContext(ctx context.Context, account string) (string, error) {
 	}
 
 	return "", fmt.Errorf("enter the SELinux context of %s: %w", account, err)
+}
+
+// prepareLoginContext returns the context of an account, and allows the transition to it from the current one. It also
+// returns the context if the transition could not be allowed.
+func prepareLoginContext(ctx context.Context, current, account string, groups []string) (string, error) {
+	label, err := loginContext(policyDirectory(), account, groups, func(label string) bool {
+		_, err := askSELinux("context", label)
+		return err == nil
+	})
+	if err != nil || canTransition(current, label) {
+		return label, err
+	}
+
+	return label, loadPolicyModule(ctx, current, label)
 }
 
 // policyDirectory returns the directory of the machine's SELinux policy.

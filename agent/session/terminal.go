@@ -21,26 +21,31 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 		return nil, err
 	}
 
-	// Get the number of the slave device and unlock it, like ptsname(3) and unlockpt(3).
-	var number int
-	err = t.control(func(fd int) (err error) {
-		number, err = unix.IoctlGetInt(fd, unix.TIOCGPTN)
-		return errors.Join(err, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0), setModes(fd, modes))
-	})
-	if err == nil {
-		t.slave, err = os.OpenFile(fmt.Sprint("/dev/pts/", uint32(number)), os.O_RDWR|syscall.O_NOCTTY, 0)
-	}
-
-	if err == nil {
-		err = t.slave.Chown(uid, -1)
-	}
-
-	if err != nil {
+	if err := t.openSlave(uid, modes); err != nil {
 		t.close()
 		return nil, err
 	}
 
 	return t, nil
+}
+
+func (t *terminal) openSlave(uid int, modes []byte) error {
+	// Get the number of the slave device and unlock it, like ptsname(3) and unlockpt(3).
+	var number int
+	err := t.control(func(fd int) (err error) {
+		number, err = unix.IoctlGetInt(fd, unix.TIOCGPTN)
+		return errors.Join(err, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0), setModes(fd, modes))
+	})
+	if err != nil {
+		return err
+	}
+
+	t.slave, err = os.OpenFile(fmt.Sprint("/dev/pts/", uint32(number)), os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		return err
+	}
+
+	return t.slave.Chown(uid, -1)
 }
 
 // close closes both ends. It ignores errors, because either may be closed already or nil.

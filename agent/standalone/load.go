@@ -181,14 +181,16 @@ func (d *description) loadContents(dir string) error {
 		file.Content = nil // as on a server, contents are stored by digest and not in the document
 
 		err := errs[i]
-		if err == nil {
-			err = d.setContent(file, content, digests[i])
-		} else if errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, fs.ErrNotExist) {
 			d.warnMissingContent(file, source(i))
 			continue
 		}
 
 		if err != nil {
+			return err
+		}
+
+		if err := d.setContent(file, content, digests[i]); err != nil {
 			return err
 		}
 	}

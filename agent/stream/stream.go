@@ -111,16 +111,25 @@ func connect(ctx context.Context, call Call, address string) (net.Conn, error) {
 	config := (&bus.Pin{Digest: call.Request.CA}).Config()
 	config.NextProtos = []string{wire.StreamProtocol}
 	conn := tls.Client(raw, config)
-	if err = conn.HandshakeContext(ctx); err == nil && conn.ConnectionState().NegotiatedProtocol != wire.StreamProtocol {
-		err = errors.New("the server accepts no streams")
-	}
-
-	if err != nil {
+	if err := negotiate(ctx, conn); err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
 
 	return conn, nil
+}
+
+// negotiate completes the TLS handshake, and checks that the server speaks the protocol of streams.
+func negotiate(ctx context.Context, conn *tls.Conn) error {
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return err
+	}
+
+	if conn.ConnectionState().NegotiatedProtocol != wire.StreamProtocol {
+		return errors.New("the server accepts no streams")
+	}
+
+	return nil
 }
 
 // present sends the hello. It closes the connection if that fails.

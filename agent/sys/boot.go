@@ -121,22 +121,35 @@ func (m *Machine) HasBootJob(j BootJob) (bool, error) {
 		return false, err
 	}
 
-	var found []byte
-	f, err := m.Open(job.name)
-	if err == nil {
-		defer f.Close()
-		found, err = io.ReadAll(io.LimitReader(f, int64(len(job.content))+1))
-	}
-
-	for i := 0; i < len(job.links) && err == nil; i++ {
-		_, err = m.Lstat(job.links[i])
-	}
-
+	found, err := m.readBootFile(job.name, int64(len(job.content))+1, job.links)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 
 	return string(found) == job.content, err
+}
+
+// readBootFile returns up to limit bytes of a job's file, and checks that the links that enable it exist.
+func (m *Machine) readBootFile(name string, limit int64, links []string) ([]byte, error) {
+	f, err := m.Open(name)
+	if err != nil {
+		return nil, err
+	}
+
+	defer f.Close()
+
+	found, err := io.ReadAll(io.LimitReader(f, limit))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, link := range links {
+		if _, err := m.Lstat(link); err != nil {
+			return found, err
+		}
+	}
+
+	return found, nil
 }
 
 // CreateBootJob makes a job run from the next boot on.

@@ -120,15 +120,17 @@ func (m *Machine) Open(name string) (f *os.File, err error) {
 
 		f = os.NewFile(uintptr(fd), name)
 		info, err := f.Stat()
-		if err == nil && !info.Mode().IsRegular() {
-			err = errors.New("is not a regular file")
-		}
-
 		if err != nil {
 			f.Close()
+			return err
 		}
 
-		return err
+		if !info.Mode().IsRegular() {
+			f.Close()
+			return errors.New("is not a regular file")
+		}
+
+		return nil
 	})
 	if err != nil {
 		return nil, err
@@ -179,10 +181,11 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 		}
 
 		defer unix.Close(fd) //nolint:errcheck // nothing was written
-		if err = requireRegular(unix.Fstat(fd, &st)); err == nil {
-			digest, err = digestOf(ctx, fd, st.Size, limit)
+		if err := requireRegular(unix.Fstat(fd, &st)); err != nil {
+			return err
 		}
 
+		digest, err = digestOf(ctx, fd, st.Size, limit)
 		return err
 	})
 
@@ -356,28 +359,32 @@ func (w writer) overwrite(content []byte, a Attr) error {
 	f := os.NewFile(uintptr(fd), w.name)
 	defer f.Close()
 
+	err = overwriteOpen(f, fd, content, a)
+	return unwrapPathError(errors.Join(err, unix.Unlinkat(w.dir, w.temp, 0)))
+}
+
+// overwriteOpen replaces the attributes and the content of f, whose descriptor is fd.
+func overwriteOpen(f *os.File, fd int, content []byte, a Attr) error {
 	if a.UID >= 0 || a.GID >= 0 {
-		err = f.Chown(a.UID, a.GID)
+		if err := f.Chown(a.UID, a.GID); err != nil {
+			return err
+		}
 	}
 
-	if err == nil {
-		err = unix.Fchmod(fd, a.Perm)
+	if err := unix.Fchmod(fd, a.Perm); err != nil {
+		return err
 	}
 
-	if err == nil {
-		_, err = f.Write(content)
+	if _, err := f.Write(content); err != nil {
+		return err
 	}
 
 	// The old content may have been longer.
-	if err == nil {
-		err = f.Truncate(int64(len(content)))
+	if err := f.Truncate(int64(len(content))); err != nil {
+		return err
 	}
 
-	if err == nil {
-		err = f.Sync()
-	}
-
-	return unwrapPathError(errors.Join(err, unix.Unlinkat(w.dir, w.temp, 0)))
+	return f.Sync()
 }
 
 // keepAttributes copies the ACL and the extended attributes of the replaced file to f. It copies nothing if the owners

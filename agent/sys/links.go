@@ -75,12 +75,11 @@ func (m *Machine) Symlink(target, name string, a Attr) error {
 			return err
 		}
 
-		err := m.initLink(dir, temp, base, a)
-		if err == nil {
-			err = unix.Renameat(dir.fd, temp, dir.fd, base)
+		if err := m.initLink(dir, temp, base, a); err != nil {
+			return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
 		}
 
-		if err != nil {
+		if err := unix.Renameat(dir.fd, temp, dir.fd, base); err != nil {
 			return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
 		}
 

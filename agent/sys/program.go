@@ -64,19 +64,27 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	}
 
 	private := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
-	sum := sha256.New()
-	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
-	if err == nil && hex.EncodeToString(sum.Sum(nil)) != digest {
-		err = fmt.Errorf("%w: it does not have the expected content, and users other than root can change it; "+
-			"apply the file again, or keep it where only root can write", ErrUnsafePath)
-	}
-
-	if err != nil {
+	if err := copyVerified(private, f, digest); err != nil {
 		private.Close()
 		return nil, err
 	}
 
 	return private, nil
+}
+
+// copyVerified copies a program, and fails unless the copy has the given digest.
+func copyVerified(to io.Writer, from io.Reader, digest string) error {
+	sum := sha256.New()
+	if _, err := io.Copy(io.MultiWriter(to, sum), io.LimitReader(from, maxProgramCopy)); err != nil {
+		return err
+	}
+
+	if hex.EncodeToString(sum.Sum(nil)) != digest {
+		return fmt.Errorf("%w: it does not have the expected content, and users other than root can change it; "+
+			"apply the file again, or keep it where only root can write", ErrUnsafePath)
+	}
+
+	return nil
 }
 
 // StatProtected describes the file or directory to which name leads. It returns ErrUnsafePath if an unprivileged user

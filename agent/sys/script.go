@@ -20,12 +20,12 @@ func openScript(script string) (*os.File, error) {
 	}
 
 	f := os.NewFile(uintptr(fd), "script")
-	_, err = f.WriteAt([]byte(script), 0)
-	if err == nil {
-		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS,
-			unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK|unix.F_SEAL_SEAL)
+	if _, err := f.WriteAt([]byte(script), 0); err != nil {
+		return nil, errors.Join(fmt.Errorf("write the script: %w", err), f.Close())
 	}
 
+	_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS,
+		unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK|unix.F_SEAL_SEAL)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("write the script: %w", err), f.Close())
 	}

@@ -77,12 +77,14 @@ func (s *services) store(record turnRecord) error {
 	defer s.mu.Unlock()
 
 	data, err := json.Marshal(record)
-	if err == nil && s.file != "" {
-		err = atomicfile.Write(s.file, data)
-	}
-
 	if err != nil {
 		return fmt.Errorf("record the running services: %w", err)
+	}
+
+	if s.file != "" {
+		if err := atomicfile.Write(s.file, data); err != nil {
+			return fmt.Errorf("record the running services: %w", err)
+		}
 	}
 
 	s.record = record

@@ -92,19 +92,23 @@ func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	syscall.ForkLock.RLock() // a file cannot be executed while a forked child has it open for writing
 	defer syscall.ForkLock.RUnlock()
 
-	f, err := os.OpenFile(b.staged(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o700)
-	if err == nil {
-		_, err = f.Write(data)
-		err = errors.Join(err, f.Chmod(0o755), f.Sync(), f.Close())
-	}
-
-	if err != nil {
+	if err := b.writeStaged(data); err != nil {
 		b.deleteStaged()
 		return fmt.Errorf("it cannot be stored; make %s writable and free space there, or upgrade the package: %w",
 			filepath.Dir(b.path), err)
 	}
 
 	return nil
+}
+
+func (b *Binary) writeStaged(data []byte) error {
+	f, err := os.OpenFile(b.staged(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o700)
+	if err != nil {
+		return err
+	}
+
+	_, err = f.Write(data)
+	return errors.Join(err, f.Chmod(0o755), f.Sync(), f.Close())
 }
 
 func (b *Binary) deleteStaged() { _ = os.Remove(b.staged()) } // usually there is none
