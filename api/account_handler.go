@@ -238,10 +238,11 @@ func newSession(
 		row, key, err = account.CreateSession(tx, user.ID, login, kind, description, addressText(c), life)
 		return row, err
 	})
-	if err == nil {
-		token, err = auth.SessionToken(key, row)
+	if err != nil {
+		return row, token, err
 	}
 
+	token, err = auth.SessionToken(key, row)
 	return row, token, err
 }
 

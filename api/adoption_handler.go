@@ -157,12 +157,14 @@ func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
 
 	// The file was read before this transaction, so check the permission to read it again.
 	drifted, err := drift.Find(tx, at.host, req.Resource)
-	if err == nil && drift.NeedsContent(drifted) {
-		err = checkMayAdoptContent(c, tx, at)
-	}
-
 	if err != nil {
 		return nil, err
+	}
+
+	if drift.NeedsContent(drifted) {
+		if err := checkMayAdoptContent(c, tx, at); err != nil {
+			return nil, err
+		}
 	}
 
 	// Computing the proposal is expensive, so wait for the organization's share of the CPU.

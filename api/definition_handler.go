@@ -171,18 +171,12 @@ func storedEndpoints(t model.Type, stored orchestrate.AnyStoredType) map[string]
 		return withOwnership(r, doc), err
 	}
 
-	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not
-	// create them.
 	respondToWrite := func(c *call, tx *state.Tx, at storedOwner, doc any, err error) (any, error) {
-		if to, ok := doc.(interface{ GetsEvents() bool }); ok && err == nil && to.GetsEvents() {
-			err = at.checkMayReadEvents()
+		if err != nil {
+			return nil, err
 		}
 
-		if err == nil {
-			err = access.RecordHookOwners(tx, c.caller.asActor())
-		}
-
-		return respond(c, tx, doc, err)
+		return respond(c, tx, doc, finishStoredWrite(c, tx, at, doc))
 	}
 
 	return map[string]endpoint{
@@ -228,6 +222,19 @@ func storedEndpoints(t model.Type, stored orchestrate.AnyStoredType) map[string]
 			return nil, stored.Delete(tx, at.org.ID, at.ownerID, c.params[t.Param])
 		})),
 	}
+}
+
+// finishStoredWrite checks that the caller may have written doc, and records who owns its hooks.
+func finishStoredWrite(c *call, tx *state.Tx, at storedOwner, doc any) error {
+	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not
+	// create them.
+	if to, ok := doc.(interface{ GetsEvents() bool }); ok && to.GetsEvents() {
+		if err := at.checkMayReadEvents(); err != nil {
+			return err
+		}
+	}
+
+	return access.RecordHookOwners(tx, c.caller.asActor())
 }
 
 // withOwnership adds the owner to the document of a webhook or notification channel. It returns other documents

@@ -86,7 +86,7 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 	service := c.srv.cfg.Discovery
 	switch {
 	case service == nil:
-		err = model.Errorf(model.Conflict, "this server has no bus, so machines cannot reach it")
+		return nil, model.Errorf(model.Conflict, "this server has no bus, so machines cannot reach it")
 	case doc.Enabled == nil:
 	case *doc.Enabled:
 		name := at.org.Name + "/" + at.env.Name
@@ -96,16 +96,24 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 		err = enrollment.StopDiscovery(tx, at.env.ID)
 	}
 
-	if err == nil && doc.Observe != nil {
-		err = enrollment.SetDiscoveryObserves(tx, at.env.ID, *doc.Observe)
+	if err != nil {
+		return nil, err
 	}
 
-	if err == nil && doc.AutoAccept != nil {
-		err = enrollment.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept)
+	if doc.Observe != nil {
+		if err := enrollment.SetDiscoveryObserves(tx, at.env.ID, *doc.Observe); err != nil {
+			return nil, err
+		}
 	}
 
-	if err != nil || doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
-		return discoveryDoc(c, tx, at), err
+	if doc.AutoAccept != nil {
+		if err := enrollment.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept); err != nil {
+			return nil, err
+		}
+	}
+
+	if doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
+		return discoveryDoc(c, tx, at), nil
 	}
 
 	if err := enrollment.SetDiscoveryOwner(tx, at.env.ID, c.caller.asActor()); err != nil {

@@ -191,12 +191,17 @@ func showDocument(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
-	if out.Value, err = valueAt(r, at.host, out, c.query.Get("path")); err == nil && out.Value == nil {
-		err = model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q",
+	out.Value, err = valueAt(r, at.host, out, c.query.Get("path"))
+	if err != nil {
+		return nil, err
+	}
+
+	if out.Value == nil {
+		return nil, model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q",
 			out.Command, out.Host, c.query.Get("path"))
 	}
 
-	return out, err
+	return out, nil
 }
 
 func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {

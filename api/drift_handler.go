@@ -24,11 +24,11 @@ func driftEndpoints() map[string]endpoint {
 			secrets: marksSecrets,
 			run: func(c *call, view *state.View, at scope) (any, error) {
 				diff, err := driftDiff(c, view, at)
-				if err == nil {
-					err = checkStillAllowed(c, at)
+				if err != nil {
+					return nil, err
 				}
 
-				return diff, err
+				return diff, checkStillAllowed(c, at)
 			},
 		},
 	}

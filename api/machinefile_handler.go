@@ -68,11 +68,15 @@ func checkStillAllowed(c *call, before scope) error {
 	}
 
 	at, err := c.scope(view)
-	if err == nil && at.host.ID != before.host.ID {
-		err = model.Errorf(model.Conflict, "another host has this name now: ask again")
+	if err != nil {
+		return err
 	}
 
-	return err
+	if at.host.ID != before.host.ID {
+		return model.Errorf(model.Conflict, "another host has this name now: ask again")
+	}
+
+	return nil
 }
 
 // machinePath reads the parameter path.

@@ -281,16 +281,20 @@ func admissionMiddleware(g *gin.Context) {
 // Permissions can change at any time, so a transaction or a request that waits checks them again in each state that it
 // uses.
 func scopeMiddleware(g *gin.Context) {
-	c := callFrom(g)
+	if err := authorizeCall(callFrom(g)); err != nil {
+		abort(g, err)
+	}
+}
 
-	var err error
+// authorizeCall returns an error unless the caller may use the route.
+func authorizeCall(c *call) (err error) {
 	switch {
 	case !c.route.Built():
-		err = notImplemented(c.route)
+		return notImplemented(c.route)
 	case c.endpoint.clusterAdmin && c.caller.adminRefusal != nil:
-		err = c.caller.adminRefusal
+		return c.caller.adminRefusal
 	case c.endpoint.clusterAdmin && !c.caller.isAdmin():
-		err = model.Errorf(model.Forbidden, "only a cluster administrator may do this")
+		return model.Errorf(model.Forbidden, "only a cluster administrator may do this")
 	case c.isDryRun:
 		c.view, err = authorizeDryRun(c)
 	case c.endpoint.read != nil:
@@ -301,13 +305,11 @@ func scopeMiddleware(g *gin.Context) {
 		c.view, err = authorizeRun(c, c.view)
 	}
 
-	if err == nil {
-		err = authorizeSensitiveRoute(c)
+	if err != nil {
+		return err
 	}
 
-	if err != nil {
-		abort(g, err)
-	}
+	return authorizeSensitiveRoute(c)
 }
 
 // handleEndpoint runs the endpoint of an authorized request, and leaves its response for responseMiddleware.

@@ -223,10 +223,11 @@ func (k pipelineParts[D]) editing(edit func(c *call, parts *[]D) (string, error)
 		var name string
 		p, err := orchestrate.EditPipeline(tx, p.OrgID, p.ID, func(doc *model.Pipeline) error {
 			parts, err := k.all(c, doc)
-			if err == nil {
-				name, err = edit(c, parts)
+			if err != nil {
+				return err
 			}
 
+			name, err = edit(c, parts)
 			return err
 		})
 		if err != nil || name == "" {

@@ -82,15 +82,20 @@ func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at sco
 		return err
 	}
 
+	c.refusal = askInScope(c, view, ask)
+	return nil
+}
+
+func askInScope(c *call, view *state.View, ask func(ctx context.Context, view *state.View, at scope) error) error {
 	at, err := c.scope(view)
-	if err == nil {
-		ctx, cancel := context.WithTimeout(c.req.Context(), min(driverTimeout, c.srv.cfg.Timeout/2))
-		defer cancel()
-		err = ask(ctx, view, at)
+	if err != nil {
+		return err
 	}
 
-	c.refusal = err
-	return nil
+	ctx, cancel := context.WithTimeout(c.req.Context(), min(driverTimeout, c.srv.cfg.Timeout/2))
+	defer cancel()
+
+	return ask(ctx, view, at)
 }
 
 // testPlatform checks a new platform's settings with its driver, if the request asks for that.

@@ -53,11 +53,11 @@ func quotaEndpoints() map[string]endpoint {
 			secrets:      noSecrets,
 			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
 				org, err := lookup.OrganizationByName(tx, c.params["name"])
-				if err == nil {
-					err = orchestrate.SetQuota(tx, org.ID, c.body)
+				if err != nil {
+					return nil, err
 				}
 
-				if err != nil {
+				if err := orchestrate.SetQuota(tx, org.ID, c.body); err != nil {
 					return nil, err
 				}
 

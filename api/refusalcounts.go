@@ -157,20 +157,21 @@ func (s *refusalSum) auditRecord() model.AuditRecord {
 
 // FlushRefusals writes the refusals and failed logins that this node has counted to the audit logs. If that fails, it
 // keeps the rest for the next call.
-func (s *Server) FlushRefusals(ctx context.Context) (err error) {
-	for sums := range slices.Chunk(s.refusals.take(), refusalsPerCommit) {
-		if err == nil {
-			err = s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return appendRefusals(tx, sums) })
-		}
-
-		if err != nil {
-			for _, sum := range sums {
+func (s *Server) FlushRefusals(ctx context.Context) error {
+	pending := s.refusals.take()
+	for sums := range slices.Chunk(pending, refusalsPerCommit) {
+		if err := s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return appendRefusals(tx, sums) }); err != nil {
+			for _, sum := range pending {
 				s.refusals.merge(*sum)
 			}
+
+			return err
 		}
+
+		pending = pending[len(sums):]
 	}
 
-	return err
+	return nil
 }
 
 func appendRefusals(tx *state.Tx, sums []*refusalSum) error {

@@ -214,20 +214,28 @@ func checkMayCheckRollout(c *call, tx *state.Tx, at scope, waves model.Waves) er
 func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
 	v := c.rolloutViewer(tx.Before(), at)
 	ro, err := v.Get(c.params["rollout"])
-	if err == nil && !v.May(ro, verb) {
-		err = errForbidden()
+	if err != nil {
+		return nil, err
 	}
 
-	if err == nil && verb == rollout.VerbRevert {
-		err = checkMayWithdraw(v, ro)
+	if !v.May(ro, verb) {
+		return nil, errForbidden()
+	}
+
+	if verb == rollout.VerbRevert {
+		if err := checkMayWithdraw(v, ro); err != nil {
+			return nil, err
+		}
 	}
 
 	// Canceling restores the earlier rows, just as reverting does.
-	if err == nil && (verb == rollout.VerbRevert || verb == rollout.VerbCancel) {
-		err = checkRevertKeepsSecrets(tx.Before(), at, ro.Revisions...)
+	if verb == rollout.VerbRevert || verb == rollout.VerbCancel {
+		if err := checkRevertKeepsSecrets(tx.Before(), at, ro.Revisions...); err != nil {
+			return nil, err
+		}
 	}
 
-	return ro, err
+	return ro, nil
 }
 
 // checkMayWithdraw returns Forbidden if a rollout's revisions are not released yet, and the caller may not cancel it.

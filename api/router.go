@@ -305,10 +305,10 @@ func bindRoute(c *call, route spec.Route, params map[string]string) error {
 // handleNoRoute fails a request that has no route, with an error that says why.
 func handleNoRoute(g *gin.Context) {
 	c := callFrom(g)
-	err := findEndpoint(c)
-	if err == nil {
-		err = errNoRoute(c)
+	if err := findEndpoint(c); err != nil {
+		abort(g, err)
+		return
 	}
 
-	abort(g, err)
+	abort(g, errNoRoute(c))
 }

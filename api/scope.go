@@ -152,23 +152,32 @@ func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 
 // addHostScopeByID adds the host in the query parameter host_id and its environment to at. This lets a client follow a
 // host that was renamed or moved, so the names in the path are replaced.
-func addHostScopeByID(c *call, r state.Reader, at *scope) (err error) {
+func addHostScopeByID(c *call, r state.Reader, at *scope) error {
 	id := c.query.Get("host_id")
-	if at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id); err == nil {
-		at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
-	}
-
-	if err == nil {
-		at.permissions = at.grants.At(at.env.ID, at.host.ID)
-		at.owner = lookup.OwnerOf(at.host)
-	}
-
+	err := findHostByID(r, at, id)
 	if err := checkVisible(err, at.permissions, "there is no host with the id %.40q", id); err != nil {
 		return err
 	}
 
 	c.params["env"] = at.env.Name
 	c.params["host"] = at.host.Name
+	return nil
+}
+
+// findHostByID adds a host and its environment to at, without checking that the caller may see them.
+func findHostByID(r state.Reader, at *scope, id string) (err error) {
+	at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id)
+	if err != nil {
+		return err
+	}
+
+	at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
+	if err != nil {
+		return err
+	}
+
+	at.permissions = at.grants.At(at.env.ID, at.host.ID)
+	at.owner = lookup.OwnerOf(at.host)
 	return nil
 }
 

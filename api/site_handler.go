@@ -155,12 +155,14 @@ func provisionSite(c *call, tx *state.Tx, calls []*call, writes []model.SiteWrit
 		}
 
 		at, _, err := checkedWrite(sub, tx, sub.endpoint.write)
-		if err == nil && c.rollout != nil && c.rollout.Unreleased {
-			err = machines.AwaitRelease(tx, at.host.ID, c.rollout)
-		}
-
 		if err != nil {
 			return nil, withWriteTitle(i, writes[i], err)
+		}
+
+		if c.rollout != nil && c.rollout.Unreleased {
+			if err := machines.AwaitRelease(tx, at.host.ID, c.rollout); err != nil {
+				return nil, withWriteTitle(i, writes[i], err)
+			}
 		}
 
 		instance, _ := state.Get[model.InstanceRow](tx, at.host.ID)

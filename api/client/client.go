@@ -269,11 +269,11 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" {
 		// The response may be a plan, which must not be written to w. JSON responses are small enough to buffer.
 		b, err := io.ReadAll(source)
-		if err == nil {
-			err = c.planError(b)
+		if err != nil {
+			return err
 		}
 
-		if err != nil {
+		if err := c.planError(b); err != nil {
 			return err
 		}
 

@@ -95,15 +95,20 @@ func (c *Client) request(name, level string, opts []Option, values ...any) *requ
 
 func (r *request) json(body any) *request {
 	var err error
-	if r.body, err = json.Marshal(body); err == nil && r.route.IsUpdate() {
-		r.body, err = withEmptyFields(r.body, r.route.Body.Type)
-	}
-
-	if err != nil {
+	if r.body, err = r.encode(body); err != nil {
 		r.err = fmt.Errorf("encoding the body of %s: %w", r.op.Name, err)
 	}
 
 	return r
+}
+
+func (r *request) encode(body any) ([]byte, error) {
+	data, err := json.Marshal(body)
+	if err != nil || !r.route.IsUpdate() {
+		return data, err
+	}
+
+	return withEmptyFields(data, r.route.Body.Type)
 }
 
 // withEmptyFields adds the empty fields of type t that omitempty dropped from body. Without them, an update could not
@@ -166,10 +171,11 @@ func (r *request) run(ctx context.Context) error {
 // result sends a request, and decodes the response.
 func result[T any](ctx context.Context, r *request) (out T, err error) {
 	b, err := r.send(ctx)
-	if err == nil {
-		err = r.op.decode(b, &out)
+	if err != nil {
+		return out, err
 	}
 
+	err = r.op.decode(b, &out)
 	return out, err
 }
 

@@ -59,13 +59,7 @@ func (c *Client) RelaySSH(
 		}
 	}()
 
-	for buf := make([]byte, sshBuffer); err == nil; {
-		var message io.Reader
-		if _, message, err = socket.Reader(ctx); err == nil {
-			_, err = io.CopyBuffer(localWriter{out, &hasLeft}, message, buf)
-		}
-	}
-
+	err = copyMessages(ctx, localWriter{out, &hasLeft}, socket)
 	closed, ok := errors.AsType[websocket.CloseError](err)
 	if !ok && hasLeft.Load() {
 		return "", nil // both ends close at the same time, so the server's close frame may never be read
@@ -80,6 +74,21 @@ func (c *Client) RelaySSH(
 	}
 
 	return closed.Reason, nil
+}
+
+// copyMessages writes the messages of a socket to out until either fails.
+func copyMessages(ctx context.Context, out io.Writer, socket *websocket.Conn) error {
+	buf := make([]byte, sshBuffer)
+	for {
+		_, message, err := socket.Reader(ctx)
+		if err != nil {
+			return err
+		}
+
+		if _, err := io.CopyBuffer(out, message, buf); err != nil {
+			return err
+		}
+	}
 }
 
 // localWriter writes to the local SSH client, and notes if it is gone.

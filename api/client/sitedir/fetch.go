@@ -91,11 +91,11 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 
 	var raw json.RawMessage
 	var err error
-	if o.tag, err = f.call(ctx, op, &raw); err == nil {
-		o.Doc, err = ordered.DecodeObject(raw)
+	if o.tag, err = f.call(ctx, op, &raw); err != nil {
+		return fmt.Errorf("read %s: %w", o.Title(), err)
 	}
 
-	if err != nil {
+	if o.Doc, err = ordered.DecodeObject(raw); err != nil {
 		return fmt.Errorf("read %s: %w", o.Title(), err)
 	}
 
@@ -191,10 +191,11 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 		g.Go(func() (err error) {
 			// Skip an application that a role (a rule that assigns applications to matching hosts) has installed, unless it has
 			// settings or services of its own. The role already describes it.
-			if err = f.show(ctx, child); err == nil && !isOnlyByRole(child) {
-				subtrees[i], err = f.subtree(ctx, child)
+			if err := f.show(ctx, child); err != nil || isOnlyByRole(child) {
+				return err
 			}
 
+			subtrees[i], err = f.subtree(ctx, child)
 			return err
 		})
 	}

@@ -250,13 +250,7 @@ func (r *siteReader) secret(n *yamldoc.Node) string {
 		name = filepath.Join(r.dir, name)
 	}
 
-	var b []byte
-	f, err := os.Open(name) // not r.root, because a secret may be outside the site, or a pipe
-	if err == nil {
-		b, err = io.ReadAll(io.LimitReader(f, maxSecret+1))
-		_ = f.Close()
-	}
-
+	b, err := readSecretFile(name)
 	text := trimSingleLine(string(b))
 	if err != nil {
 		r.Add(n, "!file: %v: put the secret there", err)
@@ -265,6 +259,18 @@ func (r *siteReader) secret(n *yamldoc.Node) string {
 	}
 
 	return text
+}
+
+// readSecretFile reads at most one byte more than a secret may have.
+func readSecretFile(name string) ([]byte, error) {
+	f, err := os.Open(name) // not through the site's root, because a secret may be outside the site, or a pipe
+	if err != nil {
+		return nil, err
+	}
+
+	defer f.Close()
+
+	return io.ReadAll(io.LimitReader(f, maxSecret+1))
 }
 
 // publicText returns the content of the file that a !text node refers to, and records a mistake if it can't be read.
@@ -488,12 +494,7 @@ func (o *Object) validate(how SiteOptions) error {
 		errs = append(errs, env.Gates.Validate())
 	}
 
-	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
-	if err == nil {
-		err = waves.Validate()
-	}
-
-	if err != nil {
+	if err := o.validateWaves(); err != nil {
 		errs = append(errs, model.Errorf(model.Invalid, "waves: %v", err))
 	}
 
@@ -510,6 +511,15 @@ func (o *Object) validate(how SiteOptions) error {
 	}
 
 	return how.CheckTemplates(app, contents)
+}
+
+func (o *Object) validateWaves() error {
+	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
+	if err != nil {
+		return err
+	}
+
+	return waves.Validate()
 }
 
 // isInline reports whether the named file's content is sent inside the object's document instead of being uploaded

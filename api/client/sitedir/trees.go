@@ -72,10 +72,11 @@ func (f *fetcher) trees(ctx context.Context, o *Object) error {
 	for _, name := range o.treeNames() {
 		var packed []byte
 		_, err := f.call(ctx, o.op("trees.content.show", f.org, "tree", name), &packed)
-		if err == nil {
-			o.trees[name], err = filetree.Unpack(packed)
+		if err != nil {
+			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
 		}
 
+		o.trees[name], err = filetree.Unpack(packed)
 		if err != nil {
 			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
 		}
@@ -95,11 +96,11 @@ func (a *applier) uploadTrees(ctx context.Context) error {
 		}
 
 		packed, err := o.trees[name].Pack()
-		if err == nil {
-			err = a.send(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed)
+		if err != nil {
+			return fmt.Errorf("tree %s: %w", name, err)
 		}
 
-		if err != nil {
+		if err := a.send(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed); err != nil {
 			return fmt.Errorf("tree %s: %w", name, err)
 		}
 	}

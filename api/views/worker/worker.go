@@ -36,15 +36,7 @@ var errOutputLimit = fmt.Errorf("the view has more than %d rows or %d MiB: emit 
 func Main(stdin io.Reader, stdout io.Writer) {
 	debug.SetMemoryLimit(views.MaxMemory / 2)
 	debug.SetMaxStack(views.MaxMemory / 8)
-	var out views.Output
-	var printed []byte
-	err := limitProcess()
-	if err != nil {
-		err = fmt.Errorf("this server cannot limit the memory of views: %w", err)
-	} else if out.ViewResult, err = compute(gob.NewDecoder(bufio.NewReader(stdin))); err == nil {
-		printed, err = json.Marshal(out)
-	}
-
+	printed, err := computeOutput(stdin)
 	if len(printed) > views.MaxOutput {
 		err = errOutputLimit
 	}
@@ -54,6 +46,20 @@ func Main(stdin io.Reader, stdout io.Writer) {
 	}
 
 	_, _ = stdout.Write(printed) // if the server is gone, nobody needs the result
+}
+
+// computeOutput limits the process, runs the job in stdin, and returns the encoded views.Output.
+func computeOutput(stdin io.Reader) ([]byte, error) {
+	if err := limitProcess(); err != nil {
+		return nil, fmt.Errorf("this server cannot limit the memory of views: %w", err)
+	}
+
+	result, err := compute(gob.NewDecoder(bufio.NewReader(stdin)))
+	if err != nil {
+		return nil, err
+	}
+
+	return json.Marshal(views.Output{ViewResult: result})
 }
 
 // engine runs the functions of one view.
@@ -138,24 +144,33 @@ func newEngine(job views.Job) (*engine, error) {
 
 	// The prelude defines the helpers that views may call.
 	_, err := e.vm.RunScript("couch.js", prelude)
-
-	// After the first error, compile does nothing, so err only needs to be checked at the end.
-	compile := func(file, source string) (f goja.Callable) {
-		if err == nil {
-			f, err = e.compile(file, source)
-		}
-
-		return f
+	if err != nil {
+		return nil, err
 	}
 
-	e.stringify = compile("", "JSON.stringify")
-	e.parse = compile("", "JSON.parse")
-	e.defineField = compile("", "_defineField")
+	if e.stringify, err = e.compile("", "JSON.stringify"); err != nil {
+		return nil, err
+	}
+
+	if e.parse, err = e.compile("", "JSON.parse"); err != nil {
+		return nil, err
+	}
+
+	if e.defineField, err = e.compile("", "_defineField"); err != nil {
+		return nil, err
+	}
+
 	for _, name := range slices.Sorted(maps.Keys(job.Views)) {
+		mapper, err := e.compile(name+"/map.js", job.Views[name].Map)
+		if err != nil {
+			return nil, err
+		}
+
 		var reducer goja.Callable
-		mapper := compile(name+"/map.js", job.Views[name].Map)
 		if source := job.Views[name].Reduce; source != "" {
-			reducer = compile(name+"/reduce.js", source)
+			if reducer, err = e.compile(name+"/reduce.js", source); err != nil {
+				return nil, err
+			}
 		}
 
 		if name == job.Query {
@@ -164,7 +179,7 @@ func newEngine(job views.Job) (*engine, error) {
 		}
 	}
 
-	return e, errors.Join(err, e.vm.Set("emit", e.emit))
+	return e, e.vm.Set("emit", e.emit)
 }
 
 // compile returns the function with which a file begins. Comments, a semicolon and helpers may follow it.
