@@ -96,16 +96,7 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 		return 0, nil
 	}
 
-	var err error
-	if row.Phase == phaseTrust && all.Get(row.Other) == nil {
-		err = n.fetchAuthority(ctx, row.Other)
-	}
-
-	if err == nil {
-		err = n.useAuthorities(row)
-	}
-
-	if err != nil {
+	if err := n.adoptAuthorities(ctx, all, row); err != nil {
 		text := "this node cannot follow the rotation of the CA yet: " + err.Error()
 
 		// Log only the first failure of a series.
@@ -118,6 +109,17 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 
 	n.authorities.problem.Store(nil)
 	return 0, nil
+}
+
+// adoptAuthorities uses the CAs that row names. It first fetches the new one if it is not among the known ones.
+func (n *Node) adoptAuthorities(ctx context.Context, known pki.Authorities, row authorityRow) error {
+	if row.Phase == phaseTrust && known.Get(row.Other) == nil {
+		if err := n.fetchAuthority(ctx, row.Other); err != nil {
+			return err
+		}
+	}
+
+	return n.useAuthorities(row)
 }
 
 // useAuthorities makes this node trust exactly the CAs that row names, and reissues its certificate if the active CA
@@ -407,9 +409,11 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		row.OldKey = ""
 		row.BusKey = keys.Active
 		err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster))
-		if err == nil {
-			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), requestGossipRotation(tx))
+		if err != nil {
+			return err
 		}
+
+		err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), requestGossipRotation(tx))
 	}
 
 	if err != nil {

@@ -208,11 +208,11 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 			cfg.DataDir, ident.Node, cfg.Name)
 	}
 
-	if ident.id, err = pki.Load(pkiDir); err == nil {
-		ident.cas, err = pki.LoadAuthorities(pkiDir, ident.id)
+	if ident.id, err = pki.Load(pkiDir); err != nil {
+		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir.Path, err)
 	}
 
-	if err != nil {
+	if ident.cas, err = pki.LoadAuthorities(pkiDir, ident.id); err != nil {
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir.Path, err)
 	}
 
@@ -273,12 +273,14 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir pki.Dir)
 
 	// A joining node has received the keys that encrypt the state. A new cluster has none until its first leader creates
 	// one.
-	if ident.keys, err = loadKeys(pkiDir); err == nil && ident.receivedKeys != nil {
-		err = ident.keys.add(ident.receivedKeys.Keys()...)
+	if ident.keys, err = loadKeys(pkiDir); err != nil {
+		return nil, err
 	}
 
-	if err != nil {
-		return nil, err
+	if ident.receivedKeys != nil {
+		if err := ident.keys.add(ident.receivedKeys.Keys()...); err != nil {
+			return nil, err
+		}
 	}
 
 	return ident, pkiDir.Write(gossipKeyFile, ident.gossipKey)

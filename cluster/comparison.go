@@ -98,11 +98,7 @@ func (n *Node) marksSaver() func(context.Context) {
 	failing := false
 	return func(context.Context) {
 		n.ownMark()
-		text, err := json.Marshal(n.lineage.current())
-		if err == nil && !bytes.Equal(text, saved) {
-			err = n.disk.WriteMarks(text)
-		}
-
+		text, err := n.saveMarks(saved)
 		if err == nil {
 			saved = text
 		} else if !failing {
@@ -111,6 +107,16 @@ func (n *Node) marksSaver() func(context.Context) {
 
 		failing = err != nil
 	}
+}
+
+// saveMarks returns the encoded marks, and writes them to disk unless they equal the saved ones.
+func (n *Node) saveMarks(saved []byte) ([]byte, error) {
+	text, err := json.Marshal(n.lineage.current())
+	if err != nil || bytes.Equal(text, saved) {
+		return text, err
+	}
+
+	return text, n.disk.WriteMarks(text)
 }
 
 // ownMark advances this node's own mark to the last applied entry, if the log has that entry, and returns the mark.

@@ -256,11 +256,7 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	// Load the newest snapshot that is readable. Without one, replay the log from its start.
 	nextIndex := uint64(1)
 	for _, m := range metas {
-		_, r, err := f.snapshots.Open(m.ID)
-		if err == nil {
-			err = machine.Restore(r)
-		}
-
+		err := f.restoreSnapshot(machine, m.ID)
 		if err == nil {
 			nextIndex = m.Index + 1
 			break
@@ -281,6 +277,15 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	return store.View(), notes, nil
 }
 
+func (f *DataDir) restoreSnapshot(machine raft.FSM, id string) error {
+	_, r, err := f.snapshots.Open(id)
+	if err != nil {
+		return err
+	}
+
+	return machine.Restore(r)
+}
+
 // replay applies the log from an index on. It returns why it stopped early, or "".
 func (f *DataDir) replay(apply func(*raft.Log) error, next uint64) string {
 	first, err1 := f.logs.FirstIndex()
@@ -295,11 +300,11 @@ func (f *DataDir) replay(apply func(*raft.Log) error, next uint64) string {
 
 	for i := next; i <= last; i++ {
 		e, err := f.entry(i)
-		if err == nil {
-			err = apply(e)
+		if err != nil {
+			return fmt.Sprintf("the log was read up to entry %d of %d: %v", i-1, last, err)
 		}
 
-		if err != nil {
+		if err := apply(e); err != nil {
 			return fmt.Sprintf("the log was read up to entry %d of %d: %v", i-1, last, err)
 		}
 	}

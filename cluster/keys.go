@@ -106,19 +106,25 @@ func loadKeys(dir pki.Dir) (*keyStore, error) {
 		return k, nil
 	}
 
-	if err == nil {
-		k.ring, err = seal.ParseKeyring(text)
-	} else if !errors.Is(err, pki.ErrWrongSecret) { // the secret fits the other files, so that error means damage
-		return nil, fmt.Errorf("reading the cluster's keys: %w", err)
+	if errors.Is(err, pki.ErrWrongSecret) { // the secret fits the other files, so that error means damage
+		return nil, errDamagedKeys(k.path, err)
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf(
-			"the file of the cluster's keys, %s, is damaged: put it back from another member or from your copy, or remove it, "+
-				"if other members run, and this node gets the keys from them: %w", k.path, err)
+		return nil, fmt.Errorf("reading the cluster's keys: %w", err)
+	}
+
+	if k.ring, err = seal.ParseKeyring(text); err != nil {
+		return nil, errDamagedKeys(k.path, err)
 	}
 
 	return k, nil
+}
+
+func errDamagedKeys(path string, cause error) error {
+	return fmt.Errorf(
+		"the file of the cluster's keys, %s, is damaged: put it back from another member or from your copy, or remove it, "+
+			"if other members run, and this node gets the keys from them: %w", path, cause)
 }
 
 // add saves keys to the file, and only then makes them usable, so that nothing is encrypted with a key that a crash
@@ -163,9 +169,11 @@ func ImportKeys(dataDir string, secret *pki.Secret, keys *seal.Keyring) (added [
 	// The file can't be parsed. Keep it for inspection, and start with an empty one.
 	if errors.Is(err, seal.ErrForm) || errors.Is(err, pki.ErrWrongSecret) {
 		path := ClusterKeyPath(dataDir)
-		if err = os.Rename(path, path+".damaged"); err == nil {
-			k, err = loadKeys(dir)
+		if err := os.Rename(path, path+".damaged"); err != nil {
+			return nil, fmt.Errorf("importing keys: %w", err)
 		}
+
+		k, err = loadKeys(dir)
 	}
 
 	if err != nil {

@@ -271,11 +271,15 @@ func (n *Node) command(e fsm.Entry) error {
 	}
 
 	res, err := resultOf(f.Response())
-	if err == nil && res.Outcome != state.Applied {
-		err = fmt.Errorf("the state machine refused: %v", res.Outcome)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if res.Outcome != state.Applied {
+		return fmt.Errorf("the state machine refused: %v", res.Outcome)
+	}
+
+	return nil
 }
 
 // waitForRaft returns the result of wait, which is usually the Error method of a raft future. It returns

@@ -223,15 +223,7 @@ func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error)
 // request may have been carried out, the error's code is Unknown.
 func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	for {
-		var out []byte
-		var addr string
-		var err error
-		if n.leading.Load() != nil {
-			out, err = n.handleRequest(ctx, transport.Peer{Name: n.cfg.Name, Instance: n.instance}, op, body)
-		} else if addr, _, err = n.currentLeader(); err == nil {
-			out, err = n.rpc.call(ctx, addr, op, body)
-		}
-
+		out, err := n.callLeaderOnce(ctx, op, body)
 		if err == nil {
 			return out, nil
 		}
@@ -249,4 +241,17 @@ func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([
 			return nil, n.timeoutError(e, false)
 		}
 	}
+}
+
+func (n *Node) callLeaderOnce(ctx context.Context, op byte, body []byte) ([]byte, error) {
+	if n.leading.Load() != nil {
+		return n.handleRequest(ctx, transport.Peer{Name: n.cfg.Name, Instance: n.instance}, op, body)
+	}
+
+	addr, _, err := n.currentLeader()
+	if err != nil {
+		return nil, err
+	}
+
+	return n.rpc.call(ctx, addr, op, body)
 }

@@ -47,7 +47,15 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 		// means that we hold a restore that was never committed.
 		ownEpoch := n.store.Epoch()
 		leader, err := n.reads.do(ctx)
-		if err == nil && leader.epoch < ownEpoch {
+		if err != nil {
+			if e := n.backOff(ctx, err); e != nil {
+				return time.Time{}, n.timeoutError(e, false)
+			}
+
+			continue
+		}
+
+		if leader.epoch < ownEpoch {
 			// This stops the node. The argument false to timeoutError, here and below, means that nothing was written, so the
 			// caller gets Unavailable instead of Unknown.
 			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w",
@@ -55,22 +63,19 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)
 		}
 
-		if err == nil {
-			if err := n.store.WaitIndex(ctx, max(leader.index, index)); err != nil {
-				return time.Time{}, n.timeoutError(err, false)
-			}
-
-			// Each epoch has its own clock, so adopt the leader's time only if the epochs match.
-			if c := n.clock(); c.epoch == leader.epoch {
-				c.set(leader.nanos)
-				n.freshness.record(leader.requestedAt)
-				return time.Unix(0, leader.nanos).UTC(), nil
-			}
-
-			err = errOtherEpoch // a restore is being applied
+		if err := n.store.WaitIndex(ctx, max(leader.index, index)); err != nil {
+			return time.Time{}, n.timeoutError(err, false)
 		}
 
-		if e := n.backOff(ctx, err); e != nil {
+		// Each epoch has its own clock, so adopt the leader's time only if the epochs match.
+		if c := n.clock(); c.epoch == leader.epoch {
+			c.set(leader.nanos)
+			n.freshness.record(leader.requestedAt)
+			return time.Unix(0, leader.nanos).UTC(), nil
+		}
+
+		// A restore is being applied.
+		if e := n.backOff(ctx, errOtherEpoch); e != nil {
 			return time.Time{}, n.timeoutError(e, false)
 		}
 	}
@@ -178,18 +183,7 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 
 	results := make(chan error, len(voters))
 	for _, s := range voters {
-		go func() {
-			// The request names the voter, so that another node at its address refuses to respond.
-			b, err := n.rpc.call(ctx, string(s.Address), opTerm, []byte(s.ID))
-			if err == nil {
-				var voterTerm uint64
-				if voterTerm, err = decodeTerm(b); err == nil && voterTerm > term {
-					err = errNotLeading
-				}
-			}
-
-			results <- err
-		}()
+		go func() { results <- n.checkVoterTerm(ctx, s, term) }()
 	}
 
 	var errs []error
@@ -202,6 +196,26 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 	}
 
 	return fmt.Errorf("%w: no majority confirmed the term: %w", errNotDone, errors.Join(errs...))
+}
+
+// checkVoterTerm returns errNotLeading if a voter has seen a later term.
+func (n *Node) checkVoterTerm(ctx context.Context, s raft.Server, term uint64) error {
+	// The request names the voter, so that another node at its address refuses to respond.
+	b, err := n.rpc.call(ctx, string(s.Address), opTerm, []byte(s.ID))
+	if err != nil {
+		return err
+	}
+
+	voterTerm, err := decodeTerm(b)
+	if err != nil {
+		return err
+	}
+
+	if voterTerm > term {
+		return errNotLeading
+	}
+
+	return nil
 }
 
 // sharedRequest batches read index requests: at most one is in flight, and all readers that arrive in the meantime

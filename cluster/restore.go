@@ -274,11 +274,7 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 			return err
 		}
 
-		err := n.TransferLeadership(ctx, n.cfg.Name)
-		if err == nil {
-			err = errors.New("this node does not lead yet")
-		}
-
+		err := cmp.Or(n.TransferLeadership(ctx, n.cfg.Name), errors.New("this node does not lead yet"))
 		if e := n.backOff(ctx, err); e != nil {
 			return n.timeoutError(e, false)
 		}

@@ -208,21 +208,23 @@ func (b *Bucket) Create(ctx context.Context, name, contentType string, data []by
 }
 
 // encrypt never returns io.EOF or io.ErrUnexpectedEOF, which the upload would take for the end of the backup.
-func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) error {
+func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) (err error) {
+	defer func() {
+		if err != nil {
+			err = errors.New("write the backup: " + err.Error())
+		}
+	}()
+
 	clear, err := key.EncryptBackup(w)
-	if err == nil {
-		err = save(clear)
-	}
-
-	if err == nil {
-		err = clear.Close()
-	}
-
 	if err != nil {
-		return errors.New("write the backup: " + err.Error())
+		return err
 	}
 
-	return nil
+	if err := save(clear); err != nil {
+		return err
+	}
+
+	return clear.Close()
 }
 
 // List returns the backups of all clusters, the oldest first. It ignores objects with other names.
@@ -247,12 +249,13 @@ func (b *Bucket) List(ctx context.Context) ([]Object, error) {
 // Download copies a backup to w, still encrypted.
 func (b *Bucket) Download(ctx context.Context, o Object, w io.Writer) error {
 	r, err := b.client.GetObject(ctx, b.at.bucket, b.at.prefix+o.Name, minio.GetObjectOptions{})
-	if err == nil {
-		defer r.Close() //nolint:errcheck // read only
-		_, err = io.Copy(w, r)
+	if err != nil {
+		return fmt.Errorf("download %s%s: %w", b.at, o.Name, b.explain(err))
 	}
 
-	if err != nil {
+	defer r.Close() //nolint:errcheck // read only
+
+	if _, err := io.Copy(w, r); err != nil {
 		return fmt.Errorf("download %s%s: %w", b.at, o.Name, b.explain(err))
 	}
 

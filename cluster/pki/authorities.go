@@ -115,12 +115,12 @@ func LoadAuthorities(dir Dir, id *Identity) (Authorities, error) {
 	}
 
 	all, err := ParseAuthorities(append(text, id.CAPEM()...))
-	if err == nil && all.Get(id.Fingerprint()) == nil {
-		err = errors.New("it lacks the authority of the node's certificate")
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", caKeyFile, err)
+	}
+
+	if all.Get(id.Fingerprint()) == nil {
+		return nil, fmt.Errorf("%s is damaged: it lacks the authority of the node's certificate", caKeyFile)
 	}
 
 	return all, nil

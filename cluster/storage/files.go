@@ -60,12 +60,11 @@ func Lock(dir string) (*DirLock, error) {
 	}
 
 	lock := &DirLock{file: f}
-	err = f.Truncate(0)
-	if err == nil {
-		err = lock.writeProcessID()
+	if err := f.Truncate(0); err != nil {
+		return nil, errors.Join(fmt.Errorf("the data directory cannot be written: %w", err), f.Close())
 	}
 
-	if err != nil {
+	if err := lock.writeProcessID(); err != nil {
 		return nil, errors.Join(fmt.Errorf("the data directory cannot be written: %w", err), f.Close())
 	}
 

@@ -89,9 +89,8 @@ func openBackend(o Options) (store backend, err error) {
 	path := paths(o.Dir)[o.Store]
 	if o.Store == Bolt {
 		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: BoltOptions(), MsgpackUseNewTimeFormat: true})
-	} else if err = MakeDir(path); err == nil {
-		store, err = wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger),
-			wal.WithSegmentFiler(newTailFiler(path)))
+	} else {
+		store, err = openWAL(path, o)
 	}
 
 	if err != nil { // the errors of the stores do not distinguish damage from, for example, a full disk
@@ -99,6 +98,15 @@ func openBackend(o Options) (store backend, err error) {
 	}
 
 	return store, nil
+}
+
+func openWAL(path string, o Options) (*wal.WAL, error) {
+	if err := MakeDir(path); err != nil {
+		return nil, err
+	}
+
+	return wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger),
+		wal.WithSegmentFiler(newTailFiler(path)))
 }
 
 // Log is the raft log with the term and the last vote. It adds a CRC-32C to each entry, since boltdb has none
@@ -184,31 +192,39 @@ func Open(o Options) (*Storage, error) {
 	}
 
 	s := &Storage{Log: l, Snapshots: snapshots, Disk: l.disk}
-
-	// The file "last" records the index of the last stored entry, so that check can detect a truncated log.
-	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
-		err = l.check()
-	}
-
-	// The snapshot store offers raft an older snapshot only if the log reaches the newest one.
-	snapshots.lastIndex = store.LastIndex
-	if err == nil {
-		// A node that stopped while installing a received snapshot can have a log that ends before that snapshot. A store
-		// that allows no gaps could never append to such a log, so it is emptied.
-		err = l.deleteObsoleteLog()
-	}
-
-	if err == nil {
-		cached := cachedLog{log: l}
-		cached.LogCache, err = raft.NewLogCache(cachedEntries, l)
-		s.Cached = cached
-	}
-
-	if err != nil {
+	if err := s.prepareLog(); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 
 	return s, nil
+}
+
+// prepareLog checks the log of a store that was just opened, and makes it ready for raft.
+func (s *Storage) prepareLog() (err error) {
+	l := s.Log
+
+	// The file "last" records the index of the last stored entry, so that check can detect a truncated log.
+	if l.mark, err = openEndMark(filepath.Join(l.opt.Dir, "last")); err != nil {
+		return err
+	}
+
+	if err := l.check(); err != nil {
+		return err
+	}
+
+	// The snapshot store offers raft an older snapshot only if the log reaches the newest one.
+	s.Snapshots.lastIndex = l.store.LastIndex
+
+	// A node that stopped while installing a received snapshot can have a log that ends before that snapshot. A store
+	// that allows no gaps could never append to such a log, so it is emptied.
+	if err := l.deleteObsoleteLog(); err != nil {
+		return err
+	}
+
+	cached := cachedLog{log: l}
+	cached.LogCache, err = raft.NewLogCache(cachedEntries, l)
+	s.Cached = cached
+	return err
 }
 
 // check verifies that the log hasn't lost its last entries, and loads the term and vote, which must be consistent with

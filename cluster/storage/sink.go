@@ -119,11 +119,11 @@ func (k *sink) Close() error {
 	k.store.mu.Lock()
 	defer k.store.mu.Unlock()
 
-	if err == nil {
-		err = k.commit()
+	if err != nil {
+		return errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
 	}
 
-	if err != nil {
+	if err := k.commit(); err != nil {
 		return errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
 	}
 
@@ -184,11 +184,11 @@ func DirBytes(dir string) (sum int64, err error) {
 // finish syncs the snapshot's data and then writes its metadata, still in the temporary directory.
 func (k *sink) finish() error {
 	err := k.out.Flush()
-	if err == nil {
-		err = k.file.Sync()
+	if err != nil {
+		return errors.Join(err, k.file.Close())
 	}
 
-	if err = errors.Join(err, k.file.Close()); err != nil {
+	if err := errors.Join(k.file.Sync(), k.file.Close()); err != nil {
 		return err
 	}
 

@@ -171,12 +171,12 @@ func readMeta(dir string) (*snapshotMeta, error) {
 	}
 
 	meta, err := decodeMeta(text)
-	if err == nil && meta.ID != filepath.Base(dir) {
-		err = fmt.Errorf("it belongs to the snapshot %s", meta.ID)
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("the snapshot %s is damaged: %s: %w", dir, RepairAdvice, err)
+	}
+
+	if meta.ID != filepath.Base(dir) {
+		return nil, fmt.Errorf("the snapshot %s is damaged: %s: it belongs to the snapshot %s", dir, RepairAdvice, meta.ID)
 	}
 
 	return meta, nil
@@ -295,23 +295,29 @@ func openState(dir string, meta *snapshotMeta) (*os.File, error) {
 		return nil, fmt.Errorf("reading a snapshot: %w", err)
 	}
 
-	sum := crc32.New(castagnoli)
-	size, err := io.Copy(sum, f)
-	if err == nil && (size != meta.Size || sum.Sum32() != meta.Sum) {
-		err = fmt.Errorf(
-			"the snapshot is damaged: %s has %d bytes with the checksum %08x, and %d bytes with %08x were written",
-			f.Name(), size, sum.Sum32(), meta.Size, meta.Sum)
-	}
-
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-
-	if err != nil {
+	if err := verifyState(f, meta); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 
 	return f, nil
+}
+
+// verifyState compares a snapshot's file with the recorded size and checksum, and rewinds it.
+func verifyState(f *os.File, meta *snapshotMeta) error {
+	sum := crc32.New(castagnoli)
+	size, err := io.Copy(sum, f)
+	if err != nil {
+		return err
+	}
+
+	if size != meta.Size || sum.Sum32() != meta.Sum {
+		return fmt.Errorf(
+			"the snapshot is damaged: %s has %d bytes with the checksum %08x, and %d bytes with %08x were written",
+			f.Name(), size, sum.Sum32(), meta.Size, meta.Sum)
+	}
+
+	_, err = f.Seek(0, io.SeekStart)
+	return err
 }
 
 // StateOf returns the paths of the stream and of the checkpoint in the directory of a snapshot. It has one of them.
