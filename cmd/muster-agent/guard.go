@@ -19,12 +19,15 @@ import (
 // change unless the change is confirmed in time.
 func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard, error) {
 	program, err := os.Executable()
-	if err == nil && root != "" {
-		root, err = filepath.Abs(root)
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("find the guard of risky changes: %w", err)
+	}
+
+	if root != "" {
+		root, err = filepath.Abs(root)
+		if err != nil {
+			return nil, fmt.Errorf("find the guard of risky changes: %w", err)
+		}
 	}
 
 	system, err := sys.New(sys.Options{})

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -375,12 +376,8 @@ func runAgent(
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
 	err = serve(ctx, f, a, log)
 	closeErr := a.Close()
-	if err == nil {
-		err = closeErr
-	}
-
 	log.Info("the agent has stopped")
-	return err
+	return cmp.Or(err, closeErr)
 }
 
 // withToken returns a function that rereads the token file and passes the resulting options to use. The function does

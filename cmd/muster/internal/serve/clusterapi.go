@@ -392,13 +392,7 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 		return errors.Join(fmt.Errorf("move the previous state: %w", err), m.reopen(ctx))
 	}
 
-	// The old core closed the port for agents when it stopped.
-	err := m.listenBus()
-	if err == nil {
-		m.core, err = m.openCore(ctx, boot)
-	}
-
-	if err != nil {
+	if err := m.replaceCore(ctx, boot); err != nil {
 		if restoreErr := errors.Join(os.RemoveAll(dir), os.Rename(aside, dir)); restoreErr != nil {
 			m.end(restoreErr)
 			return errors.Join(err, restoreErr)
@@ -414,13 +408,20 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 	return nil
 }
 
-// reopen opens the previous state again after a join that failed. If that fails too, the server stops.
-func (m *server) reopen(ctx context.Context) error {
-	err := m.listenBus()
-	if err == nil {
-		m.core, err = m.openCore(context.WithoutCancel(ctx), cluster.Bootstrap{})
+// replaceCore opens a new core after the old one has stopped.
+func (m *server) replaceCore(ctx context.Context, boot cluster.Bootstrap) (err error) {
+	// The old core closed the port for agents when it stopped.
+	if err := m.listenBus(); err != nil {
+		return err
 	}
 
+	m.core, err = m.openCore(ctx, boot)
+	return err
+}
+
+// reopen opens the previous state again after a join that failed. If that fails too, the server stops.
+func (m *server) reopen(ctx context.Context) error {
+	err := m.replaceCore(context.WithoutCancel(ctx), cluster.Bootstrap{})
 	if err != nil {
 		err = fmt.Errorf("reopen the state from before the failed join: %w", err)
 		m.end(err)

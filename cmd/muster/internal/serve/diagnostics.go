@@ -211,15 +211,15 @@ func (c clusterAPI) LogLevels(ctx context.Context) []spec.LogLevel { return c.Se
 func (c clusterAPI) SetLogLevel(ctx context.Context, level string, d time.Duration) []spec.LogLevel {
 	return askAll(c.n, func(m cluster.Member) (out spec.LogLevel) {
 		answer, err := c.ask(ctx, m, memberQuery{Level: level, For: d})
-		if err == nil {
-			err = json.Unmarshal(answer, &out)
+		if err != nil {
+			return spec.LogLevel{Node: m.Name, Error: err.Error()}
 		}
 
-		out.Node = m.Name
-		if err != nil {
+		if err := json.Unmarshal(answer, &out); err != nil {
 			out.Error = err.Error()
 		}
 
+		out.Node = m.Name
 		return out
 	})
 }
@@ -240,11 +240,7 @@ func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.
 			continue
 		}
 
-		file, err := c.ask(ctx, m, memberQuery{File: name, For: profile})
-		if err == nil {
-			file, err = decompressFile(file)
-		}
-
+		file, err := c.fetchFile(ctx, m, memberQuery{File: name, For: profile})
 		switch {
 		case err == nil:
 			out.content[name] = file
@@ -259,6 +255,15 @@ func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.
 	}
 
 	return out
+}
+
+func (c clusterAPI) fetchFile(ctx context.Context, m cluster.Member, query memberQuery) ([]byte, error) {
+	file, err := c.ask(ctx, m, query)
+	if err != nil {
+		return nil, err
+	}
+
+	return decompressFile(file)
 }
 
 func decompressFile(compressed []byte) ([]byte, error) {
@@ -292,14 +297,8 @@ func (m *server) saveBundle() {
 		return
 	}
 
-	var bundle bytes.Buffer
 	path := filepath.Join(m.cfg.Data, "bundle.tar.gz")
-	err := clusterAPI{m, c.cluster}.WriteBundle(m.run, &bundle, 5*time.Second)
-	if err == nil {
-		err = atomicfile.Write(path, bundle.Bytes())
-	}
-
-	if err != nil {
+	if err := (clusterAPI{m, c.cluster}).writeBundleFile(m.run, path); err != nil {
 		m.log.Error("SIGUSR1: no debug bundle was written", "error", err)
 		return
 	}
@@ -307,10 +306,19 @@ func (m *server) saveBundle() {
 	m.log.Warn("SIGUSR1: wrote a debug bundle", "file", path)
 }
 
+func (c clusterAPI) writeBundleFile(ctx context.Context, path string) error {
+	var bundle bytes.Buffer
+	if err := c.WriteBundle(ctx, &bundle, 5*time.Second); err != nil {
+		return err
+	}
+
+	return atomicfile.Write(path, bundle.Bytes())
+}
+
 // WriteBundle writes a debug bundle to w: a tar.gz archive with the cluster's status and each node's settings, logs,
 // metrics and profiles. profile is the duration of the CPU profiles, or 0 for none. Nothing is written until every node
 // has responded or timed out. Unreachable nodes are noted in index.json.
-func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.Duration) error {
+func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.Duration) (err error) {
 	status, err := c.Status(ctx)
 	if err != nil {
 		return err
@@ -325,32 +333,40 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 
 	z := gzip.NewWriter(w)
 	archive := tar.NewWriter(z)
+	defer func() { err = errors.Join(err, archive.Close(), z.Close()) }()
 
-	// After the first error, add does nothing. The error is returned at the end.
-	add := func(name string, content []byte) {
-		if err == nil {
-			err = archive.WriteHeader(&tar.Header{
-				Name:    "muster-bundle/" + name,
-				Mode:    0o600,
-				Size:    int64(len(content)),
-				ModTime: now.Truncate(time.Second),
-			})
+	add := func(name string, content []byte) error {
+		err := archive.WriteHeader(&tar.Header{
+			Name:    "muster-bundle/" + name,
+			Mode:    0o600,
+			Size:    int64(len(content)),
+			ModTime: now.Truncate(time.Second),
+		})
+		if err != nil {
+			return err
 		}
 
-		if err == nil {
-			_, err = archive.Write(content)
-		}
+		_, err = archive.Write(content)
+		return err
 	}
 
-	add("index.json", indentedJSON(index))
-	add("status.json", maskSecrets(indentedJSON(status)))
+	if err := add("index.json", indentedJSON(index)); err != nil {
+		return err
+	}
+
+	if err := add("status.json", maskSecrets(indentedJSON(status))); err != nil {
+		return err
+	}
+
 	for _, n := range nodes {
 		for _, name := range bundleFiles() {
 			if content, ok := n.content[name]; ok {
-				add(n.Name+"/"+name, content)
+				if err := add(n.Name+"/"+name, content); err != nil {
+					return err
+				}
 			}
 		}
 	}
 
-	return errors.Join(err, archive.Close(), z.Close())
+	return nil
 }

@@ -20,22 +20,30 @@ import (
 // login returns the configuration of logins and registrations.
 func (c config) login() (api.Login, error) {
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
+	if err != nil {
+		return api.Login{}, err
+	}
+
 	login := api.Login{
 		Proxies:   proxies,
 		Register:  c.OpenRegistration,
 		PublicURL: strings.TrimRight(c.PublicURL, "/"),
 		TLS:       c.HTTPCert != "",
 	}
-	if err == nil && c.OIDC.Issuer != "" {
+	if c.OIDC.Issuer != "" {
 		login.OIDC, err = c.OIDC.provider(c.secrets.oidc.get)
+		if err != nil {
+			return api.Login{}, err
+		}
+
 		login.OIDCRegister = c.OIDC.Register
 		if issuer, err := url.Parse(c.OIDC.Issuer); err == nil {
 			login.OIDCName = issuer.Hostname()
 		}
 	}
 
-	if err != nil || c.SMTP == "" {
-		return login, err
+	if c.SMTP == "" {
+		return login, nil
 	}
 
 	login.Mail, err = c.mail()

@@ -125,12 +125,7 @@ func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-c
 	go func() {
 		defer close(done)
 		for range signals {
-			level, err := configured()
-			if err == nil {
-				err = logs.configure(level)
-			}
-
-			if err != nil {
+			if err := reloadLogLevel(logs, configured); err != nil {
 				logs.log.Error("SIGHUP: the configuration is invalid; the log level stays as it is", "error", err)
 			}
 
@@ -146,6 +141,15 @@ func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-c
 		close(signals)
 		<-done
 	}
+}
+
+func reloadLogLevel(logs *nodeLog, configured func() (string, error)) error {
+	level, err := configured()
+	if err != nil {
+		return err
+	}
+
+	return logs.configure(level)
 }
 
 // reloadFiles reads the secret files at each SIGHUP, until the server stops.

@@ -75,11 +75,15 @@ func readDriverSettings(file string) (settings map[string]json.RawMessage, err e
 	}
 
 	data, err := os.ReadFile(file)
-	if err == nil && json.Unmarshal(data, &settings) != nil {
-		err = errors.New(`expected a JSON object like {"KEY": "VALUE"}`)
+	if err != nil {
+		return nil, err
 	}
 
-	return settings, err
+	if json.Unmarshal(data, &settings) != nil {
+		return nil, errors.New(`expected a JSON object like {"KEY": "VALUE"}`)
+	}
+
+	return settings, nil
 }
 
 // testDriver runs the driver conformance checks against d, which creates and destroys real machines from image.

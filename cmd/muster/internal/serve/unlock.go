@@ -64,11 +64,16 @@ func isFileIn(dir, file string) bool {
 	}
 
 	path, err := filepath.Abs(file)
-	if err == nil {
-		path, err = filepath.EvalSymlinks(path)
+	if err != nil {
+		return false
 	}
 
-	for err == nil && path != filepath.Dir(path) {
+	path, err = filepath.EvalSymlinks(path)
+	if err != nil {
+		return false
+	}
+
+	for path != filepath.Dir(path) {
 		path = filepath.Dir(path)
 		if info, err := os.Stat(path); err == nil && os.SameFile(info, dirInfo) {
 			return true
