@@ -172,15 +172,14 @@ func (c Config) readCAs() ([]byte, error) {
 	var errs []error
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
-		if err == nil && !bytes.Contains(text, []byte("-----BEGIN CERTIFICATE-----")) {
-			err = fmt.Errorf("%s has no certificate in PEM", path)
-		}
-
-		if err == nil {
+		switch {
+		case err != nil:
+			errs = append(errs, err)
+		case !bytes.Contains(text, []byte("-----BEGIN CERTIFICATE-----")):
+			errs = append(errs, fmt.Errorf("%s has no certificate in PEM", path))
+		default:
 			return text, nil
 		}
-
-		errs = append(errs, err)
 	}
 
 	return nil, fmt.Errorf("read the trusted CAs: %w", errors.Join(errs...))
