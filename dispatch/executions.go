@@ -223,15 +223,21 @@ func (d *Dispatcher) sendLater(
 			return
 		}
 
-		data, err := d.sealFor(view, to.id, kind, message)
-		if err == nil {
-			err = d.sendToAgent(ctx, to.id, data, spread)
-		}
-
-		if err != nil {
+		if err := d.sealAndSend(ctx, view, to.id, kind, message, spread); err != nil {
 			d.log.Debug("a message was not published yet", "kind", kind, "agent", to.id, "error", err)
 		}
 	})
+}
+
+func (d *Dispatcher) sealAndSend(
+	ctx context.Context, r state.Reader, agentID string, kind wire.Kind, message any, spread bool,
+) error {
+	data, err := d.sealFor(r, agentID, kind, message)
+	if err != nil {
+		return err
+	}
+
+	return d.sendToAgent(ctx, agentID, data, spread)
 }
 
 // runOffers offers the open executions to their agents until they are done, and reports those that are overdue.

@@ -92,11 +92,11 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 
 	o := d.orchestratorFor(a)
 	o.SealingKeys, err = agents.SealingKeysOf(view, a.OrgID)
-	if err == nil {
-		err = o.Open(data, kind, into)
+	if err != nil {
+		return nil, fmt.Errorf("%s of agent %s: %w", kind, a.ID, err)
 	}
 
-	if err != nil {
+	if err := o.Open(data, kind, into); err != nil {
 		return nil, fmt.Errorf("%s of agent %s: %w", kind, a.ID, err)
 	}
 

@@ -48,13 +48,15 @@ var errConsumerEnded = errors.New("the broker closed the consumer")
 func (l *link) publish(ctx context.Context, agentID string, body []byte) error {
 	return l.withTimeout(ctx, func(ctx context.Context) error {
 		err := l.session.Publish(ctx, bus.ExchangeOrders, agentID, true, body)
-		if errors.Is(err, bus.ErrReturned) {
-			if err = bus.DeclareAgentQueue(ctx, l.session, agentID); err == nil {
-				err = l.session.Publish(ctx, bus.ExchangeOrders, agentID, true, body)
-			}
+		if !errors.Is(err, bus.ErrReturned) {
+			return err
 		}
 
-		return err
+		if err := bus.DeclareAgentQueue(ctx, l.session, agentID); err != nil {
+			return err
+		}
+
+		return l.session.Publish(ctx, bus.ExchangeOrders, agentID, true, body)
 	})
 }
 

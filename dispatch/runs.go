@@ -163,12 +163,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 		group.Go(func() (failed error) {
 			// Keep going after a failure. The other requests are for other agents.
 			for r := range requests {
-				body, err := s.d.encodeCollect(view, r.agent, r.run.ID, r.run.Command)
-				if err == nil {
-					err = s.d.sendToAgent(ctx, r.agent.ID, body, r.again)
-				}
-
-				if err != nil {
+				if err := s.sendRequest(ctx, view, r); err != nil {
 					failed = err
 				}
 			}
@@ -185,6 +180,15 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 	if err := group.Wait(); err != nil {
 		s.d.log.Debug("inventory requests not published yet", "error", err)
 	}
+}
+
+func (s *runSender) sendRequest(ctx context.Context, view *state.View, r runRequest) error {
+	body, err := s.d.encodeCollect(view, r.agent, r.run.ID, r.run.Command)
+	if err != nil {
+		return err
+	}
+
+	return s.d.sendToAgent(ctx, r.agent.ID, body, r.again)
 }
 
 // encodeCollect returns the encrypted request for a command.
@@ -210,24 +214,32 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 			return nil //nolint:nilerr // the dispatcher is stopping
 		}
 
-		view := d.cfg.Store.Local().WithTime(time.Now())
-		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, lastCleaned),
-			agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
-		if err == nil {
-			// The next call skips the organizations whose runs have not changed after this point.
-			lastCleaned = view.Position()
-		}
-
-		if err == nil && minute%10 == 0 {
-			err = inventory.MarkOldUpdates(ctx, d.cfg.Store, view)
-		}
-
-		if err == nil && minute%60 == 0 {
-			err = inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
-		}
-
-		if err != nil && ctx.Err() == nil {
+		if err := d.cleanUp(ctx, minute, &lastCleaned); err != nil && ctx.Err() == nil {
 			d.log.Warn("old runs, documents or keys were not deleted; trying again later", "error", err)
 		}
 	}
+}
+
+// cleanUp does the work that is due in this minute of runCleanup, and advances lastCleaned.
+func (d *Dispatcher) cleanUp(ctx context.Context, minute int, lastCleaned *state.Position) error {
+	view := d.cfg.Store.Local().WithTime(time.Now())
+	err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, *lastCleaned),
+		agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
+	if err != nil {
+		return err
+	}
+
+	// The next call skips the organizations whose runs have not changed after this point.
+	*lastCleaned = view.Position()
+	if minute%10 == 0 {
+		if err := inventory.MarkOldUpdates(ctx, d.cfg.Store, view); err != nil {
+			return err
+		}
+	}
+
+	if minute%60 == 0 {
+		return inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
+	}
+
+	return nil
 }

@@ -180,26 +180,30 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 	first := int(c.lastGood.Load())
 	for {
 		s, next, err := c.dialRound(ctx, first)
-		if err == nil {
-			// next is the endpoint after the one that has just connected. If this connection fails, start with that one.
-			first = next
-			c.lastGood.Store(int64(next - 1))
-			start := time.Now()
-			c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
-
-			var lost bool
-			lost, err = c.runSession(ctx, s, session)
-			if err == nil {
-				return nil
+		if err != nil {
+			if err := c.handleFailure(ctx, err, &pause); err != nil {
+				return err
 			}
 
-			if stop, ok := errors.AsType[*stopError](err); ok {
-				return stop.err
-			}
-
-			c.adjustBackoff(&pause, s, lost, time.Since(start))
+			continue
 		}
 
+		// next is the endpoint after the one that has just connected. If this connection fails, start with that one.
+		first = next
+		c.lastGood.Store(int64(next - 1))
+		start := time.Now()
+		c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
+
+		lost, err := c.runSession(ctx, s, session)
+		if err == nil {
+			return nil
+		}
+
+		if stop, ok := errors.AsType[*stopError](err); ok {
+			return stop.err
+		}
+
+		c.adjustBackoff(&pause, s, lost, time.Since(start))
 		if err := c.handleFailure(ctx, err, &pause); err != nil {
 			return err
 		}

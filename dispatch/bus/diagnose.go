@@ -116,10 +116,11 @@ func (p *probe) run(ctx context.Context) (all []Check) {
 // resolve decides whether a proxy is used, and looks up the name of the first hop: the proxy or the broker.
 func (p *probe) resolve(ctx context.Context) Check {
 	choose, err := proxyFunc(p.c.cfg.Proxy, proxyEnvironment())
-	if err == nil {
-		p.via, err = choose(p.e.addr)
+	if err != nil {
+		return Failed(err, "Correct the setting proxy, or HTTPS_PROXY.")
 	}
 
+	p.via, err = choose(p.e.addr)
 	if err != nil {
 		return Failed(err, "Correct the setting proxy, or HTTPS_PROXY.")
 	}

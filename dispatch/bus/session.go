@@ -137,13 +137,16 @@ func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) erro
 			return
 		}
 
-		if err = f(ch); err == nil {
-			err = ch.Close()
-		} else if !ch.IsClosed() {
-			_ = ch.Close() // f's error is returned
+		if err := f(ch); err != nil {
+			if !ch.IsClosed() {
+				_ = ch.Close() // f's error is returned
+			}
+
+			result <- err
+			return
 		}
 
-		result <- err
+		result <- ch.Close()
 	}()
 
 	select {
@@ -192,11 +195,12 @@ func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 	result := make(chan opened, 1)
 	go func() {
 		ch, err := s.conn.Channel()
-		if err == nil {
-			err = ch.Confirm(false)
+		if err != nil {
+			result <- opened{nil, err}
+			return
 		}
 
-		result <- opened{ch, err}
+		result <- opened{ch, ch.Confirm(false)}
 	}()
 
 	select {

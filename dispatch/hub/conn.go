@@ -82,13 +82,9 @@ func newConn(h *Hub, nc net.Conn, config *tls.Config, trusted bool) *conn {
 
 // run handles the connection until it ends.
 func (c *conn) run(ctx context.Context) {
-	err := c.start(ctx)
+	err := c.startAndLoop(ctx)
 	if errors.Is(err, errHandedOver) {
 		return
-	}
-
-	if err == nil {
-		err = c.loop()
 	}
 
 	c.hub.removeConn(c)
@@ -101,6 +97,14 @@ func (c *conn) run(ctx context.Context) {
 	}
 }
 
+func (c *conn) startAndLoop(ctx context.Context) error {
+	if err := c.start(ctx); err != nil {
+		return err
+	}
+
+	return c.loop()
+}
+
 // start sets up a new connection: TLS, the protocol header, the writer goroutine, and the AMQP handshake up to
 // connection.open-ok. If the handshake fails with an AMQP error, start sends that error to the peer and waits briefly
 // for it to disconnect. It returns errHandedOver if the connection turns out not to be AMQP but a byte stream from an
@@ -110,12 +114,12 @@ func (c *conn) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2)
 	defer cancel()
 
-	err := c.nc.SetDeadline(time.Now().Add(c.hub.cfg.HandshakeTimeout))
-	if err == nil {
-		err = c.readProtocolHeader(ctx)
+	if err := c.nc.SetDeadline(time.Now().Add(c.hub.cfg.HandshakeTimeout)); err != nil {
+		close(c.writerDone) // there is no writer
+		return err
 	}
 
-	if err != nil {
+	if err := c.readProtocolHeader(ctx); err != nil {
 		close(c.writerDone) // there is no writer
 		return err
 	}

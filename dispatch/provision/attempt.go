@@ -226,12 +226,14 @@ func (a *attempt) resumeIfAsked(ctx context.Context) error {
 	}
 
 	m, err := a.driver.Status(ctx, a.call)
-	if err == nil && m.State == drivers.Paused {
-		err = p.Power(ctx, a.call, drivers.Resume)
-	}
-
 	if err != nil {
 		return err
+	}
+
+	if m.State == drivers.Paused {
+		if err := p.Power(ctx, a.call, drivers.Resume); err != nil {
+			return err
+		}
 	}
 
 	w := *a.w // the row is shared

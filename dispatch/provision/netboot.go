@@ -111,12 +111,11 @@ func claimAddresses(r state.Reader, driver drivers.Driver, orgID, instanceID, ha
 	}
 
 	addresses := booter.Addresses(handle)
-	err := machines.CheckAddresses(r, orgID, instanceID, addresses)
-	if err == nil {
-		err = machines.CheckReportedAddresses(r, orgID, instanceID, addresses)
+	if err := machines.CheckAddresses(r, orgID, instanceID, addresses); err != nil {
+		return nil, finalIfConflict(err)
 	}
 
-	return addresses, finalIfConflict(err)
+	return addresses, finalIfConflict(machines.CheckReportedAddresses(r, orgID, instanceID, addresses))
 }
 
 // setPowerSettings replaces the power control settings in settings with the ones for w's machine.
@@ -140,15 +139,17 @@ func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]
 // claimController implements drivers.Call.ClaimController for a job.
 func (a *attempt) claimController(ctx context.Context, ids []string) error {
 	isClaimed, err := machines.CheckController(a.view, a.w.OrgID, a.w.HostID, ids)
-	if err == nil && !isClaimed {
-		err = a.update(ctx, func(tx *state.Tx) error {
-			if _, isCurrent := a.work(tx); !isCurrent {
-				return errors.New("the work on the machine was replaced")
-			}
-
-			return machines.ClaimController(tx, a.w.OrgID, a.w.HostID, ids)
-		})
+	if err != nil || isClaimed {
+		return finalIfConflict(err)
 	}
+
+	err = a.update(ctx, func(tx *state.Tx) error {
+		if _, isCurrent := a.work(tx); !isCurrent {
+			return errors.New("the work on the machine was replaced")
+		}
+
+		return machines.ClaimController(tx, a.w.OrgID, a.w.HostID, ids)
+	})
 
 	return finalIfConflict(err)
 }

@@ -229,8 +229,12 @@ func (d DriverQueries) Orphan(
 	}
 
 	o, err := inv.find(p, id)
-	if err == nil && !o.doc.Adoptable {
-		err = model.Errorf(model.Conflict,
+	if err != nil {
+		return model.InstanceRow{}, err
+	}
+
+	if !o.doc.Adoptable {
+		return model.InstanceRow{}, model.Errorf(model.Conflict,
 			"the %s %q is %s: only machines of this organization that have no host are adopted",
 			o.doc.Kind, o.doc.Name, o.doc.Status)
 	}
@@ -242,5 +246,5 @@ func (d DriverQueries) Orphan(
 		Handle:     o.found.Handle,
 		State:      stateOf(o.found.State),
 		Seeded:     seeded,
-	}, err
+	}, nil
 }

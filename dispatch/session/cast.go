@@ -68,15 +68,13 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 		return nil, errDamaged
 	}
 
-	sealed := make([]byte, size)
-	if err == nil {
-		_, err = io.ReadFull(from, sealed)
+	if err != nil {
+		return nil, truncatedAsEOF(err)
 	}
 
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, io.EOF
-	} else if err != nil {
-		return nil, err
+	sealed := make([]byte, size)
+	if _, err := io.ReadFull(from, sealed); err != nil {
+		return nil, truncatedAsEOF(err)
 	}
 
 	// The nonce is the record's number, so a removed or reordered record fails here.
@@ -86,6 +84,15 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 	}
 
 	return lines, nil
+}
+
+// truncatedAsEOF makes an incomplete record count as the end of the recording.
+func truncatedAsEOF(err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return io.EOF
+	}
+
+	return err
 }
 
 // maxTracks limits the tracks that a machine can have open. An agent needs three for each of its 64 channels.

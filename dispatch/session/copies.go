@@ -88,11 +88,11 @@ func (r *Relay) openRemote(
 	}
 
 	_ = conn.SetDeadline(time.Now().Add(requestTimeout)) // writing fails, too
-	if _, err = fmt.Fprintln(conn, row.OrgID, row.Person, row.ID); err == nil {
-		err = binary.Read(conn, binary.BigEndian, &size)
+	if _, err := fmt.Fprintln(conn, row.OrgID, row.Person, row.ID); err != nil {
+		return nil, 0, errors.Join(err, conn.Close())
 	}
 
-	if err != nil {
+	if err := binary.Read(conn, binary.BigEndian, &size); err != nil {
 		return nil, 0, errors.Join(err, conn.Close())
 	}
 

@@ -134,18 +134,21 @@ func (f *files) create(id fileID, allowed allowance) (*file, error) {
 		return nil, err
 	}
 
-	out := &file{files: f, id: id, allowed: allowed, charged: minCharge}
-	err := os.MkdirAll(filepath.Dir(f.path(id)), 0o700)
-	if err == nil {
-		out.disk, err = os.OpenFile(f.path(id), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	}
-
+	disk, err := createWithParents(f.path(id))
 	if err != nil {
 		f.adjust(id, -minCharge)
 		return nil, fmt.Errorf("create a recording: %w", err)
 	}
 
-	return out, nil
+	return &file{files: f, id: id, disk: disk, allowed: allowed, charged: minCharge}, nil
+}
+
+func createWithParents(name string) (*os.File, error) {
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return nil, err
+	}
+
+	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
 // size returns the size of a recording, 0 if it is missing.

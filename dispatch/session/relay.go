@@ -105,11 +105,11 @@ func (r *Relay) Open(
 	row.Secret = make([]byte, 32)
 	_, _ = rand.Read(row.Secret) // never fails
 	sess, err := newSession(r, row, allowed)
-	if err == nil {
-		err = r.add(sess)
+	if err != nil {
+		return nil, err
 	}
 
-	if err != nil {
+	if err := r.add(sess); err != nil {
 		return nil, err
 	}
 
@@ -166,19 +166,7 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 		return nil, err
 	}
 
-	var stream net.Conn
-
-	// View waits until this node has applied the commit. The session ends as soon as the local state lacks its row.
-	if _, err = r.cfg.Store.View(ctx); err == nil {
-		stream, err = r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{
-			ID:      s.row.ID,
-			User:    s.row.User,
-			Account: s.row.Account,
-			Address: s.row.Address,
-			Browser: s.row.Client == model.ClientBrowser,
-		})
-	}
-
+	stream, err := r.dialAgent(ctx, s)
 	if err != nil { // the audit log keeps the attempt
 		r.update(context.WithoutCancel(ctx), s.row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
 			state.Delete[model.HostSessionRow](tx, row.ID)
@@ -187,6 +175,22 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 	}
 
 	return stream, err
+}
+
+// dialAgent opens the stream of a session whose row was just committed.
+func (r *Relay) dialAgent(ctx context.Context, s *session) (net.Conn, error) {
+	// View waits until this node has applied the commit. The session ends as soon as the local state lacks its row.
+	if _, err := r.cfg.Store.View(ctx); err != nil {
+		return nil, err
+	}
+
+	return r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{
+		ID:      s.row.ID,
+		User:    s.row.User,
+		Account: s.row.Account,
+		Address: s.row.Address,
+		Browser: s.row.Client == model.ClientBrowser,
+	})
 }
 
 // commitTimeout bounds writes that no request waits for.

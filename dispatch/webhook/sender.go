@@ -162,11 +162,8 @@ func targetURL(w *model.Webhook, withQuery bool) string {
 func (s *Sender) Send(ctx context.Context, m *notify.Message, now time.Time) model.DeliveryRecord {
 	rec := model.DeliveryRecord{URL: targetURL(m.Webhook, false)}
 	start := time.Now()
-	req, err := newDeliveryRequest(ctx, m, now)
-	if err == nil {
-		rec.Status, err = s.do(req)
-	}
-
+	status, err := s.postDelivery(ctx, m, now)
+	rec.Status = status
 	rec.Took = time.Since(start).Milliseconds()
 	switch {
 	case err != nil:
@@ -178,6 +175,15 @@ func (s *Sender) Send(ctx context.Context, m *notify.Message, now time.Time) mod
 	}
 
 	return rec
+}
+
+func (s *Sender) postDelivery(ctx context.Context, m *notify.Message, now time.Time) (status int, err error) {
+	req, err := newDeliveryRequest(ctx, m, now)
+	if err != nil {
+		return 0, err
+	}
+
+	return s.do(req)
 }
 
 func (s *Sender) do(req *http.Request) (status int, err error) {

@@ -32,15 +32,19 @@ const MaxPreview = 700 << 10
 func Compress[T Step | Prediction](list []T) ([]byte, error) {
 	var b bytes.Buffer
 	w, err := flate.NewWriter(&b, flate.DefaultCompression)
-	if err == nil {
-		err = errors.Join(json.NewEncoder(w).Encode(list), w.Close())
+	if err != nil {
+		return nil, err
 	}
 
-	if err == nil && b.Len() > MaxPreview {
-		err = fmt.Errorf("%d steps are too many for one question", len(list))
+	if err := errors.Join(json.NewEncoder(w).Encode(list), w.Close()); err != nil {
+		return nil, err
 	}
 
-	return b.Bytes(), err
+	if b.Len() > MaxPreview {
+		return nil, fmt.Errorf("%d steps are too many for one question", len(list))
+	}
+
+	return b.Bytes(), nil
 }
 
 // Decompress reverses Compress for a list of at most limit elements. Errors wrap ErrMalformed.

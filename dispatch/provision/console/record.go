@@ -135,11 +135,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 
 		r.setError(rec, nil)
 		start := time.Now()
-		driver, call, err := r.outputter(view, instance)
-		if err == nil {
-			// Output blocks for as long as the console stays open.
-			err = driver.Output(ctx, call, output)
-		}
+		err := r.copyOutput(ctx, view, instance, output)
 
 		// A console that stayed open for a while was not a failure.
 		if time.Since(start) > wordPause {
@@ -152,6 +148,16 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 			r.setError(rec, err)
 		}
 	}
+}
+
+// copyOutput blocks for as long as the console stays open.
+func (r *Recorder) copyOutput(ctx context.Context, view state.Reader, i *model.InstanceRow, output chunks) error {
+	driver, call, err := r.outputter(view, i)
+	if err != nil {
+		return err
+	}
+
+	return driver.Output(ctx, call, output)
 }
 
 func (r *Recorder) setError(rec *recording, err error) {
