@@ -135,11 +135,15 @@ func (s Subject) waitForState(t T, key, handle string, want drivers.State) {
 	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want),
 		s.Timeout, func(ctx context.Context) (bool, error) {
 			m, err := s.Driver.Status(ctx, s.call(key, handle))
-			if err == nil && m.State != want {
-				err = fmt.Errorf("it is %s", m.State)
+			if err != nil {
+				return true, err
 			}
 
-			return true, err
+			if m.State != want {
+				return true, fmt.Errorf("it is %s", m.State)
+			}
+
+			return true, nil
 		})
 	if err != nil {
 		t.Fatalf("%v", err)

@@ -87,12 +87,15 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 
 	f := filters("tag:"+tagInstance, s.Key, "tag:"+tagOrganization, s.Owner.Organization)
 	r, err := s.do(ctx, "DescribeInstances", f)
-	if err == nil && len(r.instances()) == 0 && s.handle.id != "" { // somebody may have deleted the tags
-		r, err = s.do(ctx, "DescribeInstances", filters("instance-id", s.handle.id))
-	}
-
 	if err != nil {
 		return nil, err
+	}
+
+	if len(r.instances()) == 0 && s.handle.id != "" { // somebody may have deleted the tags
+		r, err = s.do(ctx, "DescribeInstances", filters("instance-id", s.handle.id))
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	all := r.instances()
@@ -162,12 +165,14 @@ func (s *session) checkNotTooNew(since time.Time) error {
 // requireInstance returns the instance of a machine that must exist.
 func (s *session) requireInstance(ctx context.Context) (instance, error) {
 	all, err := s.find(ctx)
-	if err == nil && len(all) == 0 {
-		err = s.checkNotTooNew(time.Time{})
-	}
-
 	if err != nil {
 		return instance{}, err
+	}
+
+	if len(all) == 0 {
+		if err := s.checkNotTooNew(time.Time{}); err != nil {
+			return instance{}, err
+		}
 	}
 
 	if len(all) == 0 || all[0].terminated() {
@@ -182,11 +187,7 @@ func (s *session) requireInstance(ctx context.Context) (instance, error) {
 // client token makes EC2 return the existing one.
 func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (drivers.Machine, error) {
 	return withSession(c, func(s *session) (m drivers.Machine, err error) {
-		all, err := s.find(ctx)
-		if err == nil && len(all) == 0 {
-			all, err = s.run(ctx, spec)
-		}
-
+		all, err := s.findOrRun(ctx, spec)
 		switch {
 		// IdempotentInstanceTerminated means that the client token belongs to a terminated instance. The next case reports
 		// that.
@@ -210,6 +211,14 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 
 		return m, err
 	})
+}
+
+func (s *session) findOrRun(ctx context.Context, spec drivers.Spec) ([]instance, error) {
+	if all, err := s.find(ctx); err != nil || len(all) > 0 {
+		return all, err
+	}
+
+	return s.run(ctx, spec)
 }
 
 // run launches the instance and returns it. If the handle shows that it was launched before, run never launches again.

@@ -122,12 +122,15 @@ func (p *plan) openRefreshedPool() (err error) {
 // networks.
 func (p *plan) checkDomain(ctx context.Context) error {
 	doc, err := p.renderDomain(ctx, modeInstalled)
-	if err == nil && p.firstMode() == modeInstall {
-		doc, err = p.renderDomain(ctx, modeInstall)
-	}
-
 	if err != nil {
 		return err
+	}
+
+	if p.firstMode() == modeInstall {
+		doc, err = p.renderDomain(ctx, modeInstall)
+		if err != nil {
+			return err
+		}
 	}
 
 	hasNoSystem := p.image == "" && p.kernel == ""

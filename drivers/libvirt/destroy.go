@@ -51,11 +51,11 @@ func (s *session) destroy(now time.Time) error {
 		return s.deleteOwnDomain()
 	}
 
-	if err == nil {
-		err = s.checkDiskUnused(storage, dom)
+	if err != nil {
+		return err
 	}
 
-	if err != nil {
+	if err := s.checkDiskUnused(storage, dom); err != nil {
 		return err
 	}
 

@@ -99,12 +99,7 @@ func (s *session) domainXML(ref virt.Domain, flags virt.DomainXMLFlags) (*libvir
 // readDomain returns the state and live XML of the domain with a UUID, or errNoDomain. The result's meta is zero unless
 // the domain has Muster's metadata and that metadata names this UUID.
 func (s *session) readDomain(id virt.UUID) (*domain, error) {
-	d := &domain{ref: virt.Domain{UUID: id}} // libvirt finds a domain by its UUID alone
-	state, reason, err := s.rpc.DomainGetState(d.ref, 0)
-	if err == nil {
-		d.doc, err = s.domainXML(d.ref, 0)
-	}
-
+	d, err := s.fetchDomain(id)
 	if virt.IsNotFound(err) {
 		return nil, errNoDomain
 	}
@@ -114,8 +109,6 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	}
 
 	d.ref.Name = d.doc.Name
-	d.state = virt.DomainState(state)
-	d.reason = reason
 	var parsed struct {
 		Ours metadata `xml:"urn:muster:libvirt machine"`
 	}
@@ -129,6 +122,20 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	}
 
 	return d, nil
+}
+
+// fetchDomain returns the state and the XML of a domain, or libvirt's own error.
+func (s *session) fetchDomain(id virt.UUID) (*domain, error) {
+	d := &domain{ref: virt.Domain{UUID: id}} // libvirt finds a domain by its UUID alone
+	state, reason, err := s.rpc.DomainGetState(d.ref, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	d.state = virt.DomainState(state)
+	d.reason = reason
+	d.doc, err = s.domainXML(d.ref, 0)
+	return d, err
 }
 
 // ownDomain returns the domain of the call's machine. It returns errNoDomain if there is none, and errForeign if the
@@ -179,10 +186,11 @@ func (s *session) eachDomain(visit func(*domain)) error {
 
 func (s *session) define(doc *libvirtxml.Domain) error {
 	text, err := doc.Marshal()
-	if err == nil {
-		_, err = s.rpc.DomainDefineXML(text)
+	if err != nil {
+		return err
 	}
 
+	_, err = s.rpc.DomainDefineXML(text)
 	return err
 }
 
@@ -205,12 +213,7 @@ func (s *session) deleteDomain(d *domain) error {
 	}
 
 	// The errors of the two requests matter only now that the domain may still exist.
-	err = cmp.Or(err, undefineErr, offErr)
-	if err == nil {
-		err = errors.New("it was defined again")
-	}
-
-	return wrap("delete the domain", err)
+	return wrap("delete the domain", cmp.Or(err, undefineErr, offErr, errors.New("it was defined again")))
 }
 
 // diskPath returns the file of a disk, or "".

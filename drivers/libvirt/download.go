@@ -256,12 +256,7 @@ func (p *plan) fetchImage(ctx context.Context) error {
 		return errors.New("the image was deleted while it was copied")
 	}
 
-	// head is the first bytes of the image.
-	head, err := p.verify(v, label)
-	if err == nil {
-		err = checkFormat(v, head)
-	}
-
+	err = p.verifyImage(v, label)
 	if err == nil {
 		// The marker is an empty volume. Its name also stores the label under which the image is listed.
 		return p.pool.touch(name + okInfix + url.QueryEscape(fmt.Sprintf("%.50s", label)))
@@ -278,6 +273,17 @@ func (p *plan) fetchImage(ctx context.Context) error {
 	}
 
 	return cmp.Or(p.pool.delete(name), err)
+}
+
+// verifyImage checks the content and then the format of a downloaded image.
+func (p *plan) verifyImage(v *volume, label string) error {
+	// head is the first bytes of the image.
+	head, err := p.verify(v, label)
+	if err != nil {
+		return err
+	}
+
+	return checkFormat(v, head)
 }
 
 // verify reads a volume back from the hypervisor, and returns a final error if its checksum differs from the

@@ -167,10 +167,7 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 		return err
 	}
 
-	dom, err := s.ownDomain()
-	if err == nil {
-		err = s.detachToken(storage, dom)
-	}
+	dom, err := s.detachOwnToken(storage)
 
 	// Without a domain, dom is nil and only the volumes are left to clean up.
 	if err != nil && !errors.Is(err, errNoDomain) {
@@ -198,6 +195,16 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	}
 
 	return s.deleteToken(storage, dom)
+}
+
+// detachOwnToken calls detachToken for the machine's domain, which it returns.
+func (s *session) detachOwnToken(storage *pool) (*domain, error) {
+	dom, err := s.ownDomain()
+	if err != nil {
+		return nil, err
+	}
+
+	return dom, s.detachToken(storage, dom)
 }
 
 // deleteToken deletes the volumes that hold the enrollment token. While the machine runs or has saved memory, it

@@ -140,14 +140,7 @@ func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 
 	// libvirt knows no pool for the directory.
 	if isRefusal(err) {
-		var text string
-		if text, err = (&libvirtxml.StoragePool{
-			Type:   "dir",
-			Name:   name,
-			Target: &libvirtxml.StoragePoolTarget{Path: dir},
-		}).Marshal(); err == nil {
-			ref, err = s.rpc.StoragePoolCreateXML(text, 0)
-		}
+		ref, err = s.createDirPool(name, dir)
 	}
 
 	if err != nil {
@@ -166,6 +159,16 @@ func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	}
 
 	return err
+}
+
+func (s *session) createDirPool(name, dir string) (virt.StoragePool, error) {
+	doc := libvirtxml.StoragePool{Type: "dir", Name: name, Target: &libvirtxml.StoragePoolTarget{Path: dir}}
+	text, err := doc.Marshal()
+	if err != nil {
+		return virt.StoragePool{}, err
+	}
+
+	return s.rpc.StoragePoolCreateXML(text, 0)
 }
 
 func (p *pool) path(name string) string { return path.Join(p.dir, name) }

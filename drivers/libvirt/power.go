@@ -126,8 +126,8 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	case drivers.Start, drivers.Resume:
 		if a == drivers.Resume || d.active() {
 			err = s.resume(d)
-		} else if err = s.prepareStart(d); err == nil {
-			_, err = s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
+		} else {
+			err = s.powerOn(d)
 		}
 	case drivers.Pause:
 		wantState = drivers.Paused
@@ -138,12 +138,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		}
 
 		wantState = drivers.Stopped
-
-		// A paused machine could not react to the shutdown request.
-		err = s.resume(d)
-		if err == nil {
-			err = s.rpc.DomainShutdown(d.ref)
-		}
+		err = s.shutDown(d)
 	case drivers.Off:
 		autostartErr := s.setAutostart(d, false)
 		deleteErr := s.deleteSavedMemory(d)
@@ -179,6 +174,24 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	}
 
 	return drivers.Final(fmt.Errorf("libvirt refuses the action %q: %s", a, explain(err)))
+}
+
+func (s *session) powerOn(d *domain) error {
+	if err := s.prepareStart(d); err != nil {
+		return err
+	}
+
+	_, err := s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
+	return err
+}
+
+func (s *session) shutDown(d *domain) error {
+	// A paused machine could not react to the shutdown request.
+	if err := s.resume(d); err != nil {
+		return err
+	}
+
+	return s.rpc.DomainShutdown(d.ref)
 }
 
 // setAutostart sets whether a domain starts with the hypervisor. It does nothing for a transient domain, which cannot.

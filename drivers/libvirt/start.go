@@ -91,16 +91,12 @@ func (s *session) resize(d *domain, o options) error {
 // takes its loop device, or libvirt misses its first message and can then neither shut it down nor notice when it
 // stops. In both cases startDomain tries again, up to startAttempts times in total.
 func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Domain, err error) {
+	if s.endpoint.driver != driverLXC {
+		return create()
+	}
+
 	for range startAttempts {
-		ref, err = create()
-		if s.endpoint.driver != driverLXC {
-			break
-		}
-
-		if err == nil {
-			err = s.waitForInit(ref)
-		}
-
+		ref, err = s.startContainer(create)
 		if errors.Is(err, errInitUnknown) {
 			if err := s.rpc.DomainDestroy(ref); err != nil {
 				return ref, err
@@ -111,6 +107,15 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 	}
 
 	return ref, err
+}
+
+func (s *session) startContainer(create func() (virt.Domain, error)) (virt.Domain, error) {
+	ref, err := create()
+	if err != nil {
+		return ref, err
+	}
+
+	return ref, s.waitForInit(ref)
 }
 
 // waitForInit returns errInitUnknown if a container still runs after initTimeout, and libvirt cannot send its init

@@ -27,10 +27,12 @@ func parseXML(text string, doc libvirtxml.Document) (err error) {
 			err = errors.New("an element lacks a required attribute")
 		}
 	}()
-	if err = doc.Unmarshal(text); err == nil {
-		_, err = doc.Marshal()
+
+	if err := doc.Unmarshal(text); err != nil {
+		return err
 	}
 
+	_, err = doc.Marshal()
 	return err
 }
 

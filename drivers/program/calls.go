@@ -101,11 +101,7 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 
 	defer d.processes.Add(-1, c.Owner.Organization)
 
-	out, err := d.Run(ctx, verb, model.ToJSON(req))
-	if err == nil {
-		err = decode(out, &resp)
-	}
-
+	err = d.runAndDecode(ctx, verb, req, &resp)
 	mask := d.masker(req)
 	resp.Reason = mask(resp.Reason)
 	if err != nil {
@@ -125,6 +121,15 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 	}
 
 	return resp, err
+}
+
+func (d *Driver) runAndDecode(ctx context.Context, verb string, req request, resp *response) error {
+	out, err := d.Run(ctx, verb, model.ToJSON(req))
+	if err != nil {
+		return err
+	}
+
+	return decode(out, resp)
 }
 
 // masker returns a function that replaces the secrets of req with "***", in both their plain and their JSON-escaped
@@ -223,11 +228,15 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	}
 
 	m, err := d.Status(ctx, c)
-	if err == nil && m.State != drivers.Gone {
-		err = fmt.Errorf("%s destroy has succeeded, but the machine is still %s", d.name, m.State)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if m.State != drivers.Gone {
+		return fmt.Errorf("%s destroy has succeeded, but the machine is still %s", d.name, m.State)
+	}
+
+	return nil
 }
 
 // Power implements drivers.Power.

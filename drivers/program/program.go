@@ -78,10 +78,11 @@ func Load(ctx context.Context, path string) (*Driver, error) {
 	defer cancel()
 
 	out, err := d.Run(ctx, "describe", []byte("{}"))
-	if err == nil {
-		d.about, err = parseDescription(out)
+	if err != nil {
+		return nil, fmt.Errorf("%s describe: %w", path, err)
 	}
 
+	d.about, err = parseDescription(out)
 	if err != nil {
 		return nil, fmt.Errorf("%s describe: %w", path, err)
 	}

@@ -142,10 +142,11 @@ func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (dri
 		err = setBoot(ctx, c, controller, bmc.Disk)
 		h.Installed = d.now().Unix()
 	case !h.Restarted && d.now().Sub(time.Unix(h.Installed, 0)) >= restartAfter:
-		if err = setBoot(ctx, c, controller, bmc.Disk); err == nil {
-			err = controller.Power(ctx, drivers.Reboot)
+		if err := setBoot(ctx, c, controller, bmc.Disk); err != nil {
+			return drivers.Machine{}, err
 		}
 
+		err = controller.Power(ctx, drivers.Reboot)
 		h.Restarted = true
 	}
 

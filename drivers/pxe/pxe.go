@@ -106,16 +106,21 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) ([]string, error) {
 	addresses, addressErr := parseAddresses(drivers.Text(c.Settings, keyMAC))
 	_, firmwareErr := firmwareOf(c)
+	return addresses, errors.Join(addressErr, firmwareErr, d.checkBoot(ctx, c, s), checkDisk(s.Distribution))
+}
+
+// checkBoot answers a made-up boot request, and then checks the installer's answer file.
+func (d *Driver) checkBoot(ctx context.Context, c drivers.Call, s drivers.Spec) error {
 	_, err := d.Boot(ctx, c, s, drivers.BootRequest{
 		MAC:        "52:54:00:00:00:00",
 		Firmware:   "bios",
 		FailureURL: "http://node/failure",
 	})
-	if err == nil {
-		err = checkAnswerFile(ctx, s)
+	if err != nil {
+		return err
 	}
 
-	return addresses, errors.Join(addressErr, firmwareErr, err, checkDisk(s.Distribution))
+	return checkAnswerFile(ctx, s)
 }
 
 // checkDisk returns an error if the distribution has a parameter for the disk to erase, but no value. The answer files

@@ -107,23 +107,28 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	}
 
 	s := newService(cfg)
-	var err error
-	if s.http, err = net.Listen("tcp4", cfg.Address.String()); err == nil {
-		// Firmware always uses TFTP's standard port.
-		s.tftp, err = net.ListenPacket("udp4", netip.AddrPortFrom(cfg.Address.Addr(), 69).String())
-	}
-
-	if err == nil && cfg.ProxyDHCP {
-		err = s.listenDHCP()
-	}
-
-	if err != nil {
+	if err := s.openPorts(cfg); err != nil {
 		s.close()
 		return nil, fmt.Errorf("the ports of --pxe-listen cannot be opened; they need an address of this node, "+
 			"no other server for TFTP, and the capability CAP_NET_BIND_SERVICE: %w", err)
 	}
 
 	return s, nil
+}
+
+func (s *Service) openPorts(cfg ServiceConfig) (err error) {
+	s.http, err = net.Listen("tcp4", cfg.Address.String())
+	if err != nil {
+		return err
+	}
+
+	// Firmware always uses TFTP's standard port.
+	s.tftp, err = net.ListenPacket("udp4", netip.AddrPortFrom(cfg.Address.Addr(), 69).String())
+	if err != nil || !cfg.ProxyDHCP {
+		return err
+	}
+
+	return s.listenDHCP()
 }
 
 func (s *Service) close() {

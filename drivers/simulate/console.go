@@ -33,10 +33,11 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 		}
 	}
 
-	if err == nil {
-		_, err = io.WriteString(w, "\r\nreboot: Power down\r\n")
+	if err != nil {
+		return err
 	}
 
+	_, err = io.WriteString(w, "\r\nreboot: Power down\r\n")
 	return err
 }
 

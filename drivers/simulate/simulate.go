@@ -100,11 +100,11 @@ func (d *Driver) loadImages() error {
 		return nil
 	}
 
-	if err == nil {
-		err = json.Unmarshal(b, &d.images)
+	if err != nil {
+		return fmt.Errorf("read the images of simulated machines: %w", err)
 	}
 
-	if err != nil {
+	if err := json.Unmarshal(b, &d.images); err != nil {
 		return fmt.Errorf("read the images of simulated machines: %w", err)
 	}
 
@@ -126,11 +126,11 @@ func (d *Driver) loadMachines() error {
 			continue
 		}
 
-		if err == nil {
-			err = json.Unmarshal(b, &m.record)
+		if err != nil {
+			return fmt.Errorf("simulated machine %s: %w", e.Name(), err)
 		}
 
-		if err != nil {
+		if err := json.Unmarshal(b, &m.record); err != nil {
 			return fmt.Errorf("simulated machine %s: %w", e.Name(), err)
 		}
 
@@ -280,11 +280,11 @@ func facts(key, host string, given map[string]string) map[string]string {
 
 func (m *machine) save() error {
 	b, err := json.Marshal(m.record)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(m.dir, recordFile), b)
+	if err != nil {
+		return fmt.Errorf("save the machine: %w", err)
 	}
 
-	if err != nil {
+	if err := atomicfile.Write(filepath.Join(m.dir, recordFile), b); err != nil {
 		return fmt.Errorf("save the machine: %w", err)
 	}
 
@@ -429,11 +429,11 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 	// Change d.images only after the new list is saved.
 	all := append(slices.Clone(d.images), image)
 	b, err := json.Marshal(all)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b)
+	if err != nil {
+		return fmt.Errorf("save the image: %w", err)
 	}
 
-	if err != nil {
+	if err := atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b); err != nil {
 		return fmt.Errorf("save the image: %w", err)
 	}
 

@@ -146,19 +146,26 @@ func (s *ipmiSession) login(ctx context.Context) error {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
 
-	if err == nil {
-		if _, err = s.client.RAKPMessage1(ctx); errors.Is(err, os.ErrDeadlineExceeded) {
-			return drivers.Unavailable(KeyUser, "the BMC ignores the login: check that it has this user")
-		}
+	if err != nil {
+		return ipmiError(err)
 	}
 
-	if err == nil {
-		_, err = s.client.RAKPMessage3(ctx)
+	_, err = s.client.RAKPMessage1(ctx)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return drivers.Unavailable(KeyUser, "the BMC ignores the login: check that it has this user")
+	}
+
+	if err != nil {
+		return ipmiError(err)
+	}
+
+	if _, err := s.client.RAKPMessage3(ctx); err != nil {
+		return ipmiError(err)
 	}
 
 	// From now on, Read drops datagrams that are not encrypted or would make the library panic.
-	s.active.Store(err == nil)
-	return ipmiError(err)
+	s.active.Store(true)
+	return nil
 }
 
 // Dial implements the library's proxy.
