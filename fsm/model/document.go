@@ -108,12 +108,12 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	// The only other valid value is null, which clears the struct. Build the type error here, because the JSON package
 	// might call the type's UnmarshalJSON, which leads back to this function.
 	raw, err := dec.ReadValue()
-	if err == nil && raw.Kind() != 'n' {
-		err = &jsonv2.SemanticError{JSONKind: raw.Kind(), GoType: s.Type()}
+	s.SetZero()
+	if err != nil || raw.Kind() == 'n' {
+		return err
 	}
 
-	s.SetZero()
-	return err
+	return &jsonv2.SemanticError{JSONKind: raw.Kind(), GoType: s.Type()}
 }
 
 // readFields decodes the next JSON object into the given struct fields. A field that appears in the object is replaced

@@ -106,12 +106,12 @@ func (x *expander) finish() *ExpansionError {
 		// part. Wrap it in a dummy service to get it as decoded JSON.
 		fields := part{value: &Service{Handling: x.from.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
-		doc.Risky = new(Risky)
-		if err == nil {
-			err = doc.Risky.UnmarshalJSON(ToJSON(value))
+		if err != nil {
+			return &ExpansionError{Part: "risky", Err: err}
 		}
 
-		if err != nil {
+		doc.Risky = new(Risky)
+		if err := doc.Risky.UnmarshalJSON(ToJSON(value)); err != nil {
 			return &ExpansionError{Part: "risky", Err: err}
 		}
 	}

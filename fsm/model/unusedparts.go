@@ -61,10 +61,11 @@ func (w *unusedFinder) value(t reflect.Type) error {
 			err = w.value(t.Elem())
 		}
 
-		if err == nil {
-			_, err = w.dec.ReadToken()
+		if err != nil {
+			return err
 		}
 
+		_, err = w.dec.ReadToken()
 		return err
 	}
 
@@ -98,10 +99,11 @@ func (w *unusedFinder) object(t reflect.Type) error {
 		}
 	}
 
-	if err == nil {
-		_, err = w.dec.ReadToken() // the closing brace
+	if err != nil {
+		return err
 	}
 
+	_, err = w.dec.ReadToken() // the closing brace
 	if sources == 2 {
 		w.report(w.dec.StackPointer(), "with both link and property, neither counts: keep one")
 	}
@@ -190,11 +192,12 @@ func (w *unusedFinder) triggers() error {
 		}
 	}
 
-	// Consume the closing bracket.
-	if err == nil {
-		_, err = w.dec.ReadToken()
+	if err != nil {
+		return err
 	}
 
+	// Consume the closing bracket.
+	_, err = w.dec.ReadToken()
 	return err
 }
 
@@ -218,9 +221,10 @@ func (w *unusedFinder) schema() error {
 		err = w.dec.SkipValue()
 	}
 
-	if err == nil {
-		_, err = w.dec.ReadToken()
+	if err != nil {
+		return err
 	}
 
+	_, err = w.dec.ReadToken()
 	return err
 }

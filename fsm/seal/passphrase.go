@@ -40,15 +40,15 @@ func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	var out bytes.Buffer
 	text := armor.NewWriter(&out)
 	w, err := age.Encrypt(text, to)
-	if err == nil {
-		_, err = w.Write(r.Text())
-	}
-
-	if err == nil {
-		err = errors.Join(w.Close(), text.Close())
-	}
-
 	if err != nil {
+		return nil, fmt.Errorf("encrypting the keys: %w", err)
+	}
+
+	if _, err := w.Write(r.Text()); err != nil {
+		return nil, fmt.Errorf("encrypting the keys: %w", err)
+	}
+
+	if err := errors.Join(w.Close(), text.Close()); err != nil {
 		return nil, fmt.Errorf("encrypting the keys: %w", err)
 	}
 

@@ -76,12 +76,12 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 
 	var file bytes.Buffer
 	w, err := age.Encrypt(&file, to)
-	if err == nil {
-		_, err = io.WriteString(w, padding+path+"\x00"+value)
-		err = errors.Join(err, w.Close())
+	if err != nil {
+		return "", fmt.Errorf("encrypt the value: %w", err)
 	}
 
-	if err != nil {
+	_, err = io.WriteString(w, padding+path+"\x00"+value)
+	if err := errors.Join(err, w.Close()); err != nil {
 		return "", fmt.Errorf("encrypt the value: %w", err)
 	}
 

@@ -112,13 +112,18 @@ func (c *Checkpoint) save(dir string) error {
 		return err
 	}
 
+	err = writeDurably(f, func(out *recordWriter) error { return c.write(out, files, flushes) })
+	return errors.Join(err, f.Close(), atomicfile.SyncDir(dir), databases.failed())
+}
+
+// writeDurably writes the records of a checkpoint to f, and flushes them to disk.
+func writeDurably(f *os.File, write func(*recordWriter) error) error {
 	w := bufio.NewWriterSize(&syncingWriter{f: f}, 64<<10)
-	err = writeRecords(w, checkpointMagic, func(out *recordWriter) error { return c.write(out, files, flushes) })
-	if err == nil {
-		err = errors.Join(w.Flush(), f.Sync())
+	if err := writeRecords(w, checkpointMagic, write); err != nil {
+		return err
 	}
 
-	return errors.Join(err, f.Close(), atomicfile.SyncDir(dir), databases.failed())
+	return errors.Join(w.Flush(), f.Sync())
 }
 
 // linkFiles creates the directory with the files of the database. They may contain a flush that was running when the
@@ -244,10 +249,11 @@ func (s *Store) load(dir string) error {
 
 		return errors.Join(err, d.end())
 	})
-	if err == nil {
-		b.next.disk, err = s.databases.openFiles(dir, files)
+	if err != nil {
+		return b.end(l, err)
 	}
 
+	b.next.disk, err = s.databases.openFiles(dir, files)
 	if b.next.disk != nil {
 		b.next.disk.writes = flushes
 	}

@@ -93,11 +93,15 @@ func (ds *databases) verifyWrites(dir string, least uint64) (writes uint64, err 
 
 	s := db.Snapshot()
 	err = s.Get([]byte{diskMember}, func(value []byte) { writes, _ = binary.Uvarint(value) })
-	if err = errors.Join(err, s.Close(), db.Close()); err == nil && writes < least {
-		err = fmt.Errorf("the files in %s are damaged: they have %d of %d writes", ds.dir, writes, least)
+	if err := errors.Join(err, s.Close(), db.Close()); err != nil {
+		return 0, err
 	}
 
-	return writes, err
+	if writes < least {
+		return 0, fmt.Errorf("the files in %s are damaged: they have %d of %d writes", ds.dir, writes, least)
+	}
+
+	return writes, nil
 }
 
 // openFiles checks the database files of the checkpoint in dir against their recorded sizes and checksums, and opens
@@ -155,12 +159,12 @@ func copyFile(from, to string) error {
 	}
 
 	w, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err == nil {
-		_, err = io.Copy(w, r)
-		err = errors.Join(err, w.Sync(), w.Close())
+	if err != nil {
+		return errors.Join(err, r.Close())
 	}
 
-	return errors.Join(err, r.Close())
+	_, err = io.Copy(w, r)
+	return errors.Join(err, w.Sync(), w.Close(), r.Close())
 }
 
 // syncEvery is the number of bytes after which a syncingWriter syncs.
@@ -177,10 +181,10 @@ type syncingWriter struct {
 func (w *syncingWriter) Write(p []byte) (int, error) {
 	n, err := w.f.Write(p)
 	w.pending += n
-	if err == nil && w.pending >= syncEvery {
-		w.pending = 0
-		err = w.f.Sync()
+	if err != nil || w.pending < syncEvery {
+		return n, err
 	}
 
-	return n, err
+	w.pending = 0
+	return n, w.f.Sync()
 }

@@ -496,11 +496,15 @@ func readBytes(r Reader, key string, head contentHead, digest string) ([]byte, e
 	}
 
 	content, err := unpack(r.store(), packed, head.size)
-	if err == nil && Digest(content) != digest {
-		err = fmt.Errorf("%w: the digest does not match", ErrDecode)
+	if err != nil {
+		return nil, err
 	}
 
-	return content, err
+	if Digest(content) != digest {
+		return nil, fmt.Errorf("%w: the digest does not match", ErrDecode)
+	}
+
+	return content, nil
 }
 
 func (h contentHead) chunkKey(key string, n uint64) string {

@@ -56,22 +56,28 @@ func (ds *databases) create(fill func(dir string) error) (*diskView, error) {
 	return ds.add(func() (*database, error) {
 		ds.created++
 		dir := filepath.Join(ds.dir, strconv.Itoa(ds.created))
-		err := os.MkdirAll(dir, 0o700)
-		if err == nil && fill != nil {
-			err = fill(dir)
-		}
-
-		var db Database
-		if err == nil {
-			db, err = ds.engine.Open(dir, ds.options(false))
-		}
-
+		db, err := ds.openNew(dir, fill)
 		if err != nil {
 			return nil, errors.Join(err, os.RemoveAll(dir))
 		}
 
 		return &database{db: db, dir: dir}, nil
 	})
+}
+
+// openNew creates a directory, lets fill put files into it unless fill is nil, and opens it as a database.
+func (ds *databases) openNew(dir string, fill func(dir string) error) (Database, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+
+	if fill != nil {
+		if err := fill(dir); err != nil {
+			return nil, err
+		}
+	}
+
+	return ds.engine.Open(dir, ds.options(false))
 }
 
 // openCheckpoint opens a checkpoint's database in place, read-only.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -60,9 +61,8 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	bytesRead := *size
 
 	// Read the rest even after damage, so that the size and the checksum describe the whole file.
-	if _, restErr := io.Copy(io.Discard, whole); err == nil {
-		err = restErr
-	}
+	_, restErr := io.Copy(io.Discard, whole)
+	err = cmp.Or(err, restErr)
 
 	c.SnapshotInfo = l.info
 	c.Events = len(l.ring.list)

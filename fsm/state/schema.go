@@ -116,9 +116,13 @@ func (w *Write) raisedSchema(current uint32) (schema uint32, version string, ok 
 	}
 
 	schema, version, err = decodeSchema(w.Value)
-	if err == nil && schema < current {
-		err = fmt.Errorf("%w: schema %d after %d", ErrDecode, schema, current)
+	if err != nil {
+		return 0, "", true, err
 	}
 
-	return schema, version, true, err
+	if schema < current {
+		return 0, "", true, fmt.Errorf("%w: schema %d after %d", ErrDecode, schema, current)
+	}
+
+	return schema, version, true, nil
 }

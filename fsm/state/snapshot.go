@@ -109,15 +109,15 @@ func writeRecords(w io.Writer, magic string, f func(*recordWriter) error) error 
 	}
 
 	z := s2.NewWriter(both, s2.WriterBlockSize(snapBlock), s2.WriterConcurrency(2))
-	err := errors.Join(f(&recordWriter{w: z}), z.Close())
-	if err == nil {
-		_, err = both.Write([]byte{sumChunk, crc32.Size, 0, 0})
+	if err := errors.Join(f(&recordWriter{w: z}), z.Close()); err != nil {
+		return err
 	}
 
-	if err == nil {
-		_, err = w.Write(sum.Sum(nil))
+	if _, err := both.Write([]byte{sumChunk, crc32.Size, 0, 0}); err != nil {
+		return err
 	}
 
+	_, err := w.Write(sum.Sum(nil))
 	return err
 }
 

@@ -163,12 +163,11 @@ func (t *Tree) Pack() ([]byte, error) {
 			h.Typeflag = tar.TypeSymlink
 		}
 
-		err := w.WriteHeader(h)
-		if err == nil {
-			_, err = w.Write(content)
+		if err := w.WriteHeader(h); err != nil {
+			return nil, fmt.Errorf("pack %q: %w", e.Path, err)
 		}
 
-		if err != nil {
+		if _, err := w.Write(content); err != nil {
 			return nil, fmt.Errorf("pack %q: %w", e.Path, err)
 		}
 	}

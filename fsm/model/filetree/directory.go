@@ -38,11 +38,11 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 func readDir(fsys fs.FS, top string) (*Tree, error) {
 	b := newBuilder()
 	err := fs.WalkDir(fsys, top, func(at string, d fs.DirEntry, err error) error {
-		var info fs.FileInfo
-		if err == nil {
-			info, err = d.Info()
+		if err != nil {
+			return unreadable(at, err)
 		}
 
+		info, err := d.Info()
 		switch {
 		case err != nil:
 			return unreadable(at, err)
@@ -71,13 +71,14 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 func (t *Tree) Write(root *os.Root, dir string) error {
 	for _, e := range t.Entries {
 		name := path.Join(dir, e.Path)
-		err := t.create(root, name, e)
-		if err == nil && e.Link == "" {
-			err = root.Chmod(name, e.Mode)
+		if err := t.create(root, name, e); err != nil {
+			return fmt.Errorf("write the tree: %w", err)
 		}
 
-		if err != nil {
-			return fmt.Errorf("write the tree: %w", err)
+		if e.Link == "" {
+			if err := root.Chmod(name, e.Mode); err != nil {
+				return fmt.Errorf("write the tree: %w", err)
+			}
 		}
 	}
 

@@ -148,12 +148,16 @@ func deniedTargets(tx *state.Tx, orgID string, grants Grants) (targets, error) {
 	}
 
 	all, err := targetsOf(tx, orgID)
-	if err == nil {
-		err = all.addSecretGains(tx, grants)
+	if err != nil {
+		return targets{}, err
+	}
+
+	if err := all.addSecretGains(tx, grants); err != nil {
+		return targets{}, err
 	}
 
 	all.removeAllowed(grants)
-	return all, err
+	return all, nil
 }
 
 func errCannotDeploy(tx *state.Tx, grants Grants, denied targets) error {

@@ -86,12 +86,16 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	}
 
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
-	if err == nil && versions.ChangesSecret(p.Content) {
-		err = errors.New(
+	if err != nil {
+		return err
+	}
+
+	if versions.ChangesSecret(p.Content) {
+		return errors.New(
 			"a line that differs may contain a secret: change the secret with muster setting set, or edit the template")
 	}
 
-	return err
+	return nil
 }
 
 // adoptedContent returns what to store for f so that it renders to the machine's file. old is the stored content.

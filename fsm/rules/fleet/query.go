@@ -249,12 +249,12 @@ func (q *query) compileRole(row *model.RoleRow) (predicate, error) {
 	q.within = append(q.within, row)
 	defer func() { q.within = q.within[:len(q.within)-1] }()
 
-	var matches predicate
 	tree, err := selector.Parse(row.Query)
-	if err == nil {
-		matches, err = q.compile(tree)
+	if err != nil {
+		return nil, fmt.Errorf("in the role %q: %w", row.Name, err)
 	}
 
+	matches, err := q.compile(tree)
 	if err != nil {
 		return nil, fmt.Errorf("in the role %q: %w", row.Name, err)
 	}

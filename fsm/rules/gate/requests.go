@@ -207,11 +207,11 @@ func Approve(
 	tx *state.Tx, key string, actor model.JobActor, permissions map[string]model.Permissions, planID string,
 ) (*model.StoredRequestRow, error) {
 	row, err := editOpen(tx, key)
-	if err == nil {
-		err = CheckApprover(tx, row, actor)
+	if err != nil {
+		return nil, err
 	}
 
-	if err != nil {
+	if err := CheckApprover(tx, row, actor); err != nil {
 		return nil, err
 	}
 

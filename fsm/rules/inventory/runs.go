@@ -187,13 +187,15 @@ func supersede(tx *state.Tx, next Run) (open int, err error) {
 		}
 
 		run, err := LoadRun(r, row)
-		if err == nil && !slices.ContainsFunc(run.Waiting(), needed) {
-			ended++
-			err = EndRun(tx, row.ID, model.RunSuperseded)
-		}
-
 		if err != nil {
 			return 0, err
+		}
+
+		if !slices.ContainsFunc(run.Waiting(), needed) {
+			ended++
+			if err := EndRun(tx, row.ID, model.RunSuperseded); err != nil {
+				return 0, err
+			}
 		}
 	}
 

@@ -2,7 +2,6 @@ package inventory
 
 import (
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"iter"
 	"math/bits"
@@ -91,12 +90,12 @@ func Content(r state.Reader, hostID, command string, number int) ([]byte, error)
 
 	base, _ := state.Content(r, d.OrgID, row.Base)
 	content, err := applyDelta(base, row.Delta)
-	if err == nil && state.Digest(content) != hex.EncodeToString(row.Sum) {
-		err = errors.New("the digest does not match")
-	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read version %d of document %s: %w", number, d.Key(), err)
+	}
+
+	if state.Digest(content) != hex.EncodeToString(row.Sum) {
+		return nil, fmt.Errorf("read version %d of document %s: the digest does not match", number, d.Key())
 	}
 
 	return content, nil

@@ -179,15 +179,16 @@ func beginProvisioning(
 	}
 
 	agentless, err := instances.CheckAgentSetting(tx, host)
+	if err != nil {
+		return err
+	}
 
 	// A new machine without an agent is ready when it reports "done", so its distribution needs a file that can send that
 	// report.
-	if err == nil && agentless && work.Do == model.ActionCreate {
-		err = checkCanReport(tx, host)
-	}
-
-	if err != nil {
-		return err
+	if agentless && work.Do == model.ActionCreate {
+		if err := checkCanReport(tx, host); err != nil {
+			return err
+		}
 	}
 
 	instance := &model.InstanceRow{

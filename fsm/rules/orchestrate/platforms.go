@@ -38,14 +38,18 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 	return p, updateTemplated(tx, p, func() (name string, err error) {
 		class := p.Document.Driver.ClassName
 		p.Document, err = model.Merge(p.Document, patch)
-		if err == nil && p.Document.Driver.ClassName != class && HasMachines(tx.Untracked(), p) {
-			err = model.Errorf(model.Conflict,
+		if err != nil {
+			return "", err
+		}
+
+		if p.Document.Driver.ClassName != class && HasMachines(tx.Untracked(), p) {
+			return "", model.Errorf(model.Conflict,
 				"platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
 		}
 
 		p.Document.ClearServerFields()
 		p.Document.Settings = nil
-		return p.Document.Name, err
+		return p.Document.Name, nil
 	})
 }
 

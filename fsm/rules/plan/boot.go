@@ -305,23 +305,31 @@ func (m *machineData) renderSettings() error {
 	vars[distributionVariable] = model.ToJSON(public)
 	m.prepare(dist.Renderer, vars)
 	for _, key := range keys {
-		text := ""
-		p := parse(dist.budget, key, textOf(dist.vars[key]),
-			freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
-		err := p.err
-		if err == nil {
-			text, dist.derived[key], err = dist.render(p.template)
-		}
-
-		if err != nil {
+		if err := renderSetting(dist.Renderer, key, dist.vars); err != nil {
 			return model.Errorf(model.Invalid,
 				"setting %q of the distribution: %v; its value is a template that can use all settings except secret ones",
 				key, err)
 		}
-
-		dist.vars[key] = model.ToJSON(text)
 	}
 
+	return nil
+}
+
+// renderSetting replaces the template in vars[key] with its result.
+func renderSetting(re *Renderer, key string, vars variables) error {
+	p := parse(re.budget, key, textOf(vars[key]),
+		freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
+	if p.err != nil {
+		return p.err
+	}
+
+	text, sources, err := re.render(p.template)
+	re.derived[key] = sources
+	if err != nil {
+		return err
+	}
+
+	vars[key] = model.ToJSON(text)
 	return nil
 }
 

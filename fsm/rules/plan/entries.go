@@ -244,15 +244,17 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 		want[collection.SecretsMember] = secrets
 	}
 
-	if err == nil {
-		err = checkRendered(t, want)
-	}
-
 	if err != nil {
 		clear(want)
+		return err
 	}
 
-	return err
+	if err := checkRendered(t, want); err != nil {
+		clear(want)
+		return err
+	}
+
+	return nil
 }
 
 // checkRendered returns the error with which the agent would refuse the attributes of a task.

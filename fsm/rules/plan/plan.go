@@ -356,17 +356,7 @@ func (p *planner) apply(res model.Resource) {
 	user, isUser := res.(*model.UserResource)
 	hasLiteralPassword := isUser && user.Password != "" && model.BindingOf(res).Secret == ""
 
-	// Fill in what depends on the host: passwords and locations that read secrets, service overrides and password
-	// hashes.
-	res, secretOwners, err := p.withSecrets(res)
-	if err == nil {
-		res, err = p.withholdPassword(res)
-	}
-
-	if err == nil {
-		res, err = p.onHost(res)
-	}
-
+	res, secretOwners, err := p.fillIn(res)
 	title, want := res.Apply()
 	task := p.taskFor(res, VerbApply, title)
 	p.supersedeStateless(res, &task)
@@ -418,6 +408,23 @@ func (p *planner) apply(res model.Resource) {
 	if p.reactions().Restarts(res) && (!alreadyPlanned || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
+}
+
+// fillIn adds what depends on the host: passwords and locations that read secrets, service overrides and password
+// hashes. It returns the resource even with an error, so that the caller can plan a task that fails.
+func (p *planner) fillIn(res model.Resource) (model.Resource, []model.Owner, error) {
+	res, secretOwners, err := p.withSecrets(res)
+	if err != nil {
+		return res, secretOwners, err
+	}
+
+	res, err = p.withholdPassword(res)
+	if err != nil {
+		return res, secretOwners, err
+	}
+
+	res, err = p.onHost(res)
+	return res, secretOwners, err
 }
 
 // plan calls apply, and returns a copy of the resource's task.

@@ -107,25 +107,7 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 			continue
 		}
 
-		value, sources, err := re.evaluateJSON(template)
-
-		// The template may have failed only because it read a masked value. Mask its result instead of reporting an
-		// error.
-		if err != nil && re.see != nil && !re.see.All(sources) {
-			value = json.RawMessage(lookup.Mask)
-			err = nil
-		}
-
-		var decoded *freemarker.Value
-		value = asTyped(re.r, value, param.Schema)
-		if err == nil { // the decoded value stays in memory
-			err = re.budget.Spend(freemarker.Cost{Bytes: freemarker.JSONMemory(value)})
-		}
-
-		if err == nil {
-			decoded, err = freemarker.DecodeJSON(value)
-		}
-
+		value, decoded, sources, err := re.evaluateDefault(template, param.Schema)
 		if err != nil {
 			re.err = &model.ExpansionError{Part: "parameter " + param.Key, Err: fmt.Errorf("value: %w", err)}
 		}
@@ -139,21 +121,50 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 	}
 }
 
+// evaluateDefault returns the value of a parameter's template, as JSON and decoded. It also returns the JSON and the
+// sources with an error.
+func (re *Renderer) evaluateDefault(
+	template, schema json.RawMessage,
+) (value json.RawMessage, decoded *freemarker.Value, sources []model.Source, err error) {
+	value, sources, err = re.evaluateJSON(template)
+
+	// The template may have failed only because it read a masked value. Mask its result instead of reporting an
+	// error.
+	if err != nil && re.see != nil && !re.see.All(sources) {
+		value = json.RawMessage(lookup.Mask)
+		err = nil
+	}
+
+	value = asTyped(re.r, value, schema)
+	if err != nil {
+		return value, nil, sources, err
+	}
+
+	// The decoded value stays in memory.
+	if err := re.budget.Spend(freemarker.Cost{Bytes: freemarker.JSONMemory(value)}); err != nil {
+		return value, nil, sources, err
+	}
+
+	decoded, err = freemarker.DecodeJSON(value)
+	return value, decoded, sources, err
+}
+
 // evaluator returns a function that evaluates templates of fields, and adds their sources to read.
 func (re *Renderer) evaluator(read *[]model.Source) func(string) (json.RawMessage, error) {
 	return func(text string) (json.RawMessage, error) {
-		var value json.RawMessage
-		var sources []model.Source
-		t, err := re.field(text)
-		if err == nil {
-			value, sources, err = re.evaluate(t)
-		} else {
-			sources = re.settle(nil, err)
-		}
-
+		value, sources, err := re.evaluateField(text)
 		*read = append(*read, slices.DeleteFunc(sources, func(s model.Source) bool { return slices.Contains(*read, s) })...)
 		return value, err
 	}
+}
+
+func (re *Renderer) evaluateField(text string) (json.RawMessage, []model.Source, error) {
+	t, err := re.field(text)
+	if err != nil {
+		return nil, re.settle(nil, err), err
+	}
+
+	return re.evaluate(t)
 }
 
 // field returns the parsed template of a field or default, and charges for finding it by its text.

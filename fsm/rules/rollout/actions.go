@@ -88,15 +88,16 @@ type target struct {
 // *model.Change is nil if there was nothing to do.
 func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (any, error) {
 	def, err := ActionNamed(action.Action)
+	if err != nil {
+		return nil, err
+	}
 
 	// The request body of these two actions can contain any argument, so validate it. The title that describe returns
 	// is not needed.
-	if err == nil && (action.Action == "patch" || action.Action == "reboot") {
-		_, err = describe(&action)
-	}
-
-	if err != nil {
-		return nil, err
+	if action.Action == "patch" || action.Action == "reboot" {
+		if _, err := describe(&action); err != nil {
+			return nil, err
+		}
 	}
 
 	if def.needsAgent() && instances.IsAgentless(tx, host) {

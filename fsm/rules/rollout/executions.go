@@ -106,11 +106,11 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 
 	markRunning(row, ro)
 	row.Started = tx.Now()
-	if err == nil {
-		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
+	if err != nil {
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 	}
 
-	if err != nil {
+	if err := agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action)); err != nil {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 	}
 

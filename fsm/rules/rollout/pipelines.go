@@ -90,18 +90,24 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool {
 			return step.WebhookID != ""
 		}) {
-			req, err := stepRequest(r, p.OrgID, step, author)
-			if err == nil {
-				_, err = w.planRun(r, &model.RolloutRow{}, req)
-			}
-
-			if model.CodeOf(err) == model.Forbidden {
+			if err := w.checkStep(r, p.OrgID, step, author); model.CodeOf(err) == model.Forbidden {
 				return err
 			}
 		}
 	}
 
 	return nil
+}
+
+// checkStep returns the error with which a step would fail to start.
+func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, author model.JobActor) error {
+	req, err := stepRequest(r, orgID, step, author)
+	if err != nil {
+		return err
+	}
+
+	_, err = w.planRun(r, &model.RolloutRow{}, req)
+	return err
 }
 
 // stepRequest returns the request for the orchestration of a step.

@@ -133,12 +133,7 @@ func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.H
 		name := environmentName(tx, host.EnvID()) + "/" + host.Name
 		out.Selected = append(out.Selected, name)
 		t := &target{HostAction: *action, tx: tx, world: w, host: host}
-		err := t.checkApplies(def)
-		if err == nil {
-			err = def.run(t)
-		}
-
-		switch {
+		switch err := t.runIfApplies(def); {
 		case errors.As(err, new(needless)):
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
 		case isSkip(err): // the host would be in no rollout, so nothing else would report it
@@ -152,6 +147,14 @@ func (w World) writeAll(tx *state.Tx, action *model.HostAction, hosts []*model.H
 	}
 
 	return out, nil
+}
+
+func (t *target) runIfApplies(def Action) error {
+	if err := t.checkApplies(def); err != nil {
+		return err
+	}
+
+	return def.run(t)
 }
 
 // TryEdit returns a dry run, based on the state before tx, in which an action has written the rows of the first hosts.

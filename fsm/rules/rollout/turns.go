@@ -221,11 +221,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left--
-		action, err := w.runOperation(tx, ro, op, row.HostID)
-		if err == nil && op.Executes() {
-			err = startOperation(tx, row, op, action)
-		}
-
+		err := w.beginOperation(tx, ro, row, op)
 		switch last := turn.Last(); {
 		case isSkip(err):
 			last.State = model.RolloutSkipped
@@ -257,6 +253,18 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	}
 
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
+}
+
+// beginOperation runs an operation for a host, and starts its execution if it has one.
+func (w World) beginOperation(
+	tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, op model.RunOperation,
+) error {
+	action, err := w.runOperation(tx, ro, op, row.HostID)
+	if err != nil || !op.Executes() {
+		return err
+	}
+
+	return startOperation(tx, row, op, action)
 }
 
 // startOperation offers the command of the operation that a host has begun last to the agent that is to run it.

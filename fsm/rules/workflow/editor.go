@@ -39,9 +39,11 @@ func (e Editor) Create(tx *state.Tx, orgID string, doc model.Workflow) (w Rows, 
 		w.Pipeline, err = orchestrate.CreatePipeline(tx, orgID, pipeline)
 	default:
 		w.Orchestration, err = orchestrate.CreateOrchestration(tx, orgID, orchestrationOf(doc, nil))
-		if err == nil {
-			err = setTriggers(tx, w.Orchestration, doc.On)
+		if err != nil {
+			return w, err
 		}
+
+		err = setTriggers(tx, w.Orchestration, doc.On)
 	}
 
 	if err != nil {

@@ -131,11 +131,15 @@ func (db *DB) Inject(fn func(tx *state.Tx) error) error {
 	}
 
 	res, err := db.apply(c)
-	if err == nil && res.Outcome != state.Applied {
-		err = fmt.Errorf("the injected change was refused: %s", res.Outcome)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if res.Outcome != state.Applied {
+		return fmt.Errorf("the injected change was refused: %s", res.Outcome)
+	}
+
+	return nil
 }
 
 // Propose encodes, decodes, verifies and applies a commit as a log entry of its own.
@@ -240,11 +244,11 @@ func Digest(t testing.TB, st *state.Store) string {
 func (db *DB) Restore(t testing.TB, snapshot []byte) {
 	t.Helper()
 	backup, err := state.NewStore(state.Options{})
-	if err == nil {
-		err = backup.Restore(bytes.NewReader(snapshot))
+	if err != nil {
+		t.Fatalf("read a snapshot: %v", err)
 	}
 
-	if err != nil {
+	if err := backup.Restore(bytes.NewReader(snapshot)); err != nil {
 		t.Fatalf("read a snapshot: %v", err)
 	}
 
@@ -258,11 +262,11 @@ func (db *DB) Restore(t testing.TB, snapshot []byte) {
 	}
 
 	var b bytes.Buffer
-	if err = sn.Write(&b); err == nil {
-		err = db.st.Restore(&b)
+	if err := sn.Write(&b); err != nil {
+		t.Fatalf("restore: %v", err)
 	}
 
-	if err != nil {
+	if err := db.st.Restore(&b); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 
