@@ -35,12 +35,12 @@ func Write(path string, data []byte) error {
 // fails, it deletes f. If only the final sync of the directory fails, path has the new content but may lose it in a
 // power failure.
 func Commit(f *os.File, path string) error {
-	err := errors.Join(f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		Discard(f)
+		return err
 	}
 
-	if err != nil {
+	if err := os.Rename(f.Name(), path); err != nil {
 		Discard(f)
 		return err
 	}
@@ -62,14 +62,19 @@ func SyncDir(dir string) error {
 		return nil
 	}
 
-	f, err := os.Open(dir)
-	if err == nil {
-		err = errors.Join(f.Sync(), f.Close())
-	}
-
+	err := openAndSync(dir)
 	if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("sync the directory: %w", err)
 	}
 
 	return nil
+}
+
+func openAndSync(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(f.Sync(), f.Close())
 }

@@ -19,11 +19,12 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 		}
 
 		var result json.RawMessage
-		var typed any
-		if result, err = evaluate(text); err == nil {
-			err = decodeExact(result, &typed)
+		if result, err = evaluate(text); err != nil {
+			return omitted{}
 		}
 
+		var typed any
+		err = decodeExact(result, &typed)
 		if typed == nil {
 			return omitted{}
 		}

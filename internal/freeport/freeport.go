@@ -69,11 +69,11 @@ func probe(addr string) error {
 	}
 
 	u, err := net.ListenPacket("udp", addr)
-	if err == nil {
-		err = u.Close()
+	if err != nil {
+		return errors.Join(err, ln.Close())
 	}
 
-	return errors.Join(err, ln.Close())
+	return errors.Join(u.Close(), ln.Close())
 }
 
 // searchRange returns the ports to try: those below the ephemeral range, or those above it if it starts too low.

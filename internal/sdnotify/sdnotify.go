@@ -66,14 +66,20 @@ func (s *Service) send(message string) {
 		return
 	}
 
-	conn, err := net.Dial("unixgram", s.socket)
-	if err == nil {
-		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(sendTimeout)) // fails only on a closed connection
-		_, err = conn.Write([]byte(message))
-	}
-
-	if err != nil {
+	if err := s.write(message); err != nil {
 		s.log.Warn("could not notify systemd", "error", err)
 	}
+}
+
+func (s *Service) write(message string) error {
+	conn, err := net.Dial("unixgram", s.socket)
+	if err != nil {
+		return err
+	}
+
+	defer conn.Close()
+
+	_ = conn.SetDeadline(time.Now().Add(sendTimeout)) // fails only on a closed connection
+	_, err = conn.Write([]byte(message))
+	return err
 }

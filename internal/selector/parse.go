@@ -178,11 +178,15 @@ func (p *parser) operand() (Node, error) {
 		return Not{node}, err
 	case p.take("("):
 		node, err := p.alternatives()
-		if err == nil && !p.take(")") {
-			err = errors.New("a ( is not closed")
+		if err != nil {
+			return nil, err
 		}
 
-		return node, err
+		if !p.take(")") {
+			return nil, errors.New("a ( is not closed")
+		}
+
+		return node, nil
 	case p.keyword("or"), p.keyword("and"):
 		return nil, errors.New(`"or" and "and" stand between two terms: put them in double quotes to search for them`)
 	case p.take("{"):
