@@ -173,10 +173,11 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 
 	err = errors.Join(err,
 		w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
-	if err == nil {
-		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
+	if err != nil {
+		return err
 	}
 
+	_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
 	return err
 }
 
@@ -194,11 +195,15 @@ func (h *managedHost) change(ctx context.Context, operation string, body any) er
 	}
 
 	progress, err := rollout.Wait(ctx, time.Second, nil)
-	if err == nil && (progress.Processed != 1 || progress.Failed > 0) {
-		err = fmt.Errorf("%s: %+v", operation, progress)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if progress.Processed != 1 || progress.Failed > 0 {
+		return fmt.Errorf("%s: %+v", operation, progress)
+	}
+
+	return nil
 }
 
 // tool returns the tool that applies the host again by a request.

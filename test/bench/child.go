@@ -169,12 +169,12 @@ func (c *child) call(ctx context.Context, what string, args, result any) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	var a reply
-	if err = json.NewEncoder(c.in).Encode(request{what, text}); err == nil {
-		err = c.out.Decode(&a)
+	if err := json.NewEncoder(c.in).Encode(request{what, text}); err != nil {
+		return fmt.Errorf("call %s of %s: %w", c.name, what, errors.Join(err, ctx.Err()))
 	}
 
-	switch {
+	var a reply
+	switch err := c.out.Decode(&a); {
 	case err != nil:
 		return fmt.Errorf("call %s of %s: %w", c.name, what, errors.Join(err, ctx.Err()))
 	case a.Error != "":

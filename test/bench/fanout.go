@@ -225,19 +225,19 @@ func consumeBare(
 	}
 
 	ch, err := conn.Channel()
-	if err == nil {
-		err = ch.Confirm(false)
-	}
-
-	if err == nil {
-		_, err = ch.QueueDeclare(queue, false, false, false, false, nil)
-	}
-
-	if err == nil {
-		err = ch.QueueBind(queue, queue, exchange, false, nil)
-	}
-
 	if err != nil {
+		return nil, nil, err
+	}
+
+	if err := ch.Confirm(false); err != nil {
+		return nil, nil, err
+	}
+
+	if _, err := ch.QueueDeclare(queue, false, false, false, false, nil); err != nil {
+		return nil, nil, err
+	}
+
+	if err := ch.QueueBind(queue, queue, exchange, false, nil); err != nil {
 		return nil, nil, err
 	}
 

@@ -89,10 +89,11 @@ func (f fileSet) verify() ([]os.FileInfo, error) {
 	infos := make([]os.FileInfo, f.count)
 	for i := range infos {
 		got, err := os.ReadFile(f.path(i))
-		if err == nil {
-			infos[i], err = os.Stat(f.path(i))
+		if err != nil {
+			return nil, err
 		}
 
+		infos[i], err = os.Stat(f.path(i))
 		if err != nil {
 			return nil, err
 		}

@@ -210,18 +210,28 @@ func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 
 	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)
-	for day := 1; day <= days && err == nil; day++ {
+	if err != nil {
+		return err
+	}
+
+	for day := 1; day <= days; day++ {
 		if day%10 == 1 {
 			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(start).Round(time.Second),
 				day, a.hosts, store.LogBytes()/mebibyte)
 		}
 
-		if err = aged.Day(ctx); err == nil && a.after != nil {
-			err = a.after(day, store)
+		if err := aged.Day(ctx); err != nil {
+			return err
+		}
+
+		if a.after != nil {
+			if err := a.after(day, store); err != nil {
+				return err
+			}
 		}
 	}
 
-	return err
+	return nil
 }
 
 func (r *run) onDisk(bufferBytes int) state.Options {
@@ -233,15 +243,20 @@ func runHistory(ctx context.Context, r *run) error {
 		var used [2]float64
 		for i, options := range []state.Options{{}, r.onDisk(4 * mebibyte)} { // a small buffer, since there are few hosts
 			before, err := processorTime(os.Getpid())
-			if err == nil {
-				err = r.age(ctx, l, aging{options: options, hosts: pick(r, 100, 3), planned: pick(r, 100, 3)})
+			if err != nil {
+				return err
 			}
 
-			after, gone := processorTime(os.Getpid())
-			used[i] = (after - before).Seconds()
-			if err != nil || gone != nil {
-				return errors.Join(err, gone)
+			if err := r.age(ctx, l, aging{options: options, hosts: pick(r, 100, 3), planned: pick(r, 100, 3)}); err != nil {
+				return err
 			}
+
+			after, err := processorTime(os.Getpid())
+			if err != nil {
+				return err
+			}
+
+			used[i] = (after - before).Seconds()
 		}
 
 		r.add(report.Compare(rowWorkload, used[1:], used[:1], report.AtMost(1.3)))

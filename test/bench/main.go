@@ -38,25 +38,29 @@ func main() {
 	flag.StringVar(&o.aged, "aged", "", "for the section restart: the directory that the section large has kept")
 	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
-	err := o.choose(*only)
-	if err == nil {
-		err = o.check(os.Getenv)
-	}
-
-	if err != nil {
+	if err := o.prepare(*only); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(2)
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("the run took longer than %s", runLimit))
-	err = benchmark(ctx, o)
+	err := benchmark(ctx, o)
 	cancel()
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
+}
+
+// prepare selects the sections to run, and checks the options.
+func (o *options) prepare(only string) error {
+	if err := o.choose(only); err != nil {
+		return err
+	}
+
+	return o.check(os.Getenv)
 }
 
 // options are the values of the flags.
@@ -196,12 +200,7 @@ func benchmark(ctx context.Context, o options) (err error) {
 		r := &run{options: o, dir: filepath.Join(dir, s.name)}
 		results := report.New(s.name, s.baseline)
 		r.log("== %s: %s, load %s", s.name, results.Machine, loadAverage())
-		err := os.Mkdir(r.dir, 0o700)
-		if err == nil {
-			err = s.run(ctx, r)
-		}
-
-		if err != nil {
+		if err := r.runSection(ctx, s); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
 
@@ -222,6 +221,14 @@ func benchmark(ctx context.Context, o options) (err error) {
 	}
 
 	return errors.Join(errs...)
+}
+
+func (r *run) runSection(ctx context.Context, s section) error {
+	if err := os.Mkdir(r.dir, 0o700); err != nil {
+		return err
+	}
+
+	return s.run(ctx, r)
 }
 
 // complete returns the section's rows in their declared order. A row that was not measured is shown as missing its

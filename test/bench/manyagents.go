@@ -43,19 +43,19 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 	ctx, m.cancel = context.WithCancel(ctx)
 	for first := 0; first < count; first += agentsPerToken {
 		token, err := newToken(ctx, s)
-		if err == nil {
-			var starting errgroup.Group
-			for i := first; i < min(first+agentsPerToken, count); i++ {
-				name := fmt.Sprintf("agent-%04d", i)
-				starting.Go(func() error {
-					return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Collections: programs})
-				})
-			}
-
-			err = starting.Wait()
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("start the agents: %w", err), m.stop())
 		}
 
-		if err != nil {
+		var starting errgroup.Group
+		for i := first; i < min(first+agentsPerToken, count); i++ {
+			name := fmt.Sprintf("agent-%04d", i)
+			starting.Go(func() error {
+				return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Collections: programs})
+			})
+		}
+
+		if err := starting.Wait(); err != nil {
 			return nil, errors.Join(fmt.Errorf("start the agents: %w", err), m.stop())
 		}
 	}
@@ -88,16 +88,17 @@ func (m *manyAgents) start(
 		return err
 	}
 
-	var a *agent.Agent
-	if err = agent.Enroll(ctx, stateDir, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
-		o.Log = log
-		o.State = stateDir.Dir
-		o.Identity = *stateDir.Identity
-		o.Key = stateDir.Key
-		o.Version = "bench"
-		a, err = agent.Open(o)
+	err = agent.Enroll(ctx, stateDir, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name})
+	if err != nil {
+		return errors.Join(err, stateDir.Close())
 	}
 
+	o.Log = log
+	o.State = stateDir.Dir
+	o.Identity = *stateDir.Identity
+	o.Key = stateDir.Key
+	o.Version = "bench"
+	a, err := agent.Open(o)
 	if err != nil {
 		return errors.Join(err, stateDir.Close())
 	}

@@ -32,12 +32,12 @@ func parseStatus(text string) (float64, error) {
 // procNumber returns the number after a name in a file of /proc/PID.
 func procNumber(pid int, file, name string) (n float64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
-	if err == nil {
-		_, rest, _ := strings.Cut(string(b), name+":")
-		_, err = fmt.Sscan(rest, &n)
+	if err != nil {
+		return 0, fmt.Errorf("%s of process %d (this needs Linux): %w", name, pid, err)
 	}
 
-	if err != nil {
+	_, rest, _ := strings.Cut(string(b), name+":")
+	if _, err := fmt.Sscan(rest, &n); err != nil {
 		return 0, fmt.Errorf("%s of process %d (this needs Linux): %w", name, pid, err)
 	}
 

@@ -118,9 +118,13 @@ func (r *run) load(ctx context.Context, bin string, sys Peer, op string, clients
 	const keys = 4096 // of all clients
 	l, err := Load(ctx, bin, sys, "-op", op, "-clients", strconv.Itoa(clients), "-keys", strconv.Itoa(keys/clients),
 		"-time", pick(r, 4*time.Second, time.Second).String())
-	if err == nil && l.Missing > 0 {
-		err = fmt.Errorf("%d of %d keys did not have the value that was acknowledged last", l.Missing, l.Read)
+	if err != nil {
+		return l, err
 	}
 
-	return l, err
+	if l.Missing > 0 {
+		return l, fmt.Errorf("%d of %d keys did not have the value that was acknowledged last", l.Missing, l.Read)
+	}
+
+	return l, nil
 }

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -76,15 +77,12 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 	}
 
 	stopErr := d.stop()
-	if err == nil {
-		err = stopErr
+	if err := cmp.Or(err, stopErr); err != nil {
+		return err
 	}
 
-	if err == nil {
-		fmt.Fprint(d.out, nextSteps)
-	}
-
-	return err
+	fmt.Fprint(d.out, nextSteps)
+	return nil
 }
 
 const nextSteps = `

@@ -345,12 +345,12 @@ func (d *demo) muster(ctx context.Context, arguments, want string) (string, erro
 	cmd.Dir = d.dir
 	cmd.Env = append(d.login(), "HOME="+d.dir) // the user's own contexts have no effect
 	out, err := cmd.CombinedOutput()
-	if err == nil && !strings.Contains(string(out), want) {
-		err = fmt.Errorf("expected %q in its output", want)
-	}
-
 	if err != nil {
 		return "", fmt.Errorf("muster %s: %w\n%s", arguments, err, out)
+	}
+
+	if !strings.Contains(string(out), want) {
+		return "", fmt.Errorf("muster %s: expected %q in its output\n%s", arguments, want, out)
 	}
 
 	return "\n$ muster " + arguments + "\n" + string(out), nil

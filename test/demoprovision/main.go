@@ -40,16 +40,20 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 
-	err := prepare(ctx, *driver)
-	if err == nil {
-		err = run(ctx, ".", *driver, os.Stdout)
-	}
-
+	err := prepareAndRun(ctx, *driver)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "\nthe demonstration failed:", err)
 		os.Exit(1)
 	}
+}
+
+func prepareAndRun(ctx context.Context, driver string) error {
+	if err := prepare(ctx, driver); err != nil {
+		return err
+	}
+
+	return run(ctx, ".", driver, os.Stdout)
 }
 
 // prepare checks the conditions and installs missing packages.

@@ -168,12 +168,13 @@ func (a *Aged) work(ctx context.Context, i int) error {
 			order, _, err = agents.NextOrder(tx, h.ID, model.NewID(), 1, time.Hour)
 			return err
 		})
-		if err == nil && order == nil && done == 0 {
-			err = fmt.Errorf("%s has no order", h.Name)
-		}
-
-		if err != nil || order == nil {
+		switch {
+		case err != nil:
 			return err
+		case order == nil && done == 0:
+			return fmt.Errorf("%s has no order", h.Name)
+		case order == nil:
+			return nil
 		}
 
 		err = a.store.Update(ctx, func(tx *state.Tx) error {
@@ -210,13 +211,13 @@ func (a *Aged) Day(ctx context.Context) error {
 		}
 	}
 
-	err := a.eachHost(ctx, 0, a.planned, a.report)
-	if err == nil {
-		err = a.eachHost(ctx, a.planned, len(a.hosts), a.report)
+	defer func() { a.day++ }()
+
+	if err := a.eachHost(ctx, 0, a.planned, a.report); err != nil {
+		return err
 	}
 
-	a.day++
-	return err
+	return a.eachHost(ctx, a.planned, len(a.hosts), a.report)
 }
 
 // eachHost calls write for the hosts from first up to end, in concurrent transactions.
@@ -398,11 +399,11 @@ func Organizations(ctx context.Context, store state.Updater, count int) error {
 			_, err := createOrganization(tx, name)
 			return err
 		})
-		if err == nil {
-			err = Seed(ctx, store, name, 5)
+		if err != nil {
+			return fmt.Errorf("create %s: %w", name, err)
 		}
 
-		if err != nil {
+		if err := Seed(ctx, store, name, 5); err != nil {
 			return fmt.Errorf("create %s: %w", name, err)
 		}
 	}

@@ -29,11 +29,11 @@ func EditSite(ctx context.Context, s *site.Site, bin string, edit func(state.Upd
 		return err
 	}
 
-	if err = edit(o); err == nil {
-		err = o.RestoreTo(ctx, s)
+	if err := edit(o); err != nil {
+		return errors.Join(err, o.Close())
 	}
 
-	return errors.Join(err, o.Close())
+	return errors.Join(o.RestoreTo(ctx, s), o.Close())
 }
 
 // Offline is a copy of a site's state outside its cluster. Its methods are safe for concurrent use.
@@ -73,12 +73,14 @@ func Open(ctx context.Context, s *site.Site, bin string, options state.Options, 
 	}
 
 	o := &Offline{Store: st, Now: now}
-	if err = st.Restore(&saved); err == nil && now.Before(st.View().Now()) {
-		err = o.setTimeBack()
+	if err := st.Restore(&saved); err != nil {
+		return nil, errors.Join(err, o.Close())
 	}
 
-	if err != nil {
-		return nil, errors.Join(err, o.Close())
+	if now.Before(st.View().Now()) {
+		if err := o.setTimeBack(); err != nil {
+			return nil, errors.Join(err, o.Close())
+		}
 	}
 
 	return o, nil

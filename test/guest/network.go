@@ -118,11 +118,17 @@ func (n *Network) attach(g *Guest, outboundOnly bool) (string, error) {
 	g.cleanups = append(g.cleanups, h.remove)
 	err := n.addHost(h)
 	g.Address = h.Address
-	if err == nil && outboundOnly {
-		err = blockInbound(g.Name)
+	if err != nil {
+		return "", err
 	}
 
-	return "/run/netns/" + g.Name, err
+	if outboundOnly {
+		if err := blockInbound(g.Name); err != nil {
+			return "", err
+		}
+	}
+
+	return "/run/netns/" + g.Name, nil
 }
 
 const outboundOnlyRules = `table inet outward {
@@ -186,13 +192,7 @@ func InNamespace[T any](path string, do func() (T, error)) (value T, err error) 
 
 	defer original.Close()
 
-	target, err := os.Open(path)
-	if err == nil {
-		defer target.Close()
-		err = unix.Setns(int(target.Fd()), unix.CLONE_NEWNET)
-	}
-
-	if err != nil {
+	if err := enterNamespace(path); err != nil {
 		runtime.UnlockOSThread()
 		return value, fmt.Errorf("enter %s: %w", path, err)
 	}
@@ -205,4 +205,16 @@ func InNamespace[T any](path string, do func() (T, error)) (value T, err error) 
 
 	runtime.UnlockOSThread()
 	return value, err
+}
+
+// enterNamespace moves the current thread into a network namespace.
+func enterNamespace(path string) error {
+	target, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+
+	defer target.Close()
+
+	return unix.Setns(int(target.Fd()), unix.CLONE_NEWNET)
 }

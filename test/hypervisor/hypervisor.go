@@ -97,18 +97,19 @@ func (h *Hypervisor) Reboot(ctx context.Context) error {
 	return h.boot(ctx)
 }
 
-func (h *Hypervisor) boot(ctx context.Context) error {
-	err := h.launch()
-	if err == nil {
-		err = h.waitUntilReady(ctx)
+func (h *Hypervisor) boot(ctx context.Context) (err error) {
+	defer func() {
+		if err != nil {
+			log, _ := os.ReadFile(h.dir + "/log")
+			err = fmt.Errorf("start libvirtd: %w\n%s", err, log)
+		}
+	}()
+
+	if err := h.launch(); err != nil {
+		return err
 	}
 
-	if err != nil {
-		log, _ := os.ReadFile(h.dir + "/log")
-		return fmt.Errorf("start libvirtd: %w\n%s", err, log)
-	}
-
-	return nil
+	return h.waitUntilReady(ctx)
 }
 
 // launch starts libvirtd through libvirtd.sh, in new mount, network, process and control group namespaces. It does not

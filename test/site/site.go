@@ -305,14 +305,7 @@ func (s *Site) AdminPasswordFile() string {
 func (s *Site) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	var errs []error
 	for i, n := range s.Nodes {
-		var st spec.ClusterStatus
-		c, err := s.Client(i)
-		if err == nil {
-			actx, cancel := context.WithTimeout(ctx, 3*time.Second)
-			err = c.Call(actx, client.Op{Name: "cluster.show"}, &st)
-			cancel()
-		}
-
+		st, err := s.statusOf(ctx, i)
 		if err == nil && st.Leader != "" {
 			return st, nil
 		}
@@ -321,6 +314,20 @@ func (s *Site) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	}
 
 	return spec.ClusterStatus{}, errors.Join(errs...)
+}
+
+// statusOf returns the cluster's status as node i sees it.
+func (s *Site) statusOf(ctx context.Context, i int) (st spec.ClusterStatus, err error) {
+	c, err := s.Client(i)
+	if err != nil {
+		return st, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+
+	err = c.Call(ctx, client.Op{Name: "cluster.show"}, &st)
+	return st, err
 }
 
 // Leader returns the index of the leader.

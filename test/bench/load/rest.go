@@ -107,11 +107,15 @@ func (s *restStore) get(ctx context.Context, key string) (string, error) {
 	}
 
 	got, err := read(status, b)
-	if err == nil && got.Key != key {
-		err = fmt.Errorf("the response to a get of %s is another setting: %.80s", key, b)
+	if err != nil {
+		return "", err
 	}
 
-	return got.Value, err
+	if got.Key != key {
+		return "", fmt.Errorf("the response to a get of %s is another setting: %.80s", key, b)
+	}
+
+	return got.Value, nil
 }
 
 func read(status int, b []byte) (s setting, err error) {
