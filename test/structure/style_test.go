@@ -17,6 +17,7 @@ const (
 	mixedCondition   = "put parentheses around && inside ||"
 	longCondition    = "name the parts of a condition that has more than four operands"
 	orOfErrors       = "check errors one at a time or use errors.Join, because cmp.Or runs the call even after an error"
+	continuedChain   = "return on the first error, and move steps that share their error handling into a function"
 )
 
 // maxOperands is the number of && and || operands that the condition of an if statement may have outside of tests.
@@ -26,8 +27,9 @@ func TestCodeAvoidsCompressedConstructs(t *testing.T) {
 	positions := token.NewFileSet()
 	for _, file := range parseRepository(t, positions, ".") {
 		for _, problem := range findStyleProblems(file.syntax) {
-			// A test often compares many fields of one result in a single condition.
-			if problem.advice == longCondition && strings.HasSuffix(file.path, "_test.go") {
+			// A test often compares many fields of one result in a single condition, and checks a series of steps once.
+			isAllowedInTests := problem.advice == longCondition || problem.advice == continuedChain
+			if isAllowedInTests && strings.HasSuffix(file.path, "_test.go") {
 				continue
 			}
 
@@ -50,6 +52,15 @@ func TestStyleCheckRecognizesEachConstruct(t *testing.T) {
 		"if a && b && c && d {}":               nil,
 		"return cmp.Or(err, file.Close())":     {orOfErrors},
 		"return cmp.Or(name, defaultName(id))": nil,
+
+		"if err == nil { err = f() }":              {continuedChain},
+		"if err == nil { g(); a, err = f() }":      {continuedChain},
+		"if err = f(); err == nil { err = g() }":   {continuedChain},
+		"if err == nil { err = f() } else { g() }": nil,
+		"if err == nil && a { err = f() }":         nil,
+		"if err == nil { err := f() }":             nil,
+		"if err == nil { a = f() }":                nil,
+		"if err != nil { err = f() }":              nil,
 	} {
 		file, err := parser.ParseFile(token.NewFileSet(), "", "package p; func _() {"+statement+"}", 0)
 		if err != nil {
@@ -92,6 +103,7 @@ func findStyleProblems(file *ast.File) []styleProblem {
 		case *ast.IfStmt:
 			report(hasHiddenAssignment(node), node, hiddenAssignment)
 			report(countOperands(node.Cond) > maxOperands, node, longCondition)
+			report(continuesOnSuccess(node), node, continuedChain)
 		case *ast.BinaryExpr:
 			report(node.Op == token.LOR && (isAnd(node.X) || isAnd(node.Y)), node, mixedCondition)
 		case *ast.CallExpr:
@@ -133,6 +145,19 @@ func hasHiddenAssignment(statement *ast.IfStmt) bool {
 	}
 
 	return true
+}
+
+// continuesOnSuccess recognizes if err == nil { err = f() } without an else branch.
+func continuesOnSuccess(statement *ast.IfStmt) bool {
+	if statement.Else != nil || types.ExprString(statement.Cond) != "err == nil" {
+		return false
+	}
+
+	isErr := func(target ast.Expr) bool { return types.ExprString(target) == "err" }
+	return slices.ContainsFunc(statement.Body.List, func(step ast.Stmt) bool {
+		assignment, ok := step.(*ast.AssignStmt)
+		return ok && assignment.Tok == token.ASSIGN && slices.ContainsFunc(assignment.Lhs, isErr)
+	})
 }
 
 func isAnd(expr ast.Expr) bool {
