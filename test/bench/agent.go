@@ -190,11 +190,15 @@ func (h *managedHost) change(ctx context.Context, operation string, body any) er
 	}
 
 	progress, err := rollout.Wait(ctx, time.Second, nil)
-	if err == nil && (progress.Processed != 1 || progress.Failed > 0) {
-		err = fmt.Errorf("%s: %+v", operation, progress)
+	if err != nil {
+		return err
 	}
 
-	return err
+	if progress.Processed != 1 || progress.Failed > 0 {
+		return fmt.Errorf("%s: %+v", operation, progress)
+	}
+
+	return nil
 }
 
 // tool returns the tool that applies the host again by a request.
