@@ -28,19 +28,19 @@ import (
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // editRig is the rules of the orchestrator and an agent with the collections that work in a directory. It carries the
 // orders itself.
 type editRig struct {
-	w           *rulestest.Synced
+	w           *coretest.Synced
 	root, state string
 	repository  string // made when it is first needed
 	collections []resource.Collection
@@ -65,7 +65,7 @@ func tarOf(t *testing.T, version string) string {
 
 func withEditRig(t *testing.T, test func(r *editRig)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &rulestest.Synced{World: rulestest.New(t)}
+		w := &coretest.Synced{World: coretest.New(t)}
 		r := &editRig{w: w, root: t.TempDir(), state: t.TempDir(), name: "app", choices: map[string]choice{}}
 		for name, content := range map[string]string{
 			"/etc/passwd":     fmt.Sprintf("app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()),
@@ -130,12 +130,12 @@ func (r *editRig) request(o operation) bool {
 		r.edit(nil)
 	case "setting":
 		r.setting++
-		w.Set(w.At, rulestest.PlainSetting("v", fmt.Sprintf(`"%d"`, r.setting)))
+		w.Set(w.At, coretest.PlainSetting("v", fmt.Sprintf(`"%d"`, r.setting)))
 	case "retry":
 		if failed := agents.ByNumber(state.List[model.Change](w.DB.Local(), model.FailedChangesOf(w.HostID))); len(failed) >
 			0 {
 			_ = w.Try(func(tx *state.Tx) error { // there may be nothing left to retry
-				return rulestest.Err(orchestrate.RetryChange(tx, w.Org, w.HostID, failed[len(failed)-1].OrderNum, false))
+				return coretest.Err(orchestrate.RetryChange(tx, w.Org, w.HostID, failed[len(failed)-1].OrderNum, false))
 			})
 		}
 	case "dismiss":
@@ -171,7 +171,7 @@ func (r *editRig) edit(edits map[string]choice) {
 		owner := map[bool]string{true: "nobody-here"}[c.broken]
 		patch := fmt.Appendf(nil, `{"path": %q, "owner": %q}`, all["file"][c.variant].file, owner)
 		w.Do(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.UpdateFile(tx, w.Org, w.AppID, "conf", patch))
+			return coretest.Err(orchestrate.UpdateFile(tx, w.Org, w.AppID, "conf", patch))
 		})
 		return
 	}
@@ -197,7 +197,7 @@ func (r *editRig) edit(edits map[string]choice) {
 func (r *editRig) describe(entries string) {
 	patch := fmt.Appendf(nil, `{"name": %q, "risky": %v, "resources": [%s]}`, r.name, r.risky, entries)
 	r.w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, r.w.Org, r.w.AppID, patch, orchestrate.Trigger{}))
+		return coretest.Err(orchestrate.UpdateApplication(tx, r.w.Org, r.w.AppID, patch, orchestrate.Trigger{}))
 	})
 }
 

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -31,7 +31,7 @@ func (r *editRig) uninstallTemplate(purge bool) {
 }
 
 func (r *editRig) set(key, value string) {
-	r.w.Set(r.w.At, rulestest.PlainSetting(key, value))
+	r.w.Set(r.w.At, coretest.PlainSetting(key, value))
 	r.work()
 }
 
@@ -232,6 +232,6 @@ func TestUninstallHandlerRunsWhileExpansionFails(t *testing.T) {
 		r.expectFacts("/a: x")
 		r.uninstallTemplate(false)
 		r.expectFacts("!/a", "/left: x")
-		r.w.Expect(rulestest.InSync)
+		r.w.Expect(coretest.InSync)
 	})
 }

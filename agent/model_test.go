@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
@@ -354,7 +354,7 @@ func (m *editModel) step(o operation) error {
 
 	want, possible := m.described()
 	complete := sent && (!m.installed || (possible && (o.kind == "reapply" || (!m.excused && o.kind != "retry"))))
-	if status == rulestest.InSync {
+	if status == coretest.InSync {
 		m.excused = false
 	} else if !complete {
 		return nil
@@ -365,7 +365,7 @@ func (m *editModel) step(o operation) error {
 			without(want, facts), without(facts, want), status)
 	}
 
-	if status != rulestest.InSync {
+	if status != coretest.InSync {
 		return fmt.Errorf("the machine has its description, but the host is %s", status)
 	}
 

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/drift"
+	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/drift"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

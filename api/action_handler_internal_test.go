@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
 func TestRoutesOfActionsExistAndNeedTheirRight(t *testing.T) {

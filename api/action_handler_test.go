@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 const runOnHosts = inAcme + "/rollouts/_start"
 
-// The actions are tested in fsm/rules/rollout. This test checks that the routes reach them, in the caller's name.
+// The actions are tested in core/change/rollout. This test checks that the routes reach them, in the caller's name.
 func TestActionsAreStartedAndRevertedThroughTheirRoutes(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)

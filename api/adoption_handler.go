@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/drift"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -49,7 +49,7 @@ func (s *answerSite) propose(resource string) (model.Plan, string) {
 	return plan, fmt.Sprintf(`{"resource": %q, "proposal": %q}`, resource, plan.Adoption.Proposal)
 }
 
-// The rules of waivers and adoptions are tested in fsm/rules/drift. The tests here check their routes and
+// The rules of waivers and adoptions are tested in core/host/drift. The tests here check their routes and
 // permissions.
 func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 	t.Parallel()

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
 )
 
 // vultrMachines has a program driver with the connection setting url and the credential token.

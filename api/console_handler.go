@@ -13,9 +13,9 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/gate"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

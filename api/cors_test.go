@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 

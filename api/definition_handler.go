@@ -4,13 +4,13 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

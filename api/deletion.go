@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/api/views"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -15,10 +15,10 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -38,7 +38,7 @@ func (w *waitingList) Pending(_ context.Context, _, envID string, codes []string
 }
 
 func (*waitingList) Token(name string) (string, ed25519.PublicKey) {
-	return name, rulestest.KeyOf(name)
+	return name, coretest.KeyOf(name)
 }
 
 func (*waitingList) Install(*http.Request, state.Reader, *model.DiscoveryRow) (string, string, []string) {
@@ -69,7 +69,7 @@ func newDiscoverySiteWith(t *testing.T, change []func(*api.Config), names ...str
 			Address:   netip.AddrFrom4([4]byte{10, 1, byte(i), 1}),
 			Facts:     map[string]string{"os": "debian"},
 			AgentID:   fmt.Sprint("agent", i),
-			PublicKey: rulestest.KeyOf(codeOf(i)),
+			PublicKey: coretest.KeyOf(codeOf(i)),
 			Shared:    slices.Index(names, name) != i || slices.Contains(names[i+1:], name),
 		})
 	}

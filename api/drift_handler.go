@@ -4,10 +4,10 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

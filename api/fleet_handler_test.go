@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/test/fleetseed"
 )
@@ -100,7 +100,7 @@ func (f seededFleet) expect(cases map[string]string) {
 	}
 }
 
-// Selectors and lists are tested in fsm/rules/fleet. This test checks that the parameters and routes reach them.
+// Selectors and lists are tested in core/host/fleet. This test checks that the parameters and routes reach them.
 func TestFleetRoutesPassTheirParameters(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)

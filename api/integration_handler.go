@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/host/inventory"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/core/tenant/account"
+	"github.com/muster-hq/muster/core/tenant/offboard"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/offboard"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

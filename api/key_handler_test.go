@@ -9,13 +9,13 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -55,7 +55,7 @@ func (g gatedSite) enrollToken(who string) string {
 
 // tryEnroll returns the error that a machine would get with a token.
 func (g gatedSite) tryEnroll(tokenID string) error {
-	_, err := enrollment.Enroll(state.DryRun(g.db.Local(), ""), rulestest.Enrollment(tokenID, "newcomer", "newcomer"))
+	_, err := enrollment.Enroll(state.DryRun(g.db.Local(), ""), coretest.Enrollment(tokenID, "newcomer", "newcomer"))
 	return err
 }
 

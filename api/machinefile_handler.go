@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )

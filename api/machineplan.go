@@ -3,9 +3,9 @@ package api
 import (
 	"context"
 
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

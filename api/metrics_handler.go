@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/host/advisory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/advisory"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

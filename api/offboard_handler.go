@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/core/tenant/account"
+	"github.com/muster-hq/muster/core/tenant/offboard"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/notify"
-	"github.com/muster-hq/muster/fsm/rules/offboard"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

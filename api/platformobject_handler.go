@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

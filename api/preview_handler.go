@@ -2,11 +2,11 @@ package api
 
 import (
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
 )

@@ -3,8 +3,8 @@ package api
 import (
 	"bytes"
 
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

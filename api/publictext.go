@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/redact"
 )

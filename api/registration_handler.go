@@ -4,9 +4,9 @@ import (
 	"net/mail"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

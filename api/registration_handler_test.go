@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
 )
 
 // fakeMailer records mails.

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/revision"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

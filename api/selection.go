@@ -3,9 +3,9 @@ package api
 import (
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -19,12 +19,12 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/views"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/limits"
@@ -231,7 +231,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 }
 
 // webApplication is an application like the demo's applications.
-const webApplication = rulestest.NginxApp
+const webApplication = coretest.NginxApp
 
 // host returns the path parameters of the test host.
 func host() map[string]string {

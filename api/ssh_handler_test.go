@@ -15,10 +15,10 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/session"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -78,7 +78,7 @@ func (s *site) seedAgent() {
 			OrgID:     h.OrgID,
 			EnvID:     h.EnvID(),
 			HostID:    h.ID,
-			PublicKey: rulestest.KeyOf("web1"),
+			PublicKey: coretest.KeyOf("web1"),
 		})
 	})
 }

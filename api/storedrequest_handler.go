@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/gate"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/tenant/usage"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

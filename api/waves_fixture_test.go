@@ -6,22 +6,22 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
 
 const waveEnv = inAcme + "/environments/Dev"
 
-// waveSite serves the API for a rulestest.Site, whose hosts are in the environment Dev of acme.
+// waveSite serves the API for a coretest.Site, whose hosts are in the environment Dev of acme.
 type waveSite struct {
 	*site
-	*rulestest.Site
+	*coretest.Site
 }
 
 func newWaveSite(t *testing.T, hosts int, change ...func(*api.Config)) *waveSite {
 	s := newSite(t, change...).seed()
-	w := &rulestest.World{T: t, DB: s.db, Org: s.orgID("acme")}
+	w := &coretest.World{T: t, DB: s.db, Org: s.orgID("acme")}
 	env, err := lookup.ByName[model.EnvironmentRow](s.db.Local(), w.Org, "Dev")
 	w.Must(err)
 	w.Env = env.ID

@@ -8,7 +8,7 @@ import (
 
 type hostCounts = model.RolloutCounts
 
-// The rules of waves are tested in fsm/rules/rollout. This test checks that the parameters and routes reach them.
+// The rules of waves are tested in core/change/rollout. This test checks that the parameters and routes reach them.
 func TestWavesAreControlledThroughTheirRoutes(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 6)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
+	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

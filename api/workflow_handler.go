@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/change/workflow"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
-	"github.com/muster-hq/muster/fsm/rules/workflow"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

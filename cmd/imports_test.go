@@ -59,63 +59,63 @@ func rules() []rule {
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
-		{[]string{"fsm/rules/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
-		{[]string{"fsm/rules/revision"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+		{[]string{"core/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
+		{[]string{"core/change/revision"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
 			"views are below planning"},
-		{[]string{"fsm/rules/plan"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "internal/freemarker",
+		{[]string{"core/change/plan"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
-		{[]string{"fsm/rules/notify"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+		{[]string{"core/record/notify"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
 			"reports know neither plans nor the writes that cause them"},
-		{[]string{"fsm/rules/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/notify"},
+		{[]string{"core/tenant/account"}, nil, []string{"fsm/model", "fsm/state", "core/lookup", "core/record/notify"},
 			"accounts are not part of orchestration"},
-		{[]string{"fsm/rules/sites"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+		{[]string{"core/change/sites"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
 			"a site's record needs no rules of writes"},
-		{[]string{"fsm/rules/usage"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+		{[]string{"core/tenant/usage"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
 			"usage is counted by the rules that cause it"},
-		{[]string{"fsm/rules/agents"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "internal/freemarker",
+		{[]string{"core/host/agents"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify", "internal/freemarker",
 		}, "what agents report needs no rules of other writes"},
-		{[]string{"fsm/rules/fleet"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker",
+		{[]string{"core/host/fleet"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify", "core/host/agents", "core/document", "core/host/inventory", "internal/freemarker",
 		}, "questions about hosts need no rules of writes"},
-		{[]string{"fsm/rules/document"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "fsm/rules/agents", "internal/freemarker",
+		{[]string{"core/document"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify", "core/host/agents", "internal/freemarker",
 		}, "documents are read, not written"},
-		{[]string{"fsm/rules/orchestrate"}, nil, []string{
-			"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model",
-			"internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "fsm/rules/instances", "internal/freemarker",
+		{[]string{"core/change/orchestrate"}, nil, []string{
+			"core/host/agents", "core/host/fleet", "core/host/inventory", "core/document", "fsm/model",
+			"internal/jsonschema", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify", "core/host/instances", "internal/freemarker",
 		}, "writes are functions over a Tx"},
-		{[]string{"fsm/rules/instances"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "internal/freemarker",
+		{[]string{"core/host/instances"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify", "core/host/agents", "core/document", "internal/freemarker",
 		}, "instances are shared by orchestrate, machines and enrollment"},
-		{[]string{"fsm/rules/machines"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify",
-			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
-			"fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker",
+		{[]string{"core/host/machines"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify",
+			"core/host/agents", "core/document", "core/host/fleet", "core/host/inventory", "core/host/instances",
+			"core/change/orchestrate", "internal/jsonschema", "internal/freemarker",
 		}, "enrollment builds on provisioning, not the other way around"},
-		{[]string{"fsm/rules/enrollment"}, nil, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify",
-			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
-			"fsm/rules/orchestrate", "fsm/rules/machines", "internal/jsonschema", "internal/freemarker",
-			"fsm/rules/access", "fsm/rules/account", "fsm/rules/gate",
+		{[]string{"core/host/enrollment"}, nil, []string{
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify",
+			"core/host/agents", "core/document", "core/host/fleet", "core/host/inventory", "core/host/instances",
+			"core/change/orchestrate", "core/host/machines", "internal/jsonschema", "internal/freemarker",
+			"core/tenant/access", "core/tenant/account", "core/change/gate",
 		}, "enrollment is a function over a Tx"},
-		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
+		{[]string{"core/coretest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
 			"rules are tested without API, cluster or bus"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
-			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/revision", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify",
-			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
-			"fsm/rules/access", "fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
-			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment", "fsm/rules/sites", "fsm/rules/offboard",
-			"fsm/rules/workflow",
+			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
+			"core/record/notify",
+			"core/tenant/account", "core/host/agents", "core/document", "core/host/fleet", "core/host/inventory",
+			"core/tenant/access", "core/change/gate", "core/change/jobs", "core/change/rollout", "core/host/drift", "core/change/orchestrate",
+			"core/host/instances", "core/host/machines", "core/host/enrollment", "core/change/sites", "core/tenant/offboard",
+			"core/change/workflow",
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
@@ -145,8 +145,8 @@ func rules() []rule {
 			"a simulated machine is an agent"},
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{
 			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state",
-			"fsm/rules/lookup", "fsm/rules/revision",
-			"fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
+			"core/lookup", "core/change/revision",
+			"core/change/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
 		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"},
 			"plugins use the same schemas as settings"},
@@ -186,8 +186,8 @@ func TestImportTable(t *testing.T) {
 				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
 
 			// judge the inventory by security advisories
-			if slices.Contains(may, "fsm/rules/inventory") || slices.Contains(may, "fsm") {
-				may = append(may, "fsm/rules/advisory", "internal/vuln")
+			if slices.Contains(may, "core/host/inventory") || slices.Contains(may, "fsm") {
+				may = append(may, "core/host/advisory", "internal/vuln")
 			}
 
 			// test helpers may ask for ports and wait
@@ -207,12 +207,12 @@ func TestImportTable(t *testing.T) {
 // Rules run before the log. If the state machine ran one, nodes of different versions could apply an entry differently.
 func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
 	for p, deps := range dependencies(t) {
-		if !under(p, "fsm") || under(p, "fsm/rules") {
+		if !under(p, "fsm") || under(p, "core") {
 			continue
 		}
 
 		for _, d := range deps {
-			if under(d, "fsm/rules") {
+			if under(d, "core") {
 				t.Errorf("%s depends on %s", p, d)
 			}
 		}
@@ -236,7 +236,7 @@ func TestAgentHasNoMatcherForAdvisories(t *testing.T) {
 // TestImportTableSeesABreach tries the means of the check: the command does depend on the server's packages.
 func TestImportTableSeesABreach(t *testing.T) {
 	ds := dependencies(t)["cmd/muster"]
-	for _, want := range []string{"api", "cluster", "dispatch", "fsm/rules/orchestrate"} {
+	for _, want := range []string{"api", "cluster", "dispatch", "core/change/orchestrate"} {
 		if !slices.Contains(ds, want) {
 			t.Errorf("go list -deps cmd/muster does not name %s: the check of the table would see nothing", want)
 		}
@@ -246,7 +246,7 @@ func TestImportTableSeesABreach(t *testing.T) {
 // Work in the rules must end with its request or background task. A template that gets a context or a budget of its own
 // would escape that, and the limits of the application that it belongs to.
 func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
-	const source = "../fsm/rules/plan/budget.go"
+	const source = "../core/change/plan/budget.go"
 	allowedIn := map[string]string{
 		"context.Background":    "",
 		"context.TODO":          "",
@@ -255,7 +255,7 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 	}
 
 	sawSource := false
-	err := filepath.WalkDir("../fsm/rules", func(path string, _ fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../core", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}

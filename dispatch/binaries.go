@@ -12,9 +12,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

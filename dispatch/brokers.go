@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/internal/poll"
 )
 

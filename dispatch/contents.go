@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )

@@ -6,15 +6,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func TestMessageKeysOfDeletedAgentsAreForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := rulestest.New(t)
+		w := coretest.New(t)
 		d := New(Config{Store: w.DB, Log: slog.New(slog.DiscardHandler)})
 		for _, id := range []string{"kept", "deleted"} {
 			w.Enroll(id, id)

@@ -9,9 +9,9 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

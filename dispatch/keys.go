@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -105,7 +105,7 @@ func changePolicies(t *testing.T, hosts int) {
 
 func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 	t.Parallel()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	id := w.App(`{"format": 2, "name": "web", "drift": "enforce", "parameters": [{"key": "sites", "value": ["a", "b.c"]}],
 		"trees": [{"name": "t", "path": "/t"}], "services": [{"name": "s", "risky": true}],
 		"files": [{"name": "site", "each": "${sites}", "path": "/${item}", "content": "", "drift": "${(item == 'a')?then('report', 'enforce')}"}],
@@ -121,7 +121,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 	}
 
 	for _, value := range []string{"5", "6"} {
-		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting("sites", value))
+		w.Set(w.Owner(model.LevelHost, host), coretest.PlainSetting("sites", value))
 		w.Finish(host, 0)
 		if due := ps.listDue(w.DB.Local(), nil); len(due) > 0 {
 			t.Fatalf("the rules become %s", model.ToJSON(due["a1"].message.Rules))
@@ -129,7 +129,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`),
+		return coretest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`),
 			orchestrate.Trigger{Handlers: true}))
 	})
 
@@ -140,7 +140,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 
 func TestPoliciesOfASlowOrganizationWaitForTheNextSearch(t *testing.T) {
 	t.Parallel()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	host := w.Enroll("a1", "h1")
 	ps := newPolicies(time.Hour)
 	ps.listDue(w.DB.Local(), map[string]wire.Presence{"a1": {}})

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )

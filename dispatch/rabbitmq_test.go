@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 )
 
 func TestBlockedAndStoppedRabbitMQIsReported(t *testing.T) {

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )

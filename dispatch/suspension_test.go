@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -16,12 +16,12 @@ func TestFakeAgentEnrollsAfterASuspension(t *testing.T) {
 	r := newRig(t)
 	a := r.newAgent()
 	token := r.newToken(1)
-	r.update(rulestest.Suspend(r.org))
+	r.update(coretest.Suspend(r.org))
 	if _, refusal := a.enroll(token, "web1"); !strings.Contains(refusal, "suspended") {
 		t.Fatalf("the refusal is %q", refusal)
 	}
 
-	r.update(rulestest.Resume(r.org))
+	r.update(coretest.Resume(r.org))
 	if w, refusal := a.enroll(token, "web1"); w.Host != "web1" {
 		t.Errorf("the refusal is %q", refusal)
 	}
@@ -46,15 +46,15 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 		return state.Put(tx, o)
 	})
 
-	r.update(rulestest.Suspend(r.org))
+	r.update(coretest.Suspend(r.org))
 	r.startDispatch()
 	r.newAgent().enroll(r.newToken(0), "web2") // the dispatcher is at work
-	r.update(func(tx *state.Tx) error { return rulestest.Err(agents.ExpireOrder(tx, "old")) })
+	r.update(func(tx *state.Tx) error { return coretest.Err(agents.ExpireOrder(tx, "old")) })
 	if o, _ := state.Get[model.Order](r.db.Local(), "old"); o.Done {
 		t.Fatal("the order has expired")
 	}
 
-	r.update(rulestest.Resume(r.org))
+	r.update(coretest.Resume(r.org))
 	if o, _ := a.nextOrder(ds); o.ID != "old" || time.Until(o.Expires) < 30*time.Minute {
 		t.Errorf("got %+v", o)
 	}

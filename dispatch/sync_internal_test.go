@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -51,12 +51,12 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 	t.Parallel()
 	const offline = 30
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	w.Token("any", 0, time.Time{})
 	for i := range offline {
 		id := fmt.Sprint("agent", i)
 		w.Do(func(tx *state.Tx) error {
-			return rulestest.Err(enrollment.Enroll(tx, rulestest.Enrollment("any", id, id)))
+			return coretest.Err(enrollment.Enroll(tx, coretest.Enrollment("any", id, id)))
 		})
 	}
 

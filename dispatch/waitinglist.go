@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

@@ -6,16 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
 
 func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 	t.Parallel()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	list := newWaitingList()
 	start := time.Now()
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.DiscoveryRow{EnvID: w.Env, OrgID: w.Org}) })

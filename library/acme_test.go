@@ -5,22 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // serversWithCertificates has, for each server, a setting that requests a certificate.
 func serversWithCertificates() map[string]model.Setting {
 	return map[string]model.Setting{
-		"nginx":   rulestest.PlainSetting("nginx_sites", `[{"name": "shop.example.org", "acme": true}]`),
-		"haproxy": rulestest.PlainSetting("haproxy_acme_domains", `["shop.example.org"]`),
+		"nginx":   coretest.PlainSetting("nginx_sites", `[{"name": "shop.example.org", "acme": true}]`),
+		"haproxy": coretest.PlainSetting("haproxy_acme_domains", `["shop.example.org"]`),
 	}
 }
 
 // certificateHost returns a host with the settings, in an organization that has the server and acme.
-func certificateHost(t *testing.T, server string, settings ...model.Setting) (*rulestest.World, string) {
+func certificateHost(t *testing.T, server string, settings ...model.Setting) (*coretest.World, string) {
 	t.Helper()
 	w, host := debianHost(t)
 	for _, setting := range settings {
@@ -36,7 +36,7 @@ func certificateHost(t *testing.T, server string, settings ...model.Setting) (*r
 }
 
 // planned returns the applications of a host's open tasks in order, and all failures and warnings.
-func planned(w *rulestest.World, host string) (applications []string, problems string) {
+func planned(w *coretest.World, host string) (applications []string, problems string) {
 	for _, change := range w.Open(host) {
 		problems += strings.Join(change.Warnings, "")
 		for _, task := range change.Tasks {
@@ -84,7 +84,7 @@ func TestPeersAreCheckedAndCounted(t *testing.T) {
 			`["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "192.0.2.5"]`: "only five a week",
 			`[{"address": "192.0.2.1; include /etc/shadow"}]`:                   "each peer must be an IP address",
 		} {
-			w, host := certificateHost(t, server, setting, rulestest.PlainSetting("acme_peers", peers))
+			w, host := certificateHost(t, server, setting, coretest.PlainSetting("acme_peers", peers))
 			w.Do(w.Install(host, "acme"))
 			w.Do(w.Install(host, server))
 			if _, problems := planned(w, host); (problems == "") != (want == "") || !strings.Contains(problems, want) {

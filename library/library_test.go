@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/library"
@@ -56,15 +56,15 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 }
 
 // debianHost returns a world with a Debian host that has reported its facts, and the id of the host.
-func debianHost(t *testing.T) (*rulestest.World, string) {
+func debianHost(t *testing.T) (*coretest.World, string) {
 	t.Helper()
 	return hostWith(t, systems.Supported()[0])
 }
 
 // hostWith is like debianHost for any system.
-func hostWith(t *testing.T, system systems.System) (*rulestest.World, string) {
+func hostWith(t *testing.T, system systems.System) (*coretest.World, string) {
 	t.Helper()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	host := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		h, _ := state.Get[model.HostRow](tx, host)

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -35,7 +35,7 @@ func TestSELinuxRulesFitThePolicyOfEachSystem(t *testing.T) {
 			"boolean#haproxy_connect_any path#/var/lib/muster-acme",
 		},
 	} {
-		w := rulestest.New(t)
+		w := coretest.New(t)
 		host := w.Enroll("a1", "h1")
 		w.Do(func(tx *state.Tx) error {
 			h, _ := state.Get[model.HostRow](tx, host)

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -43,7 +43,7 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 	} {
 		_, doc := get(t, c.app)
 		w, host := debianHost(t)
-		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting(c.key, c.value))
+		w.Set(w.Owner(model.LevelHost, host), coretest.PlainSetting(c.key, c.value))
 		w.App(string(model.ToJSON(doc)))
 		if err := w.Try(w.Install(host, c.app)); err != nil && strings.Contains(err.Error(), c.key) {
 			continue
@@ -61,7 +61,7 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 	_, doc := get(t, "haproxy")
 	w, host := debianHost(t)
 	w.App(string(model.ToJSON(doc)))
-	expect := func(when, failure string, write rulestest.Write) {
+	expect := func(when, failure string, write coretest.Write) {
 		t.Helper()
 		w.Do(write)
 		got := ""
@@ -76,7 +76,7 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 		}
 	}
 
-	set := func(s model.Setting) rulestest.Write {
+	set := func(s model.Setting) coretest.Write {
 		return func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s},
 				true, orchestrate.Trigger{Handlers: true})
@@ -86,7 +86,7 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 	none := set(model.Setting{Key: "haproxy_backends", Hosts: "label.role:web"})
 	w.Do(none)
 	expect("before the first backend", "", w.Install(host, "haproxy"))
-	expect("with a backend", "", set(rulestest.PlainSetting("haproxy_backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
+	expect("with a backend", "", set(coretest.PlainSetting("haproxy_backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
 	w.Finish(host)
 	expect("without the last backend", "is empty", none)
 }

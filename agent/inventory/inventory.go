@@ -1,6 +1,6 @@
 // Package inventory collects information about a machine for the orchestrator. It runs inventory commands, each of
 // which produces a JSON document. Native commands, such as facts and packages, are built in and kept current. Others
-// are plugins in the configuration format of the Vogeler inventory tool. fsm/rules/inventory/DESIGN.md describes the
+// are plugins in the configuration format of the Vogeler inventory tool. core/host/inventory/DESIGN.md describes the
 // protocol.
 package inventory
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/core/change/plan"
 )
 
 func TestOnlyAnotherValueTriggersAHandler(t *testing.T) {

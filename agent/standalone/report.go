@@ -10,9 +10,9 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 )
 
 // maxCompared is the size in bytes of the largest file whose diff is shown.

@@ -19,10 +19,10 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )

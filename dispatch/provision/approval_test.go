@@ -6,16 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/plan"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -29,7 +29,7 @@ const (
 
 // libvirtSite is a host with a platform of the real libvirt driver, which finds no daemon.
 type libvirtSite struct {
-	*rulestest.World
+	*coretest.World
 	provision.DriverQueries
 	host, platform, distribution, platformContext, distributionContext, environment, organization model.Owner
 }
@@ -37,7 +37,7 @@ type libvirtSite struct {
 // newLibvirtSite creates a site whose operator allows the node's own libvirt. url is the platform's address.
 func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 	s := &libvirtSite{
-		World: rulestest.New(t),
+		World: coretest.New(t),
 		DriverQueries: provision.DriverQueries{
 			Drivers:      drivers.Set{ByClass: map[string]drivers.Driver{libvirt.Class: libvirt.New()}},
 			Reach:        func(string) drivers.Reach { return drivers.Reach{Local: true} },
@@ -77,19 +77,19 @@ func textSetting(key, value string) model.Setting {
 }
 
 // as runs a write with the check that the API adds.
-func (s *libvirtSite) as(admin bool, write rulestest.Write) rulestest.Write {
+func (s *libvirtSite) as(admin bool, write coretest.Write) coretest.Write {
 	return func(tx *state.Tx) error {
 		if err := write(tx); err != nil {
 			return err
 		}
 
-		return rulestest.Err(s.CheckWrite(tx, admin))
+		return coretest.Err(s.CheckWrite(tx, admin))
 	}
 }
 
-func (s *libvirtSite) createPlatform(name string, settings ...model.Setting) rulestest.Write {
+func (s *libvirtSite) createPlatform(name string, settings ...model.Setting) coretest.Write {
 	return func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreatePlatform(tx, s.Org, model.Platform{
+		return coretest.Err(orchestrate.CreatePlatform(tx, s.Org, model.Platform{
 			Name:     name,
 			Driver:   model.Driver{ClassName: libvirt.Class},
 			Settings: settings,
@@ -98,7 +98,7 @@ func (s *libvirtSite) createPlatform(name string, settings ...model.Setting) rul
 	}
 }
 
-func put(o model.Owner, settings ...model.Setting) rulestest.Write {
+func put(o model.Owner, settings ...model.Setting) coretest.Write {
 	return func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, o, settings, true, orchestrate.Trigger{})
 	}
@@ -109,7 +109,7 @@ func (s *libvirtSite) link(key string, to model.Owner, toKey string) model.Setti
 }
 
 // expectFinding checks whether the check of provisioning after the writes reports a string.
-func (s *libvirtSite) expectFinding(text string, want bool, writes ...rulestest.Write) {
+func (s *libvirtSite) expectFinding(text string, want bool, writes ...coretest.Write) {
 	s.T.Helper()
 	tx := state.DryRun(s.DB.Local(), "")
 	for _, write := range writes {
@@ -205,18 +205,18 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 	s.Do(s.as(member, s.createPlatform("far", textSetting(keyURL, remoteURL))))
 	row, _ := lookup.ByName[model.PlatformRow](s.DB.Local(), s.Org, "far")
 	far := lookup.OwnerOf(row)
-	for name, write := range map[string]rulestest.Write{
+	for name, write := range map[string]coretest.Write{
 		"create":             s.createPlatform("p", textSetting(keyURL, "lxc:///system")),
 		"create without URL": s.createPlatform("p"),
 		"create with a link": s.createPlatform("p", s.link(keyURL, s.platform, keyURL)),
 		"clone": func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.ClonePlatform(tx, s.Org, s.platform.ID, "p"))
+			return coretest.Err(orchestrate.ClonePlatform(tx, s.Org, s.platform.ID, "p"))
 		},
 		"template": func(tx *state.Tx) error {
 			return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt", []byte("<domain/>"))
 		},
 		"parameter": func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.CreateParameter(tx, s.Org, s.platform.ID, model.Parameter{Name: "n", Key: "k"}))
+			return coretest.Err(orchestrate.CreateParameter(tx, s.Org, s.platform.ID, model.Parameter{Name: "n", Key: "k"}))
 		},
 		"setting":          put(s.platform, textSetting("vm_memory", "1")),
 		"move away":        put(s.platform, textSetting(keyURL, remoteURL)),
@@ -341,7 +341,7 @@ func TestMachineThatLeftItsPlatformIsKeptWhileItsAgentIsConnected(t *testing.T) 
 		connected(true)
 		h.set(func() { delete(h.machines, id) })
 		pass(10 * time.Minute)
-		for name, write := range map[string]rulestest.Write{
+		for name, write := range map[string]coretest.Write{
 			"provision": func(tx *state.Tx) error { return machines.Provision(tx, w.org, w.host, w.driver) },
 			"destroy":   func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) },
 		} {
@@ -388,7 +388,7 @@ func TestProvisioningWarnsIfTheNodeHasNoAgentToInstall(t *testing.T) {
 
 func TestScriptOfPXERendersInAPreview(t *testing.T) {
 	t.Parallel()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	tx := state.DryRun(w.DB.Local(), "")
 	_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
 		Name:   "rack",

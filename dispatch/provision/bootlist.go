@@ -11,9 +11,9 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/inventory"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -97,7 +97,7 @@ func adminOf(hosts ...string) machines.Manages {
 	return func(_, hostID string) bool { return slices.Contains(hosts, hostID) }
 }
 
-func by(manages machines.Manages, write rulestest.Write) rulestest.Write {
+func by(manages machines.Manages, write coretest.Write) coretest.Write {
 	return func(tx *state.Tx) error {
 		if err := write(tx); err != nil {
 			return err
@@ -111,9 +111,9 @@ func (s *agentSite) pointAt(host string) model.Setting {
 	return textSetting(model.AgentHostKey, s.env+"/"+host)
 }
 
-func (s *agentSite) create(orgID, name string, settings ...model.Setting) rulestest.Write {
+func (s *agentSite) create(orgID, name string, settings ...model.Setting) coretest.Write {
 	return func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreatePlatform(tx, orgID, model.Platform{
+		return coretest.Err(orchestrate.CreatePlatform(tx, orgID, model.Platform{
 			Name:     name,
 			Driver:   model.Driver{ClassName: model.AgentDriver},
 			Settings: settings,
@@ -121,9 +121,9 @@ func (s *agentSite) create(orgID, name string, settings ...model.Setting) rulest
 	}
 }
 
-func (s *agentSite) update(platform, patch string) rulestest.Write {
+func (s *agentSite) update(platform, patch string) coretest.Write {
 	return func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdatePlatform(tx, s.Org, s.named(platform).ID, []byte(patch)))
+		return coretest.Err(orchestrate.UpdatePlatform(tx, s.Org, s.named(platform).ID, []byte(patch)))
 	}
 }
 
@@ -179,10 +179,10 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
 	s := newAgentSite(t)
 	s.Do(by(adminOf(), put(lookup.OwnerOf(s.named("lab")), s.pointAt("hv1")))) // another driver ignores it
-	writes := map[string]rulestest.Write{
+	writes := map[string]coretest.Write{
 		"create": s.create(s.Org, "new", s.pointAt("hv1")),
 		"clone": func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.ClonePlatform(tx, s.Org, s.platform.ID, "copy"))
+			return coretest.Err(orchestrate.ClonePlatform(tx, s.Org, s.platform.ID, "copy"))
 		},
 		"point":   put(lookup.OwnerOf(s.named("hv2")), s.pointAt("hv1")),
 		"away":    put(s.platform, s.pointAt("hv2")),

@@ -11,14 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/instances"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -546,7 +546,7 @@ func TestPlatformLeavesTheMachineOfAnObservedHostAlone(t *testing.T) {
 
 		tx := state.DryRun(w.db.Local(), "")
 		for name, err := range map[string]error{
-			"retry":   rulestest.Err(machines.RetryMachine(tx, w.org, id)),
+			"retry":   coretest.Err(machines.RetryMachine(tx, w.org, id)),
 			"image":   machines.CreateImage(tx, w.org, w.host, model.Image{}, w.driver),
 			"destroy": machines.Destroy(tx, w.org, w.host),
 		} {
@@ -580,7 +580,7 @@ func TestHostKeepsItsMachineAndAgentUntilThePlatformDestroysIt(t *testing.T) {
 		w.addSetting("any", `"value"`)
 		pass(time.Minute)
 		w.do(func(tx *state.Tx) error {
-			return errors.Join(instances.LockInstance(tx, w.org, w.host, true), rulestest.Err(machines.RetryMachine(tx, w.org, id)))
+			return errors.Join(instances.LockInstance(tx, w.org, w.host, true), coretest.Err(machines.RetryMachine(tx, w.org, id)))
 		})
 		pass(time.Minute)
 		w.want(model.HostReady, model.InstanceRunning, "locked")

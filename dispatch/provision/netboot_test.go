@@ -12,17 +12,17 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/answerfiles"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/instances"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -148,7 +148,7 @@ func (r *rack) installerReports(id, status string) {
 }
 
 // refusal returns what a request to provision the host gets.
-func (r *rack) refusal(writes ...rulestest.Write) string {
+func (r *rack) refusal(writes ...coretest.Write) string {
 	tx := state.DryRun(r.db.Local(), "")
 	for _, write := range writes {
 		if err := write(tx); err != nil {
@@ -281,7 +281,7 @@ const addressTaken = "52:54:00:00:00:0a belongs to the machine of another host"
 func (r *rack) enrollWithMAC() {
 	r.do(func(tx *state.Tx) error {
 		facts := enrollment.ReportFacts([]byte(`{"mac.eno1": "52:54:00:00:00:0A"}`))
-		return rulestest.Err(orchestrate.AdoptEnrollingHost(tx, r.org, r.environment.ID, "running", nil, nil, facts))
+		return coretest.Err(orchestrate.AdoptEnrollingHost(tx, r.org, r.environment.ID, "running", nil, nil, facts))
 	})
 }
 
@@ -397,7 +397,7 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		write   rulestest.Write
+		write   coretest.Write
 		refused bool
 	}{
 		"host":             {put(r.hostOwner, address), true},
@@ -491,7 +491,7 @@ func TestServerNeedsAnExplicitDisk(t *testing.T) {
 		doc := model.Distribution{Name: "new", Files: []model.File{{Name: "preseed.cfg"}}, Parameters: parameters}
 		_, err := orchestrate.CreateDistribution(tx, r.org, doc, "debian")
 		return errors.Join(err,
-			rulestest.Err(orchestrate.SetDistribution(tx, r.org, r.host, model.DistributionContext{Distribution: "new"})))
+			coretest.Err(orchestrate.SetDistribution(tx, r.org, r.host, model.DistributionContext{Distribution: "new"})))
 	})
 
 	if got := r.refusal(); !strings.Contains(got, "install_disk: set it") {

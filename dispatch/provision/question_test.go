@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

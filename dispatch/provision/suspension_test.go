@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -18,7 +18,7 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 				return err
 			}
 
-			return rulestest.Suspend(w.org)(tx)
+			return coretest.Suspend(w.org)(tx)
 		})
 
 		pass(time.Hour)
@@ -26,11 +26,11 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 			w.t.Fatalf("%d calls", n)
 		}
 
-		w.do(rulestest.Resume(w.org))
+		w.do(coretest.Resume(w.org))
 		pass(time.Minute)
-		w.do(rulestest.Suspend(w.org))
+		w.do(coretest.Suspend(w.org))
 		pass(5 * time.Hour)
-		w.do(rulestest.Resume(w.org))
+		w.do(coretest.Resume(w.org))
 		pass(89 * time.Minute)
 		w.want(model.HostProvisioning, model.InstanceStarting, "")
 		pass(2 * time.Minute)
@@ -40,9 +40,9 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 
 func TestMachineGetsNoInstallerDuringASuspension(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
-		r.do(rulestest.Suspend(r.org))
+		r.do(coretest.Suspend(r.org))
 		r.wantDisk("during the suspension")
-		r.do(rulestest.Resume(r.org))
+		r.do(coretest.Resume(r.org))
 		r.wantInstaller("afterwards")
 	})
 }

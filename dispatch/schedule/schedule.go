@@ -10,8 +10,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

@@ -11,13 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/dispatch/schedule"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )

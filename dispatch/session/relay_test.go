@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/poll"
@@ -28,7 +28,7 @@ import (
 
 // rig has relays with one store. The test is the machine.
 type rig struct {
-	*rulestest.World
+	*coretest.World
 	*statetest.DB
 	host          string
 	person        string // who opens sessions; ann by default
@@ -48,7 +48,7 @@ func (r *rig) IsLeader() bool             { return true }
 
 func newRig(t *testing.T, limit int64, names ...string) *rig {
 	t.Parallel()
-	w := rulestest.New(t)
+	w := coretest.New(t)
 	r := &rig{World: w, DB: w.DB, host: w.Enroll("agent", "web1"), nodes: map[string]*Relay{}, members: map[string]bool{}}
 	for _, name := range names {
 		relay, err := New(Config{
@@ -305,7 +305,7 @@ func TestOutputIsRecordedWhenClientLeavesWithoutReading(t *testing.T) {
 	r := newRig(t, 1<<20, "a")
 	conn, err := r.tryOpen("s", r.host)
 	r.Must(err)
-	r.Must(rulestest.Err(r.machine.Write([]byte("unread"))))
+	r.Must(coretest.Err(r.machine.Write([]byte("unread"))))
 	go func() {
 		_ = r.send(wire.FrameOutput, 1, "evidence")
 		_, _ = io.Copy(io.Discard, r.machine)
@@ -360,7 +360,7 @@ func TestInputWaitsWhileRightsAreUnknown(t *testing.T) {
 	conn, err := r.tryOpen("s", r.host)
 	r.Must(err)
 	r.age.Store(int64(holdAfter + time.Second))
-	r.Must(rulestest.Err(conn.Write([]byte("x"))))
+	r.Must(coretest.Err(conn.Write([]byte("x"))))
 	r.Must(r.machine.SetReadDeadline(time.Now().Add(2 * checkInterval)))
 	if _, err := r.machine.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("input has passed: %v", err)
@@ -368,10 +368,10 @@ func TestInputWaitsWhileRightsAreUnknown(t *testing.T) {
 
 	r.age.Store(0)
 	r.Must(r.machine.SetReadDeadline(time.Time{}))
-	r.Must(rulestest.Err(r.machine.Read(make([]byte, 1))))
+	r.Must(coretest.Err(r.machine.Read(make([]byte, 1))))
 
 	r.age.Store(int64(holdAfter + time.Second))
-	r.Must(rulestest.Err(conn.Write([]byte("y"))))
+	r.Must(coretest.Err(conn.Write([]byte("y"))))
 	r.denied.Store(true)
 	if rest, _ := io.ReadAll(r.machine); len(rest) > 0 {
 		t.Errorf("input has passed after the right was withdrawn: %s", rest)
@@ -383,14 +383,14 @@ func TestOpenSessionsAreLimited(t *testing.T) {
 	var last Conn
 	for i := range maxPerOrganization {
 		if i > 0 && i%maxPerHost == 0 {
-			r.ExpectError(rulestest.Err(r.tryOpen("more", r.host)), model.Conflict, "the host has 16 open sessions")
+			r.ExpectError(coretest.Err(r.tryOpen("more", r.host)), model.Conflict, "the host has 16 open sessions")
 			r.host = r.Enroll(fmt.Sprint("agent", i), fmt.Sprint("host", i))
 		}
 
 		last = r.open(fmt.Sprint(i))
 	}
 
-	r.ExpectError(rulestest.Err(r.tryOpen("more", r.Enroll("last", "last"))), model.Conflict, "256 open sessions")
+	r.ExpectError(coretest.Err(r.tryOpen("more", r.Enroll("last", "last"))), model.Conflict, "256 open sessions")
 	r.Must(last.Close())
 	r.open("more")
 }
@@ -400,7 +400,7 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	r.person = "admin"
 	r.agentsRefusal = model.Errorf(model.Forbidden, "no")
 	for range 3 {
-		r.ExpectError(rulestest.Err(r.tryOpen("refused", r.host)), model.Forbidden, "no")
+		r.ExpectError(coretest.Err(r.tryOpen("refused", r.host)), model.Forbidden, "no")
 	}
 
 	r.agentsRefusal = nil
@@ -409,7 +409,7 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	r.Must(err)
 	r.nodes["a"] = restarted
 	restarted.expire(t.Context(), r.Now().Add(retention-time.Hour))
-	r.ExpectError(rulestest.Err(r.tryOpen("three", r.host)), model.Conflict, "--recording-mib")
+	r.ExpectError(coretest.Err(r.tryOpen("three", r.host)), model.Conflict, "--recording-mib")
 	for range 2 { // the rows, then the files
 		restarted.expire(t.Context(), time.Now().AddDate(10, 0, 0))
 	}
@@ -444,7 +444,7 @@ func TestMembersCannotFillTheRecordingSpaceOfOthers(t *testing.T) {
 	restarted, err := New(r.nodes["a"].cfg)
 	r.Must(err)
 	r.nodes["a"] = restarted
-	r.ExpectError(rulestest.Err(r.tryOpen("again", r.host)), model.Conflict, "your share")
+	r.ExpectError(coretest.Err(r.tryOpen("again", r.host)), model.Conflict, "your share")
 
 	counts := []int{
 		len(first), len(r.fill("bob", "your share")), len(r.fill("cat", "your share")),
@@ -512,7 +512,7 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 	}
 
 	r.Must(errors.Join(r.nodes["b"].files.delete(fileOf(r.row("s"))), r.nodes["c"].files.delete(fileOf(r.row("s")))))
-	r.ExpectError(rulestest.Err(r.cast("b", "s")), model.Conflict, "no node")
+	r.ExpectError(coretest.Err(r.cast("b", "s")), model.Conflict, "no node")
 }
 
 func TestRestartedNodeClosesItsSessions(t *testing.T) {

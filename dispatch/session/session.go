@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -18,14 +18,14 @@ import (
 
 	agentstream "github.com/muster-hq/muster/agent/stream"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/stream"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/dispatch/wire/framed"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/poll"
@@ -34,7 +34,7 @@ import (
 // site has two nodes with a port for agents each. The test gets the requests that would travel on the bus.
 type site struct {
 	t *testing.T
-	*rulestest.World
+	*coretest.World
 	nodes    map[string]*node
 	requests chan wire.StreamRequest
 }
@@ -67,7 +67,7 @@ func listen(t *testing.T) net.Listener {
 }
 
 func newSite(t *testing.T, l limits.Limits) *site {
-	s := &site{t: t, World: rulestest.New(t), nodes: map[string]*node{}, requests: make(chan wire.StreamRequest, 16)}
+	s := &site{t: t, World: coretest.New(t), nodes: map[string]*node{}, requests: make(chan wire.StreamRequest, 16)}
 	id := hubIdentity(t)
 	for _, name := range []string{"n1", "n2"} {
 		agents := listen(t)

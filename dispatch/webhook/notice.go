@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -20,9 +20,9 @@ import (
 	virt "github.com/digitalocean/go-libvirt"
 	"github.com/digitalocean/go-libvirt/socket"
 
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 )
 
 // Tests with a real libvirtd are in test/provisioning.

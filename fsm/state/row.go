@@ -4,7 +4,7 @@
 // A "range" is a named set of rows. An "epoch" is a stretch of history in which raft indexes are comparable. A restore
 // starts a new epoch, because indexes can repeat afterward.
 //
-// The package does not know what the rows mean. Their types are in fsm/model, and the rules are in fsm/rules. See
+// The package does not know what the rows mean. Their types are in fsm/model, and the rules are in core. See
 // DESIGN.md for an overview.
 package state
 

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/document"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/test/report"

@@ -13,14 +13,14 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -37,7 +37,7 @@ type object = map[string]any
 // server is an API server and the leader's background tasks, with simulated agents. It runs them one after another, so
 // that the counts don't depend on timing. A role assigns the application web to all hosts.
 type server struct {
-	*rulestest.World
+	*coretest.World
 	handler http.Handler
 	index   fleet.Index
 	hostIDs map[string]string // by the name of the host, which is also the ID of its agent
@@ -49,10 +49,10 @@ type server struct {
 
 func newServer(t *testing.T, hosts int) *server {
 	t.Helper()
-	world := &rulestest.World{T: t, DB: statetest.New(t, orchestrate.Tables()...)}
+	world := &coretest.World{T: t, DB: statetest.New(t, orchestrate.Tables()...)}
 	s := &server{World: world, hostIDs: map[string]string{}, written: cost{}}
 	hasher := auth.Hasher{MemoryKiB: 8}
-	s.Do(func(tx *state.Tx) error { return rulestest.Err(account.FirstStart(tx, "admin", hasher.Hash(password))) })
+	s.Do(func(tx *state.Tx) error { return coretest.Err(account.FirstStart(tx, "admin", hasher.Hash(password))) })
 
 	built, err := api.New(api.Config{Store: s.DB, Log: slog.New(slog.DiscardHandler), Hasher: hasher, Fleet: &s.index})
 	s.Must(err)
@@ -67,7 +67,7 @@ func newServer(t *testing.T, hosts int) *server {
 	s.Org = organization.ID
 	s.Env = prod.ID
 
-	s.Content(s.App(rulestest.NginxApp), "site.conf", "listen ${port}; server_name ${_host.name};\n")
+	s.Content(s.App(coretest.NginxApp), "site.conf", "listen ${port}; server_name ${_host.name};\n")
 	s.send("POST", org+"/roles/", object{"name": "web", "q": "*", "applications": []string{"web"}})
 	for range hosts {
 		s.enroll()
@@ -187,7 +187,7 @@ func (s *server) execute() bool {
 	open := state.List[model.ExecutionRow](s.DB.Local(), model.OpenExecutions)
 	for _, e := range open {
 		outcomes := []agents.ExecutionOutcome{{AgentID: e.AgentID, ID: e.ID}}
-		s.Do(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "claim")) })
+		s.Do(func(tx *state.Tx) error { return coretest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "claim")) })
 		s.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, outcomes, 1<<20) })
 	}
 
@@ -209,6 +209,6 @@ func (s *server) settle() {
 // that does nothing would look cheap.
 func (s *server) expectSucceeded(rolloutID string, hosts int) {
 	s.T.Helper()
-	site := rulestest.Site{World: s.World}
+	site := coretest.Site{World: s.World}
 	site.Expect(rolloutID, model.RolloutSucceeded, model.RolloutCounts{Succeeded: hosts})
 }

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/test/site"

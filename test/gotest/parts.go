@@ -170,7 +170,7 @@ func fullParts() []part {
 			tests: []selector{
 				untagged("./agent", "TestRandomEdits*"),
 				untagged("./cluster", "TestLinearizableUnderFaults"),
-				untagged("./fsm/rules/...", "TestRandomSequences*", "TestRandomMistakes*"),
+				untagged("./core/...", "TestRandomSequences*", "TestRandomMistakes*"),
 				untagged("./test/revisions", "TestRandomSequences*", "TestRandomAttacks*"),
 				load("./test/torture"),
 			},

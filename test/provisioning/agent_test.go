@@ -24,6 +24,7 @@ import (
 
 	agentstream "github.com/muster-hq/muster/agent/stream"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/dispatch/hub"
@@ -34,7 +35,6 @@ import (
 	"github.com/muster-hq/muster/drivers/drivertest"
 	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/limits"
@@ -45,7 +45,7 @@ import (
 )
 
 // soleNode is a cluster of one.
-type soleNode struct{ *rulestest.World }
+type soleNode struct{ *coretest.World }
 
 func (soleNode) Name() string         { return "n1" }
 func (n soleNode) Local() *state.View { return n.DB.Local() }
@@ -63,7 +63,7 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 	r.must(err)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	r.must(err)
-	node := soleNode{rulestest.New(r.t)}
+	node := soleNode{coretest.New(r.t)}
 	hostID := node.Enroll("a", "hv1")
 	agent, _ := state.Find[model.Agent](node.Local(), model.AgentOfHost(hostID))
 	streams := stream.New(r.t.Context(), stream.Config{

@@ -16,20 +16,20 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/core/change/jobs"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/host/inventory"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/instances"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -373,7 +373,7 @@ func (w *arena) execute(m *machine, e *model.ExecutionRow) {
 		outcomes[0].Failure = "exit status 1"
 	}
 
-	w.update(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, m.name, e.ID, "claim")) })
+	w.update(func(tx *state.Tx) error { return coretest.Err(agents.ClaimExecution(tx, m.name, e.ID, "claim")) })
 	w.update(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, outcomes, 1<<20) })
 }
 
@@ -412,7 +412,7 @@ func (w *arena) recordInventoryRuns() {
 func (w *arena) boot(token, agent, hostName string, facts object) (*machine, error) {
 	m := &machine{name: agent, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
 	m.commands = map[string]string{}
-	req := rulestest.Enrollment(token, agent, hostName)
+	req := coretest.Enrollment(token, agent, hostName)
 	req.Facts = map[string]string{"ip.eth0": "192.0.2.10"}
 	req.Report = enrollment.ReportFacts(model.ToJSON(facts))
 

@@ -11,9 +11,9 @@ import (
 	"testing/cryptotest"
 	"time"
 
+	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -387,7 +387,7 @@ func (d *dice) driftOn(m *machine, app, addition string) {
 	}
 
 	m.files[fileOf(app)] = content
-	d.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, rulestest.AlertLimits) })
+	d.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, coretest.AlertLimits) })
 }
 
 // lookAround reads the places in which an earlier move may have exposed a secret.

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -344,12 +344,12 @@ func TestTokenStopsWhenItsMachinesWouldChangeAnotherEnvironment(t *testing.T) {
 			envID := get[model.Environment](s.cluster, staging).UUID
 			dana := model.JobActor{UserID: get[model.User](s.cluster, "/users/dana").UUID, Name: "dana"}
 			s.update(func(tx *state.Tx) error {
-				_, err := enrollment.CreateEnrollToken(tx, envID, "old", rulestest.KeyOf("old"), 0, time.Time{}, "dana")
+				_, err := enrollment.CreateEnrollToken(tx, envID, "old", coretest.KeyOf("old"), 0, time.Time{}, "dana")
 				return errors.Join(err, access.RecordOwners(tx, dana))
 			})
 			enroll := func(name string) error {
 				return s.db.Update(t.Context(), func(tx *state.Tx) error {
-					_, err := enrollment.Enroll(tx, rulestest.Enrollment("old", name, name))
+					_, err := enrollment.Enroll(tx, coretest.Enrollment("old", name, name))
 					return err
 				})
 			}

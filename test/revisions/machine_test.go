@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -73,14 +73,14 @@ func (c *cluster) enrollWithFacts(env, name string, labels model.Labels, facts o
 	m.commands = map[string]string{}
 	m.migratedIn = map[int]bool{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
-	request := rulestest.Enrollment(name, name, name)
+	request := coretest.Enrollment(name, name, name)
 	request.Facts = map[string]string{"ip.eth0": fmt.Sprintf("192.0.2.%d", 10+len(c.machines))}
 	if facts != nil {
 		request.Report = enrollment.ReportFacts(model.ToJSON(facts))
 	}
 
 	c.update(func(tx *state.Tx) error {
-		token, err := enrollment.CreateEnrollToken(tx, envID, name, rulestest.KeyOf(name), 1, time.Time{}, c.user)
+		token, err := enrollment.CreateEnrollToken(tx, envID, name, coretest.KeyOf(name), 1, time.Time{}, c.user)
 		if err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (c *cluster) alert(m *machine, app string, isCompliant bool) {
 		Observed:   model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
 	}
 
-	c.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, rulestest.AlertLimits) })
+	c.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, coretest.AlertLimits) })
 }
 
 // dispatch creates the next order of a machine if one may be sent, as the dispatcher does.
@@ -220,7 +220,7 @@ func (c *cluster) runExecutions(m *machine) {
 			outcome.Failure = "exit status 1"
 		}
 
-		c.update(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, m.name, e.ID, "claim")) })
+		c.update(func(tx *state.Tx) error { return coretest.Err(agents.ClaimExecution(tx, m.name, e.ID, "claim")) })
 		c.update(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
 		m.events = append(m.events, "execute")
 		c.afterAgent()

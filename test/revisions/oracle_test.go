@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

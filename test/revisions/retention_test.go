@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	history "github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
-	history "github.com/muster-hq/muster/fsm/rules/revision"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

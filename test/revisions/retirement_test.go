@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

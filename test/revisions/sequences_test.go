@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	revisionrules "github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	revisionrules "github.com/muster-hq/muster/fsm/rules/revision"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

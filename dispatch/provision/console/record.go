@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
 // actionFunc fills in the arguments of an action that runs on the hosts of a selector. The session's arguments have the

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/core/change/rollout"
 )
 
 func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {

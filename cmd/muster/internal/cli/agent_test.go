@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -16,11 +16,11 @@ func TestAcceptedHostSaysWhyItsAgentIsNotConnectedYet(t *testing.T) {
 	e, site := shop(t, 0)
 	site.Do(func(tx *state.Tx) error {
 		env, _ := state.Get[model.EnvironmentRow](tx, site.Env)
-		return enrollment.StartDiscovery(tx, env, "acme/Dev", "public", rulestest.KeyOf("public"))
+		return enrollment.StartDiscovery(tx, env, "acme/Dev", "public", coretest.KeyOf("public"))
 	})
 
-	candidate := enrollment.Candidate{Code: "C", EnvID: site.Env, Name: "new", AgentID: "a", PublicKey: rulestest.KeyOf("a")}
-	site.Do(func(tx *state.Tx) error { return rulestest.Err(enrollment.AcceptMachine(tx, candidate, "", false)) })
+	candidate := enrollment.Candidate{Code: "C", EnvID: site.Env, Name: "new", AgentID: "a", PublicKey: coretest.KeyOf("a")}
+	site.Do(func(tx *state.Tx) error { return coretest.Err(enrollment.AcceptMachine(tx, candidate, "", false)) })
 	expectPrinted(e.shell, "host list", "accepted; its agent may take a minute to connect")
 
 	for _, isUp := range []bool{true, false} {

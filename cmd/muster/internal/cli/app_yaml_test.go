@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
 
 func TestShortYAMLIsCreatedShownAndEdited(t *testing.T) {
@@ -83,7 +83,7 @@ resources: [{collection: sysctl, attributes: {key: a.b, value: 0}}, {collection:
 	e.ok("app create -f " + e.file("old.json", `{"name": "old", "services": [{"name": "s"}]}`))
 	e.ok("app edit nginx --description edited --detach") // an unedited copy would be exported without a file
 
-	world := &rulestest.World{T: t, DB: e.db}
+	world := &coretest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	hosts := world.EnrollHosts(1)
 	hosts.Settle()

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/core/coretest"
 )
 
 // exported is a seeded organization with its directory.
@@ -85,7 +85,7 @@ func TestApplyNamesWhatHasNoEffect(t *testing.T) {
 func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	world := &rulestest.World{T: t, DB: sh.db}
+	world := &coretest.World{T: t, DB: sh.db}
 	world.Org, world.Env = sh.ids()
 	site := world.EnrollHosts(2)
 	e := sh.export("setting set greeting hello --detach")

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/core/record/auditexport"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/auditexport"
 )
 
 // maxPrintedProblems limits the problems that "muster audit verify" prints. A wrong key causes one for each file.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -34,7 +34,7 @@ files: [{name: page, path: /srv/page, content: page}]
 
 // balancedShop returns an applied site in which h00 reads a host list that contains h01. The site has been edited to
 // add h02. settle runs the agents and the leader, and also updates the host lists.
-func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *rulestest.Site, settle func()) {
+func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *coretest.Site, settle func()) {
 	t.Helper()
 	e, hosts = shop(t, 3, "applications/balancer.yaml", balancerFile, "applications/backend.yaml", backendFile)
 	for i, name := range hosts.Names {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 )
 
 const documentHelp = `Query the facts, packages and other data that hosts report. This is not a list of hosts like an

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/core/coretest"
 )
 
 const stagedSite = `site: shop
@@ -23,7 +23,7 @@ environments:
 
 // stagedShop returns a site in Git whose environment Alpha, with the hosts h00 and h01, is promoted from Dev, with the
 // host h02. Both run the returned commit. Alpha sorts before its source.
-func stagedShop(t *testing.T) (e exported, hosts *rulestest.Site, commit string) {
+func stagedShop(t *testing.T) (e exported, hosts *coretest.Site, commit string) {
 	t.Helper()
 	e = newShell(t).writeSite("muster.yaml", stagedSite)
 	e.git("init", "-b", "main")
@@ -31,7 +31,7 @@ func stagedShop(t *testing.T) (e exported, hosts *rulestest.Site, commit string)
 	e.ok("apply " + e.folder + " --detach")
 	e.ok("promote Alpha --yes --detach")
 
-	world := &rulestest.World{T: t, DB: e.db}
+	world := &coretest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	hosts = world.EnrollHosts(3)
 	e.ok("host move Dev/h00 Alpha --detach")

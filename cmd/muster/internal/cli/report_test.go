@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/machines"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/machines"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -26,7 +26,7 @@ files:
 `
 
 // nginxShop returns a site whose role web assigns nginx to the hosts web1 and web2, whose agents are h00 and h01.
-func nginxShop(t *testing.T) (exported, *rulestest.Site) {
+func nginxShop(t *testing.T) (exported, *coretest.Site) {
 	t.Helper()
 	e, site := shop(t, 3, "applications/nginx.yaml", nginxFile,
 		"applications/web.yaml", "files: [{path: /etc/motd, content: hello}]")

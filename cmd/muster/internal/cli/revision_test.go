@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
 
 // withSimulatedHosts enrolls the hosts h00, h01, ... with the application web. They fail if greeting is "broken".
-func withSimulatedHosts(sh *shell, n int) *rulestest.Site {
+func withSimulatedHosts(sh *shell, n int) *coretest.Site {
 	sh.t.Helper()
-	w := &rulestest.World{T: sh.t, DB: sh.db}
+	w := &coretest.World{T: sh.t, DB: sh.db}
 	org, err := lookup.OrganizationByName(sh.db.Local(), "acme")
 	w.Must(err)
 	env, err := lookup.ByName[model.EnvironmentRow](sh.db.Local(), org.ID, "Dev")

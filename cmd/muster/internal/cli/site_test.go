@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -54,11 +54,11 @@ func (sh *shell) writeSite(more ...string) exported {
 }
 
 // shop returns the applied site shop, with hosts that have the application web.
-func shop(t *testing.T, hosts int, more ...string) (exported, *rulestest.Site) {
+func shop(t *testing.T, hosts int, more ...string) (exported, *coretest.Site) {
 	t.Helper()
 	e := newShell(t).writeSite(append([]string{"muster.yaml", strings.Split(shopFile, "hosts:")[0]}, more...)...)
 	e.ok("apply " + e.folder + " --detach")
-	world := &rulestest.World{T: t, DB: e.db}
+	world := &coretest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	return e, world.EnrollHosts(hosts)
 }

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
 
 // shopWithRole returns the applied site shop, whose role web assigns the application extra to two hosts in Dev. The
 // installation on h00 has a secret that the site does not declare.
-func shopWithRole(t *testing.T) (exported, *rulestest.Site) {
+func shopWithRole(t *testing.T) (exported, *coretest.Site) {
 	t.Helper()
 	e, site := shop(t, 2)
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
@@ -34,7 +34,7 @@ handlers:
 }
 
 // expectUntouched applies the site, and checks that no host receives anything and that h00 keeps its secret.
-func (e exported) expectUntouched(site *rulestest.Site, env, app string) {
+func (e exported) expectUntouched(site *coretest.Site, env, app string) {
 	e.t.Helper()
 	e.ok("apply " + e.folder + " --prune --detach")
 	site.Settle()

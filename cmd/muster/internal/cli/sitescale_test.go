@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/library"
 )
@@ -66,7 +66,7 @@ func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
 func TestStepThatFailsOnAHostBeyondThePlanRefusesTheSite(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0)
-	world := &rulestest.World{T: t, DB: e.db}
+	world := &coretest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	for i := range 103 {
 		world.Enroll(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/core/coretest"
 )
 
 // applyToCanary applies the site to h00 only, and returns the number of the revision.
-func (e exported) applyToCanary(site *rulestest.Site) string {
+func (e exported) applyToCanary(site *coretest.Site) string {
 	e.t.Helper()
 	_, errs, _ := e.run("apply " + e.folder + " --canary h00 --detach")
 	number := regexp.MustCompile(`Revision (\d+)`).FindStringSubmatch(errs)

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/advisory"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/advisory"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/vuln/vulntest"
 )
@@ -25,7 +25,7 @@ func someAdvisories(t *testing.T) []byte {
 }
 
 // reportTLS reports that a host runs a release of Debian with a version of tls, and has no updates.
-func reportTLS(site *rulestest.Site, host, release, version string) {
+func reportTLS(site *coretest.Site, host, release, version string) {
 	site.Do(func(tx *state.Tx) (err error) {
 		for command, value := range map[string]string{
 			model.DocumentFacts:   fmt.Sprintf(`{"os": "debian", "osVersion": %q}`, release),

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -46,7 +46,7 @@ func (sh *shell) expectWhile(work func(), line string, status int, says string) 
 }
 
 // withChecks returns a function that settles the site, and ends the open health checks. They fail on the given hosts.
-func withChecks(site *rulestest.Site, failing ...string) func() {
+func withChecks(site *coretest.Site, failing ...string) func() {
 	return func() {
 		site.Settle()
 		for _, check := range state.List[model.ExecutionRow](site.DB.Local(), model.OpenExecutions) {
@@ -61,9 +61,9 @@ func withChecks(site *rulestest.Site, failing ...string) func() {
 }
 
 // endExecution plays the agent that runs a command. failure is "" for a success.
-func endExecution(site *rulestest.Site, e *model.ExecutionRow, failure string) {
+func endExecution(site *coretest.Site, e *model.ExecutionRow, failure string) {
 	outcome := agents.ExecutionOutcome{AgentID: e.AgentID, ID: e.ID, Failure: failure}
-	site.Do(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "t")) })
+	site.Do(func(tx *state.Tx) error { return coretest.Err(agents.ClaimExecution(tx, e.AgentID, e.ID, "t")) })
 	site.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
 }
 

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
-	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -172,7 +172,7 @@ workflows:
 `
 
 // playWorkflows returns a function that plays the agents, the webhooks and the leader. It appends their work to done.
-func playWorkflows(site *rulestest.Site, done *[]string) func() {
+func playWorkflows(site *coretest.Site, done *[]string) func() {
 	call := func(_ context.Context, hook *model.Webhook, _ string) model.DeliveryRecord {
 		*done = append(*done, "webhook "+hook.Name)
 		return model.DeliveryRecord{}

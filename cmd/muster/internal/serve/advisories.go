@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
-	"github.com/muster-hq/muster/fsm/rules/advisory"
+	"github.com/muster-hq/muster/core/host/advisory"
 	"github.com/muster-hq/muster/internal/vuln"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/backup"
+	"github.com/muster-hq/muster/core/record/auditexport"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/auditexport"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/access"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

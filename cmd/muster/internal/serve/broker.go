@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 )
 
 const (

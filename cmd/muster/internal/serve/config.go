@@ -17,9 +17,9 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 )
 
 // config is the configuration of a node. See define for each setting.

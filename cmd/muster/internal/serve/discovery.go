@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/deploy"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

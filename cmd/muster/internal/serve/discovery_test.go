@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/core/host/enrollment"
 )
 
 func TestPagesOfLargePendingMachinesFitMessagesBetweenNodes(t *testing.T) {

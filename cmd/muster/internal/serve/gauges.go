@@ -9,9 +9,9 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

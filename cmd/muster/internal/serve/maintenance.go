@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/rollout"
+	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/notify"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
-	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

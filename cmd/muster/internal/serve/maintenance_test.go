@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 )
 
 func TestChangesConfig(t *testing.T) {

@@ -19,11 +19,11 @@ import (
 	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/webhook"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

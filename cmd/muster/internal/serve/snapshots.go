@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

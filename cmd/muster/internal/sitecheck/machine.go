@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 	"github.com/muster-hq/muster/internal/systems"

@@ -3,8 +3,8 @@ package sitecheck
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 )
 
 // linkReferences prepares the settings with references, once all settings are known. A reference to a key that the site

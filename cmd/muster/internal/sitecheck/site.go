@@ -8,10 +8,10 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/selector"
 )

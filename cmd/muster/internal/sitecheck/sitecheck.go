@@ -11,9 +11,9 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

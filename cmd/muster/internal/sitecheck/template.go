@@ -11,11 +11,11 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
-	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/typo"

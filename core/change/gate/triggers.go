@@ -1,0 +1,56 @@
+package gate
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// triggerReach returns all environments if a transaction changes what a triggered orchestration does, or when it runs.
+//
+// A job's run passes the gates on its own. A triggered run is a side effect of someone else's change and shares its
+// clearance, which may be an emergency, so the gates have to see the edit. Every environment counts because an
+// operation can name any host.
+func triggerReach(tx *state.Tx, orgID string) revision.Reach {
+	reach := revision.Reach{Environments: map[string]bool{}}
+	isEdited := func(change state.RowChange[model.OrchestrationRow]) bool {
+		behavior := triggeredBehavior(change.New)
+		return behavior != nil && !bytes.Equal(behavior, triggeredBehavior(change.Old))
+	}
+
+	if slices.ContainsFunc(state.Changed[model.OrchestrationRow](tx), isEdited) {
+		for _, id := range state.Keys[model.EnvironmentRow](tx.Before(), model.ObjectsOf(orgID)) {
+			reach.Environments[id] = true
+		}
+	}
+
+	return reach
+}
+
+// triggeredBehavior returns the fields that decide what an orchestration does as JSON, or nil if no setting triggers
+// it.
+func triggeredBehavior(o *model.OrchestrationRow) []byte {
+	if o == nil {
+		return nil
+	}
+
+	var keys []string
+	for _, handler := range o.Handlers {
+		keys = model.Union(keys, handler.Triggers)
+	}
+
+	if len(keys) == 0 {
+		return nil
+	}
+
+	// Any field that is added later counts.
+	row := *o
+	row.Object = model.Object{}
+	row.Description = ""
+	row.Editors = nil
+	row.Handlers = []model.OrchestrationHandler{{Triggers: keys}}
+	return model.ToJSON(row)
+}

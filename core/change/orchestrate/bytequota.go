@@ -1,0 +1,92 @@
+package orchestrate
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent
+// transactions may together exceed it by what they add. It also returns Forbidden if the disks have no room.
+func checkByteQuota(tx *state.Tx) error {
+	if len(state.Notes[historyOnly](tx)) > 0 {
+		return nil
+	}
+
+	for org, more := range state.StorageGrowth(tx) {
+		if more <= 0 {
+			continue
+		}
+
+		if err := state.CheckGrowth(tx, org, more); err != nil {
+			return err
+		}
+
+		q := QuotaOf(tx.Before(), org)
+		has := state.StoredBytes(tx, org)
+		if has+more > int64(q.Bytes) {
+			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: "+
+				"remove some, or ask a cluster administrator for more", q.Bytes, has, more)
+		}
+	}
+
+	return nil
+}
+
+// RemainingBytes returns how many more bytes of bulk data, such as command output and inventory, an organization may
+// store. It returns 0 while a disk is low on space, because the reserve is for small changes.
+func RemainingBytes(r state.Reader, org string) int64 {
+	if _, isLimited := state.GrowthRoom(r, org); isLimited {
+		return 0
+	}
+
+	return int64(QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
+}
+
+// historyOnly is the note of a transaction that deletes, cancels or reverts something. It adds nothing but history and
+// the changes that undo things on hosts, so the byte quota must not refuse it.
+type historyOnly struct{}
+
+// exemptIfDeleting notes historyOnly if a diff deletes something, and the transaction has so far only reduced what the
+// organization stores.
+func exemptIfDeleting(tx *state.Tx, diff revision.Diff) {
+	isDeleted := func(name state.RowName) bool { return diff.After.Row(tx, name) == nil }
+	if (slices.ContainsFunc(diff.Names(), isDeleted) || deletesPart(tx)) && state.StorageGrowth(tx)[diff.OrgID] < 0 {
+		tx.Note(historyOnly{})
+	}
+}
+
+// deletesPart reports whether a transaction deletes a file or a parameter of an application.
+func deletesPart(tx *state.Tx) bool {
+	count := func(app *model.ApplicationRow) int { return len(app.Document.Files) + len(app.Document.Parameters) }
+	return slices.ContainsFunc(state.Changed[model.ApplicationRow](tx),
+		func(app state.RowChange[model.ApplicationRow]) bool {
+			return app.Old != nil && app.New != nil && count(app.New) < count(app.Old)
+		})
+}
+
+// QuotaWarning returns a warning if the byte quota of any of the organizations exceeds capacity, which is how many
+// bytes the disks hold. Otherwise it returns "".
+func QuotaWarning(r state.Reader, orgs []*model.OrganizationRow, capacity int64) string {
+	var names []string
+	for _, org := range orgs {
+		if int64(QuotaOf(r, org.ID).Bytes) > capacity {
+			names = append(names, org.Name)
+		}
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+
+	who := names[0]
+	if len(names) > 1 {
+		who = fmt.Sprintf("%s and %d more", who, len(names)-1)
+	}
+
+	return fmt.Sprintf("the byte quota of %s exceeds the %d MiB that the disks can hold, so one organization can use up "+
+		"the space of all: lower the quota, or enlarge the disks", who, capacity>>20)
+}

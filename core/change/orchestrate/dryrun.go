@@ -1,0 +1,519 @@
+package orchestrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a dry run.
+const (
+	maxDryRunHosts = 100              // hosts shown with their steps
+	maxDryRunDiffs = 4 << 20          // total size of all diffs, in bytes
+	maxDryRunCheck = 10 * time.Second // time for checking the hosts that are not shown
+)
+
+// DryRun describes the effects of a transaction that will not be committed: the objects that it writes, and each host's
+// changes with the differences in its files. Only hosts for which mayRead returns true are included. Secrets, and
+// anything that the permission check see hides, are masked.
+//
+// The first maxDryRunHosts hosts are planned and shown, and the rest are only counted. For a machine that is about to
+// be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
+// DryRun writes to tx, and stops when ctx ends.
+func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
+	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
+	if err := Deliver(tx); err != nil {
+		return out, err
+	}
+
+	for _, d := range tx.WritesByKind() {
+		if isShownKind(d.Kind) {
+			out.Objects = append(out.Objects, model.PlanObjects{Kind: model.ShownKind(d.Kind), Count: d.Count})
+		}
+	}
+
+	ids, err := hostsInDryRun(ctx, tx)
+	if err != nil {
+		return out, err
+	}
+
+	var places []hostPlace
+	for _, id := range ids {
+		host, ok := state.Get[model.HostRow](tx, id)
+		if !ok {
+			continue
+		}
+
+		if !mayRead(host) {
+			out.NoAccessToAllResources = true
+			continue
+		}
+
+		place := hostPlace{host: host}
+		if env, ok := state.Get[model.EnvironmentRow](tx, host.EnvID()); ok {
+			place.env = env.Name
+		}
+
+		places = append(places, place)
+	}
+
+	slices.SortFunc(places, func(a, b hostPlace) int {
+		return cmp.Or(cmp.Compare(a.env, b.env), cmp.Compare(a.host.Name, b.host.Name))
+	})
+
+	// The write may have left its hosts to a deferred plan, or to their turns. Plan the ones that we show.
+	shown := places[:min(len(places), maxDryRunHosts)]
+	for _, place := range shown {
+		if err := planAhead(tx, place.host.ID); err != nil {
+			return out, err
+		}
+	}
+
+	for _, place := range places {
+		out.Environments = append(out.Environments, place.env)
+	}
+
+	out.Environments = slices.Compact(out.Environments)
+	out.Count = len(places)
+	out.Observed = countObserved(tx, places)
+	out.LeftOut = len(places) - len(shown)
+	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
+		return out, err
+	}
+
+	if !needsAllHosts(tx) {
+		return out, nil
+	}
+
+	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
+}
+
+// review is a note that a dry run is for the approver of a stored request.
+type review struct{}
+
+// NoteReview tells DryRun that someone will approve a request because of its plan.
+func NoteReview(tx *state.Tx) { tx.Note(review{}) }
+
+// needsAllHosts reports whether a dry run also checks the hosts that it does not show. That is worth the time if it
+// releases what other people may have written: a site, a promotion or a stored request.
+func needsAllHosts(tx *state.Tx) bool {
+	isSite := func(ro *model.RolloutRow) bool { return ro.Site != "" }
+	isPromotion := func(row *model.RevisionRow) bool { return len(row.Promotes) > 0 }
+	return len(state.Notes[review](tx)) > 0 || slices.ContainsFunc(state.Created[model.RolloutRow](tx), isSite) ||
+		slices.ContainsFunc(state.Created[model.RevisionRow](tx), isPromotion)
+}
+
+// errDiscard makes Tx.Atomic discard the writes of a function that succeeded.
+var errDiscard = errors.New("discarded")
+
+// runAndDiscard runs fn and then discards its writes. It returns fn's error.
+func runAndDiscard(tx *state.Tx, fn func() error) error {
+	err := tx.Atomic(func() error {
+		if err := fn(); err != nil {
+			return err
+		}
+
+		return errDiscard
+	})
+	if errors.Is(err, errDiscard) {
+		return nil
+	}
+
+	return err
+}
+
+// checkUnshownHosts plans the hosts that a dry run does not show, looking for new secrets and for a step that is
+// certain to fail. It stops after the first batch with such a step, or after maxDryRunCheck. It sets out.Refused to the
+// failures and out.Unchecked to the number of hosts that it did not reach.
+func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	const batchSize = 20
+	start := time.Now()
+	places = distinctHostsFirst(tx.Untracked(), places)
+	for len(places) > 0 && out.Refused == nil && time.Since(start) <= maxDryRunCheck {
+		batch := places[:min(len(places), batchSize)]
+		if err := runAndDiscard(tx, func() error { return checkHosts(ctx, tx, out, batch, see) }); err != nil {
+			return err
+		}
+
+		places = places[len(batch):]
+	}
+
+	var unchecked []string
+	for _, p := range places {
+		unchecked = append(unchecked, p.env+"/"+p.host.Name)
+	}
+
+	out.Unchecked = len(unchecked)
+	out.AddUnknownSecrets(unchecked)
+	return nil
+}
+
+// checkHosts plans the given hosts. It adds their new secrets to out, and to out.Refused each one with a step that is
+// certain to fail.
+func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	machines := newMachines(tx)
+	for _, p := range places {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if err := planAhead(tx, p.host.ID); err != nil {
+			return err
+		}
+
+		addNewSecrets(out, p.env+"/"+p.host.Name, &plan.HostPlan{
+			Before:     sentView(tx.Before(), p.host),
+			After:      revision.ViewOf(tx, p.host.ID),
+			NewMachine: machines[p.host.ID] != nil,
+		})
+		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
+			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
+		}
+	}
+
+	return nil
+}
+
+// distinctHostsFirst moves the hosts that are most likely to render differently to the front: hosts with their own
+// settings, and one host for each combination of environment and labels.
+func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
+	var first, rest []hostPlace
+	seen := map[string]bool{}
+	for _, p := range places {
+		kind := string(model.ToJSON([]any{p.env, p.host.Labels}))
+		if !seen[kind] || state.Any[model.SettingRow](r, model.SettingsOf(p.host.ID)) {
+			first = append(first, p)
+		} else {
+			rest = append(rest, p)
+		}
+
+		seen[kind] = true
+	}
+
+	return append(first, rest...)
+}
+
+// knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns
+// "".
+func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
+	for _, c := range PlannedChanges(tx) {
+		if c.HostID != hostID {
+			continue
+		}
+
+		for _, t := range lookup.WithTasks(tx, c).Tasks {
+			if t.Fail != "" && (!t.Secret || see.Secrets(c.Secrets)) {
+				return t.Description + ": " + t.Fail
+			}
+		}
+	}
+
+	return ""
+}
+
+// isShownKind reports whether a dry run lists events of this kind among the written objects. New changes are shown with
+// their hosts instead, and internal bookkeeping is not shown at all.
+func isShownKind(kind string) bool {
+	switch table, _, _ := strings.Cut(kind, "."); table {
+	case "notapplied", "presence", "membership", "rollout":
+		return false
+	}
+
+	return kind != "change.created" && kind != "change.updated"
+}
+
+// hostPlace is a host and the name of its environment.
+type hostPlace struct {
+	env  string
+	host *model.HostRow
+}
+
+// describeHosts appends each shown host to out.Hosts, with the changes that the transaction queued for it and the
+// differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count.
+func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see plan.See) error {
+	byHost := map[string][]*model.Change{}
+	for _, c := range PlannedChanges(tx) {
+		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
+	}
+
+	budget := maxDryRunDiffs // shared by all hosts
+	machines := newMachines(tx)
+	for _, place := range shown {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		hostPlan := plan.HostPlan{
+			Before:    sentView(tx.Before(), place.host),
+			After:     revision.ViewOf(tx, place.host.ID),
+			Host:      place.host,
+			See:       see,
+			Budget:    &budget,
+			Renderers: map[string]*plan.Renderer{},
+		}
+
+		doc := model.PlanHost{ID: place.host.ID, Environment: place.env, Host: place.host.Name, Changes: []model.PlanChange{}}
+		changes := agents.ByNumber(byHost[place.host.ID])
+
+		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
+		if instance := machines[place.host.ID]; instance != nil {
+			var err error
+			if changes, err = planInstallation(tx, place.host, instance); err != nil {
+				return err
+			}
+
+			doc.Machine = hostPlan.Machine()
+			hostPlan.NewMachine = true
+		}
+
+		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
+			out.Count--
+			continue
+		}
+
+		for _, c := range changes {
+			doc.Changes = append(doc.Changes, hostPlan.Change(c))
+		}
+
+		if staysObserved(tx, place.host) {
+			markObserved(&doc)
+		} else {
+			for i, c := range changes {
+				noteOnceCommands(tx.Untracked(), place.host, c, doc.Changes[i].Tasks)
+			}
+
+			doc.Uninstalls = lostApplications(revision.ViewOf(tx.Before(), place.host.ID), hostPlan.After)
+		}
+
+		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
+		out.Hosts = append(out.Hosts, doc)
+	}
+
+	return nil
+}
+
+// staysObserved reports whether a host is observed, and no change is going to end that.
+func staysObserved(tx *state.Tx, host *model.HostRow) bool {
+	return host.Observed && agents.NextMode(tx.Untracked(), host) == model.ModeObserved
+}
+
+func countObserved(tx *state.Tx, places []hostPlace) (count int) {
+	for _, place := range places {
+		if staysObserved(tx, place.host) {
+			count++
+		}
+	}
+
+	return count
+}
+
+// observedWarning explains the plan of an observed host.
+const observedWarning = "it is observed, so nothing is changed, and no playbook, script or handler is run; " +
+	"differences are reported as drift"
+
+// markObserved says in a host's plan that its changes are only observed.
+func markObserved(doc *model.PlanHost) {
+	doc.Observed = true
+	for i := range doc.Changes {
+		change := &doc.Changes[i]
+		change.Description = (&model.Change{Description: change.Description, Observed: true}).ShownDescription()
+		change.Warnings = append(slices.Clip(change.Warnings), observedWarning)
+		change.Risk = ""
+		for j, task := range change.Planned {
+			if task.Verb != plan.VerbRelease && (task.Action != "" || task.Once) {
+				change.Tasks[j].Effect = model.EffectNotRun
+			}
+		}
+	}
+}
+
+// lostApplications returns the names of the applications that a host has only in the first of two views.
+func lostApplications(before, after revision.View) (names []string) {
+	for _, installed := range plan.ContextsByPosition(before, before.HostID()) {
+		if _, isKept := state.Find[model.ContextRow](after, model.ContextOf(after.HostID(), installed.AppID)); !isKept {
+			names = append(names, lookup.ApplicationName(before, installed.AppID))
+		}
+	}
+
+	return names
+}
+
+// noteOnceCommands says in the plan of a change whether each of its commands with once will run. shown has one entry
+// for each task of the change.
+func noteOnceCommands(r state.Reader, host *model.HostRow, c *model.Change, shown []model.PlanTask) {
+	// A command that reads no secret may have a guess in the place where an earlier version has read one.
+	hidesSecrets := slices.ContainsFunc(plan.ChainOf(r, lookup.OwnerOf(host)).Owners, func(owner model.Owner) bool {
+		return plan.IsHiddenFromViewer(r, owner)
+	})
+
+	for i, task := range c.Tasks {
+		for _, command := range agents.OnceCommands(r, host, c.Tasks[i:i+1]) {
+			note := "it will run on one host"
+			switch {
+			case task.Secret || hidesSecrets: // the answer would confirm a guess
+				note += ", unless it has already run with the same values"
+			case agents.HasRun(r, command):
+				note = "it has already run, and will not run again"
+			}
+
+			shown[i].Note = strings.TrimSuffix(note+"; "+shown[i].Note, "; ")
+		}
+	}
+}
+
+// hostsInDryRun returns the sorted IDs of the hosts that a transaction affects: hosts with a planned change, hosts
+// whose machine is about to be provisioned, and hosts that its deferred plans or the turns of its rollout will reach.
+func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
+	ids := slices.AppendSeq(hostsOf(PlannedChanges(tx)), maps.Keys(newMachines(tx)))
+	for _, deferred := range state.Created[model.DeferredPlan](tx) {
+		if !deferred.Delta.Unsent {
+			ids = append(ids, affectedBy(tx.Untracked(), deferred)...)
+		}
+	}
+
+	for _, u := range state.Created[model.UnreleasedRow](tx) {
+		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
+		listed, err := ListedHosts(tx, ro)
+		if err != nil {
+			return nil, err
+		}
+
+		ids = append(ids, listed...)
+	}
+
+	return model.Union(ids), ctx.Err()
+}
+
+// ListedHosts returns the IDs of all hosts of a rollout, including the ones that have no row yet.
+func ListedHosts(r state.Reader, ro *model.RolloutRow) (ids []string, err error) {
+	for _, row := range state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())) {
+		ids = append(ids, row.HostID)
+	}
+
+	if ro.Unlisted == 0 {
+		return ids, nil
+	}
+
+	selected, err := state.DecodedContent[[]string](r, ro.OrgID, ro.Selected)
+	if err != nil {
+		return nil, fmt.Errorf("read the hosts of rollout %s: %w", ro.ID, err)
+	}
+
+	return model.Union(ids, *selected), nil
+}
+
+// planAhead plans, in a dry run, what a host will receive from the transaction's deferred plans and in its turn.
+func planAhead(tx *state.Tx, hostID string) error {
+	for _, u := range state.Created[model.UnreleasedRow](tx) {
+		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
+		retry := !ro.Reverts && FailingIn(tx, ro, hostID) == model.FailingThis
+		if _, err := takeTurn(tx, u, hostID, retry); err != nil {
+			return err
+		}
+	}
+
+	return CatchUp(tx, hostID)
+}
+
+// sentView returns a host's view as it was when the host was last sent a configuration change.
+func sentView(r state.Reader, host *model.HostRow) revision.View {
+	var rows []*state.RowSet
+	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
+		moves, _ := loadMoves(r, host.OrgID, change.Moves) // planning the host reports the error
+		for _, m := range moves {
+			rows = append(rows, m.rows)
+		}
+	}
+
+	for _, deferred := range document.UpcomingPlans(r, host.OrgID, host.ID) {
+		rows = append(rows, deferredMove(r, deferred).rowsFor(r, host.ID)...)
+	}
+
+	return revision.ViewOf(r, host.ID).Earlier(rows...)
+}
+
+// newMachines returns, by host id, the instances whose provisioning the transaction starts or retries.
+func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
+	out := map[string]*model.InstanceRow{}
+	for _, e := range state.Changed[model.InstanceRow](tx) {
+		if e.New == nil || !e.New.Provisioning {
+			continue
+		}
+
+		if e.Old == nil || (e.Old.State == model.InstanceError && e.New.State != model.InstanceError) {
+			out[e.New.HostID] = e.New
+		}
+	}
+
+	return out
+}
+
+// planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
+// them. It stores the properties known so far in the instance, because templates may read them, so use it only in a dry
+// run.
+func planInstallation(tx *state.Tx, host *model.HostRow, instance *model.InstanceRow) ([]*model.Change, error) {
+	instance, _ = state.Edit[model.InstanceRow](tx, instance.HostID)
+	instance.Properties = instances.InitialProperties(host, instance, nil)
+	if err := state.Put(tx, instance); err != nil {
+		return nil, err
+	}
+
+	// Number the changes as they would be numbered when queued.
+	first := 0
+	if counter, ok := state.Get[model.ChangeCounter](tx, host.ID); ok {
+		first = counter.Next
+	}
+
+	var out []*model.Change
+	view := revision.ViewOf(tx, host.ID)
+	for _, installed := range plan.ContextsByPosition(view, host.ID) {
+		if draft := plan.Install(view, installed); len(draft.Tasks) > 0 {
+			out = append(out, &model.Change{
+				HostID:      host.ID,
+				OrderNum:    first + len(out),
+				Description: draft.Description,
+				Tasks:       draft.Tasks,
+				Secrets:     draft.Secrets,
+				Warnings:    draft.Warnings,
+			})
+		}
+	}
+
+	return out, nil
+}
+
+// GroupHosts groups the hosts of a plan whose changes are identical apart from their numbers.
+func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
+	at := map[string]int{}
+	for _, h := range hosts {
+		unnumbered := slices.Clone(h.Changes)
+		for i := range unnumbered {
+			unnumbered[i].OrderNum = 0
+		}
+
+		key := state.Digest(model.ToJSON(unnumbered))
+		if _, ok := at[key]; !ok {
+			at[key] = len(groups)
+			groups = append(groups, model.PlanGroup{Changes: h.Changes})
+		}
+
+		g := &groups[at[key]]
+		g.Hosts = append(g.Hosts, h.Environment+"/"+h.Host)
+	}
+
+	return groups
+}

@@ -1,0 +1,105 @@
+package orchestrate
+
+import (
+	"strings"
+
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// createWithSettings stores a new object with its settings. It can fail with an Invalid error, or a Conflict error if
+// the name is taken.
+func createWithSettings[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting) error {
+	if err := checkNameFree(tx, P(row)); err != nil {
+		return err
+	}
+
+	if err := state.Put[T, P](tx, row); err != nil {
+		return err
+	}
+
+	return createSettings(tx, lookup.OwnerOf(P(row)), settings)
+}
+
+// object is the row of an object with a name.
+type object interface {
+	state.Row
+	Base() *model.Object
+}
+
+// rename changes an object's name and updates the links to it. The caller stores the object. It can fail with an
+// Invalid error, or a Conflict error if the name is taken.
+func rename(tx *state.Tx, o object, name string) error {
+	if name == o.Base().Name {
+		return nil
+	}
+
+	old := lookup.Path(tx, o)
+	o.Base().Name = name
+	if err := checkNameFree(tx, o); err != nil {
+		return err
+	}
+
+	return moveLinks(tx, o.Base().OrgID, old, lookup.Path(tx, o))
+}
+
+// checkNameFree returns Conflict if another object of the same owner has the name of a new or renamed one.
+func checkNameFree(tx *state.Tx, o object) error {
+	base := o.Base()
+	if len(state.RowKeys(tx, o.Table(), model.ObjectNamed(base.OwnerID, base.Name))) == 0 {
+		return nil
+	}
+
+	t, _ := model.TypeNamed(o.Table())
+	return model.NameTaken(t.Title, base.Name)
+}
+
+// moveJobInputs updates the jobs whose input is at or below a path that has changed.
+func moveJobInputs(tx *state.Tx, orgID, oldPath, newPath string) error {
+	return replaceJobInputs(tx, orgID, func(input string) string {
+		if !strings.HasPrefix(input+"/", oldPath+"/") {
+			return input
+		}
+
+		return newPath + strings.TrimPrefix(input, oldPath)
+	})
+}
+
+// moveApplicationJobs updates the jobs that run a handler of a renamed application.
+func moveApplicationJobs(tx *state.Tx, orgID, oldName, newName string) error {
+	return replaceJobInputs(tx, orgID, func(input string) string {
+		target, err := model.ParseJobInput(input)
+		if err != nil || target.Application != oldName {
+			return input
+		}
+
+		target.Application = newName
+		return target.String()
+	})
+}
+
+// replaceJobInputs replaces the input of each job by the result of convert.
+func replaceJobInputs(tx *state.Tx, orgID string, convert func(input string) string) error {
+	for _, id := range state.Keys[model.JobRow](tx, model.ObjectsOf(orgID)) {
+		j, ok := state.Get[model.JobRow](tx, id)
+		if !ok {
+			continue
+		}
+
+		input := strings.Trim(j.Document.Input, "/")
+		to := convert(input)
+		if to == input {
+			continue
+		}
+
+		j, _ = state.Edit[model.JobRow](tx, id)
+		j.Document.Input = to
+		j.Version++
+		if err := state.Put(tx, j); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}

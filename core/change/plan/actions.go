@@ -1,0 +1,372 @@
+package plan
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// ApplyResource plans to apply one resource of an application on a host.
+func ApplyResource(r revision.View, ctx *model.ContextRow, res model.Resource) Draft {
+	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
+}
+
+// ApplyResources plans to apply the specified resources of a host again, followed by the handlers that react to them.
+// Resources that no application of the host declares are ignored.
+func ApplyResources(r revision.View, host *model.HostRow, resources []model.Origin) Draft {
+	p := &planner{r: r, next: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	for _, installed := range ContextsByPosition(r, host.ID) {
+		// setContext makes the application the current one. It fails if the application was deleted.
+		if !p.setContext(installed) {
+			continue
+		}
+
+		for _, res := range inOrder(&p.app.Document) {
+			if ref := res.Ref(); slices.Contains(resources, model.Origin{
+				Application: p.app.Name,
+				Type:        ref.Type,
+				Name:        ref.Name,
+			}) {
+				p.reapply(res)
+			}
+		}
+	}
+
+	p.draft.Description = "Reapply " + strconv.Itoa(len(p.draft.Tasks)) + " resources"
+	if len(p.draft.Tasks) == 1 {
+		p.draft.Description = "Reapply " + p.draft.Tasks[0].Origin.ID()
+	}
+
+	p.addReactions()
+	return p.draft
+}
+
+// RestartService plans to restart one service of an application on a host. The task fails unless the service then keeps
+// running, because no later task would notice that it has exited.
+func RestartService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
+	return planTasks(r, ctx, "", func(p *planner) {
+		task := p.serviceAction(s, "restart")
+		task.Args = model.ToJSON(map[string]bool{"verify": true})
+		p.add(task)
+	})
+}
+
+// ReloadService plans to reload one service of an application on a host.
+func ReloadService(r revision.View, ctx *model.ContextRow, s *model.Service) Draft {
+	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
+}
+
+// RunService plans to start or stop a service without changing its desired state. The agent expects the new state until
+// the service is applied again, so enforcement does not undo it.
+func RunService(r revision.View, ctx *model.ContextRow, s *model.Service, running bool) Draft {
+	wanted := ServiceOn(ctx, s)
+	wanted.Running = &running
+	what, want := wanted.Apply()
+	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
+}
+
+// InstallPackage plans to install or update one package of an application on a host. If version is empty, an
+// installation accepts any version and an update takes the latest. The version applies only to this task: afterwards
+// the agent watches the package as the application declares it.
+func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, version string, update bool) Draft {
+	description, want := pkg.Apply()
+
+	// Encode the declared state now, before want is modified for this one task.
+	declared := model.ToJSON(want)
+	if update {
+		description = "Update package " + pkg.Name
+		if version == "" {
+			want["ensure"] = "latest"
+		}
+	}
+
+	if version != "" {
+		want["version"] = version
+		description += " to " + version
+	}
+
+	return planTasks(r, ctx, "", func(p *planner) {
+		task := p.taskFor(pkg, VerbApply, description)
+		task.Watch = declared
+		p.notify(&task, pkg.Ref())
+		p.want(task, want)
+	})
+}
+
+// RunHandler plans to run one handler of an application on a host.
+func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
+	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) { p.handler(h) })
+}
+
+// planTasks returns a draft with the tasks that add creates. If description is empty, the draft is named after its
+// first task.
+func planTasks(r revision.View, ctx *model.ContextRow, description string, add func(p *planner)) Draft {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+
+	add(p)
+	if description == "" {
+		description = p.draft.Tasks[0].Description
+	}
+
+	p.addReactions()
+	p.draft.Description = description + " of application " + p.app.Name
+	return p.draft
+}
+
+// Retry returns a draft that repeats the unsuccessful tasks of a change, except the interrupted one if skipInterrupted
+// is set.
+//
+// The desired state may have changed in the meantime. So files are rendered again, a resource that is declared again is
+// not released (removed or restored), and one that is no longer declared is not applied.
+func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
+	draft := Draft{
+		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
+		Contents:    map[int][]byte{},
+		Retries:     old.ID,
+		Installs:    old.Installs,
+	}
+
+	// Only another retirement may continue a teardown. An edit that finishes failed work must not uninstall anything.
+	if old.Teardown {
+		return draft
+	}
+
+	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
+	renumbered := map[int]int{} // new orderNum by old
+	renderers := map[string]*Renderer{}
+	for i, task := range old.Tasks {
+		// Such a task reports that the application's templates could not be expanded for the host.
+		if task.Collection == collectionApplications {
+			err := expansionError(r, host.ID, task.AppID)
+			if err == nil { // the request that fixed the expansion has planned the application
+				continue
+			}
+
+			task.Fail = err.Error()
+			task.Inputs = exhaustedInputs(err)
+		}
+
+		// Whether this host runs a command with once is decided again when the retry is sent.
+		if (task.Once && task.Verb == verbAct) || filter.skips(&task, HasFailedRun(old.Tasks, i)) {
+			continue
+		}
+
+		retry := resetTask(task, len(draft.Tasks))
+		renumbered[i] = retry.OrderNum
+		retarget(r, &retry)
+		content, secrets, hasContent := replan(r, host, &retry, renderers)
+		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
+
+		// Restart lists, by number, the earlier tasks whose changes restart this task's service.
+		var filesChanged bool
+		retry.Restart, filesChanged = renumberRestarts(task.Restart, renumbered, old)
+		draft.Tasks = append(draft.Tasks, retry)
+		if hasContent {
+			draft.Contents[retry.OrderNum] = content
+		}
+
+		// Files that the first attempt wrote will not change again, so their service needs an explicit restart. For a
+		// released service, the agent decides whether it keeps running.
+		if filesChanged && task.Verb != VerbRelease {
+			draft.Tasks = append(draft.Tasks, restartOf(retry, len(draft.Tasks)))
+		}
+	}
+
+	return draft
+}
+
+// retryFilter decides which tasks of a change a retry omits.
+type retryFilter struct {
+	declared        map[resourceKey]int  // resources that the host's applications declare now
+	obsolete        map[resourceKey]bool // see listObsolete
+	retained        map[resourceKey]bool // resources of applications that cannot be expanded
+	skipInterrupted bool
+}
+
+func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInterrupted bool) retryFilter {
+	_, declared := declarations(r, hostID, "")
+	return retryFilter{
+		declared:        declared,
+		obsolete:        listObsolete(old, declared),
+		retained:        resourcesOfFailedApps(r, hostID, ""),
+		skipInterrupted: skipInterrupted,
+	}
+}
+
+// skips reports whether the retry omits a task. isUnfinished is set if it must be repeated even if it succeeded.
+func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
+	// An obsolete resource may have been the successor of a dropped one. The later edit releases the dropped one.
+	if f.obsolete[keyOfTask(t)] || (len(f.obsolete) > 0 && t.Dropped) {
+		return true
+	}
+
+	if isUnfinished {
+		_, declared := f.declared[sharedKey(t.Collection, t.Resource)]
+		return !declared
+	}
+
+	if t.Status == model.TaskOK || (f.skipInterrupted && t.Interrupted) {
+		return true
+	}
+
+	key := sharedKey(t.Collection, t.Resource)
+	_, declared := f.declared[key]
+	return t.Verb == VerbRelease && (declared || f.retained[key])
+}
+
+// renumberRestarts translates the Restart list of a task from the numbers in change old to the numbers in its retry.
+// changed reports whether a listed task that is not retried has changed the machine.
+func renumberRestarts(restart []int, renumbered map[int]int, old *model.Change) (nums []int, changed bool) {
+	for _, from := range restart {
+		if n, ok := renumbered[from]; ok {
+			nums = append(nums, n)
+		} else if from < len(old.Tasks) && old.Tasks[from].Changed {
+			changed = true
+		}
+	}
+
+	return nums, changed
+}
+
+// listObsolete returns the resources that a change failed to apply and that are no longer declared.
+func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceKey]bool {
+	obsolete := map[resourceKey]bool{}
+	for i := range old.Tasks {
+		t := &old.Tasks[i]
+		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply &&
+			t.Monitor != nil && t.Status != model.TaskOK {
+			obsolete[keyOfTask(t)] = true
+		} else if t.Verb == VerbRelease { // an _uninstall handler writes it, and the change then releases it
+			delete(obsolete, keyOfTask(t))
+		}
+	}
+
+	return obsolete
+}
+
+// resetTask returns a task as if it had never run.
+func resetTask(t model.Task, num int) model.Task {
+	t.OrderNum = num
+	t.Status = model.TaskPending
+	t.Error = ""
+	t.Output = ""
+	t.Interrupted = false
+	t.Changed = false
+	t.Reported = false
+	t.Undone = false
+	return t
+}
+
+// restartOf returns a task that restarts the service that t applies. If t does not say whether the service should run,
+// a stopped service stays stopped.
+func restartOf(t model.Task, num int) model.Task {
+	action := "restart"
+	if string(t.Want) == "{}" {
+		action = ifRunning + action
+	}
+
+	return model.Task{
+		OrderNum:    num,
+		Description: "Restart service " + t.Origin.Name,
+		Status:      model.TaskPending,
+		Collection:  t.Collection,
+		Resource:    t.Resource,
+		Verb:        verbAct,
+		Action:      action,
+		Origin:      t.Origin,
+		AppID:       t.AppID,
+		Risky:       t.Risky,
+	}
+}
+
+// retarget makes a task that executes a command or a file refer to the version that its application declares now. A
+// command is identified by its attributes, so the task would otherwise name the version that has failed.
+func retarget(r revision.View, task *model.Task) {
+	if task.Verb != verbAct {
+		return
+	}
+
+	installed, ok := state.Find[model.ContextRow](r, model.ContextOf(r.HostID(), task.AppID))
+	if !ok {
+		return
+	}
+
+	p := newPlanner(r, installed)
+	if p == nil {
+		return
+	}
+
+	switch res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name).(type) {
+	case *model.Entry:
+		task.Resource = p.runCommand(res).Resource
+	case *model.File:
+		current := p.execute(res)
+		task.Resource = current.Resource
+		task.Args = current.Args
+	}
+}
+
+// replan updates a task that is being retried to what its application declares now. It returns the newly rendered
+// content of a file, the owners of the secrets that were read, and whether there is any content. A task whose resource
+// is no longer declared is left unchanged.
+//
+// renderers caches one Renderer for each application on the host, so that its settings are resolved only once.
+func replan(
+	r revision.View, host *model.HostRow, task *model.Task, renderers map[string]*Renderer,
+) ([]byte, []model.Owner, bool) {
+	// Monitor is true for a task that applies a declared resource, which the agent watches afterwards.
+	if task.Verb != VerbApply || task.Monitor == nil || !*task.Monitor {
+		return nil, nil, false
+	}
+
+	installed, app, err := Installed(r, host.OrgID, host.ID, task.Origin.Application)
+	if err != nil {
+		return nil, nil, false
+	}
+
+	res := app.Document.Resource(task.Origin.Type, task.Origin.Name)
+
+	// Risky has the health check that decides whether the agent undoes the task. It may have been corrected by now.
+	if res != nil {
+		task.Risky = inheritRisky(RiskyOf(&app.Document, res), task.Risky)
+	}
+
+	switch res.(type) {
+	case *model.File, *model.UserResource, *model.Repository, *model.Entry:
+	case *model.Package:
+		if task.Watch != nil { // an action has asked for a particular version
+			return nil, nil, false
+		}
+
+	default: // a task for a service may be an action that deliberately differs from the desired state
+		return nil, nil, false
+	}
+
+	// Plan the resource alone in a scratch draft, whose only task has the new rendering.
+	p := newPlanner(r, installed)
+	p.data = renderers[installed.ID]
+	p.apply(res)
+	renderers[installed.ID] = p.data
+
+	// The name now stands for something else on the machine, such as a file at another path.
+	if res.Ref().Key != task.Resource {
+		return nil, nil, false
+	}
+
+	fresh := p.draft.Tasks[0]
+	task.Want = fresh.Want
+	task.Content = fresh.Content
+	task.Inputs = fresh.Inputs
+	task.Fail = fresh.Fail
+	task.Secret = fresh.Secret
+	task.Once = fresh.Once
+	task.Guard = fresh.Guard
+	content, ok := p.draft.Contents[0]
+	return content, p.draft.Secrets, ok
+}

@@ -1,0 +1,105 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// AwaitsRetry reports whether a change has an automatic retry that nothing has called off or superseded.
+func AwaitsRetry(r state.Reader, change *model.Change) bool {
+	// After a restore, the change may have been canceled or corrected in the time that was lost.
+	if change.RetryAt.IsZero() || change.Epoch != r.Epoch() {
+		return false
+	}
+
+	// The run of a workflow has further steps, and only a person may continue it.
+	for _, key := range change.Rollouts() {
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok && (ro.Outcome != "" || ro.Orchestration != nil) {
+			return false
+		}
+	}
+
+	// A change of another rollout can carry the values of a canceled revision too, so ask about the host.
+	host, ok := state.Get[model.HostRow](r, change.HostID)
+	if !ok || revision.CanceledRolloutOf(r, host) != "" {
+		return false
+	}
+
+	command, _ := lookup.WithTasks(r, change).RetriedCommand()
+	return command != nil && ownsFailure(r, change)(command)
+}
+
+// RetryTime returns the formatted time of a change's automatic retry, or "" if it has none.
+func RetryTime(r state.Reader, change *model.Change) string {
+	if !AwaitsRetry(r, change) {
+		return ""
+	}
+
+	return model.FormatTime(change.RetryAt)
+}
+
+// ownsFailure returns a function that reports whether a failed task of a change is still unresolved, and no later
+// change has tried the same thing.
+func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
+	var failures map[[2]string]failure
+	if instance, ok := state.Get[model.InstanceRow](r, change.HostID); ok {
+		failures = Failures(r, instance)
+	}
+
+	return func(task *model.Task) bool {
+		resource, action := Subject(task)
+		return failures[[2]string{resource, action}].Change == change.ID
+	}
+}
+
+// AutoRetry is like Retry, for a change for which AwaitsRetry is true. The change must have its tasks.
+//
+// Nobody reviews an automatic retry, so it may only repeat what the change was allowed to do. It omits the tasks that
+// later changes have taken over. It returns false if the command is no longer declared, or if a task would now differ,
+// for example because a value was saved without being sent.
+func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, bool) {
+	command, _ := old.RetriedCommand()
+	isOpen := ownsFailure(r, old)
+	planned := map[string]model.Task{}
+	rest := *old
+	rest.Description, _, _ = strings.Cut(old.Description, autoRetrySuffix)
+	rest.Tasks = slices.Clone(old.Tasks)
+	for i := range rest.Tasks {
+		task := &rest.Tasks[i]
+		planned[doneKey(task)] = *task
+		if task.Status == model.TaskError && !isOpen(task) {
+			task.Status = model.TaskOK
+		}
+	}
+
+	draft := Retry(r, host, &rest, false)
+	draft.Description = fmt.Sprintf("%s%s%d of %d)",
+		rest.Description, autoRetrySuffix, old.AutoRetry+1, model.MaxAutoRetries)
+	for i := range draft.Tasks {
+		if task := &draft.Tasks[i]; task.Verb == VerbApply && !isSameWork(planned[doneKey(task)], task) {
+			return Draft{}, false
+		}
+	}
+
+	return draft, doneKeys(draft.Tasks)[doneKey(command)]
+}
+
+// autoRetrySuffix starts what AutoRetry appends to a description.
+const autoRetrySuffix = " (automatic retry "
+
+// isSameWork reports whether a task that was planned again would do what it was first planned to do.
+func isSameWork(first model.Task, again *model.Task) bool {
+	if first.Fail != "" {
+		return again.Fail != ""
+	}
+
+	// Compare what the two tasks apply, and not what the agent watches afterward.
+	first.Watch = nil
+	return notAppliedReason(&first, again) == ""
+}

@@ -1,0 +1,434 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// machineFile is a file of a platform or distribution, rendered for a new machine.
+type machineFile struct {
+	of      model.TemplatedRow
+	owner   model.Owner
+	file    *model.File
+	content []byte
+	failure error // error from resolving the settings
+	err     error // of the template
+}
+
+// machineFiles renders the files of a host's platform and distribution as they would be for a new machine, with
+// placeholders for the addresses and the machine's ID. Values that the permission check see hides are masked. Errors
+// are stored with each file.
+func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
+	// These placeholders stand for values that are known only when the machine is created.
+	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}, machineID: "00000000-0000-0000-0000-000000000000"}
+	add := func(k model.TemplatedRow, owner model.Owner) {
+		re, failure := rendererFor(r, h, owner, see, boot)
+		for i := range *k.FileList() {
+			f := machineFile{of: k, owner: owner, file: &(*k.FileList())[i], failure: failure}
+			if failure == nil {
+				f.content, _, f.err = re.file(k, f.file)
+			}
+
+			out = append(out, f)
+		}
+	}
+
+	if ctx, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
+		add(p, lookup.OwnerOf(ctx))
+	}
+
+	if ctx, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
+		add(d, lookup.OwnerOf(ctx))
+	}
+
+	return out
+}
+
+// MachineFileDigests returns the name and digest of each file for a new machine, alternating, as rendered with masked
+// secrets. For a file that may contain the current time, it uses the digest of the template.
+func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
+	for _, f := range machineFiles(r, h, func(_ model.Owner, secret bool) bool { return !secret }) {
+		if p := parsedFile(r, f.of, f.file); p.timed {
+			f.content = p.content
+		}
+
+		out = append(out, f.file.Name, state.Digest(f.content))
+	}
+
+	return out
+}
+
+// Machine returns a dry-run task for each file of the host's platform and distribution that would be rendered to create
+// its machine. Each task has the file's content as a diff, with secrets masked, or the rendering error.
+func (o *HostPlan) Machine() (out []model.PlanTask) {
+	for _, file := range machineFiles(o.After, o.Host, o.masked) {
+		name := file.file.Name
+		task := model.PlanTask{
+			OrderNum:    len(out),
+			Description: "Render file " + name + " of " + file.of.Table() + " " + file.of.Base().Name,
+			Collection:  model.TypeFiles,
+			Resource:    name,
+			Action:      "render",
+		}
+
+		switch {
+		case file.failure != nil:
+			task.Error = file.failure.Error()
+		case file.err != nil:
+			task.Error = "file " + name + ": " + file.err.Error()
+			task.Note = o.unknownProperties()
+		default:
+			task.Diff, task.Note = o.unifiedDiff(name, nil, file.content, false, true)
+			task.Note = cmp.Or(task.Note, o.replacedType(file.owner, file.content))
+		}
+
+		out = append(out, task)
+	}
+
+	return out
+}
+
+// replacedType returns a note if a rendered file is domain XML whose type the driver will replace, or "".
+func (o *HostPlan) replacedType(owner model.Owner, content []byte) string {
+	written := regexp.MustCompile(`<domain\s[^>]*?\btype=['"](\w+)`).FindSubmatch(content)
+	if written == nil {
+		return ""
+	}
+
+	_, settings := resolveVariables(o.After, owner, o.masked)
+	if kind := domainType(settings); kind != "" && kind != string(written[1]) {
+		return "the driver replaces the domain's type by " + kind
+	}
+
+	return ""
+}
+
+// unknownProperties returns a note if a file may fail because the properties of its machine are unknown, or "".
+func (o *HostPlan) unknownProperties() string {
+	if !state.Any[model.SettingRow](o.After, model.PropertiesOf(o.Host.OrgID)) {
+		return ""
+	}
+
+	return "the properties of the machine are not known yet, so settings that take their value from them are empty"
+}
+
+// maxFileDiff is the maximum size of a diff in bytes.
+const maxFileDiff = 64 << 10
+
+// HostPlan describes the changes of one host for a dry run.
+type HostPlan struct {
+	Before     revision.View // the view before the write
+	After      revision.View // the view after the write
+	Host       *model.HostRow
+	See        See                  // what the caller may see; files never show secrets
+	Budget     *int                 // remaining bytes for diffs
+	Renderers  map[string]*Renderer // cache by state and context
+	NewMachine bool                 // the machine does not exist yet
+
+	applied map[resourceKey]*model.Task // read on first use
+}
+
+// masked is the See for rendering files in a dry run. It hides all secrets, and the settings that the caller may not
+// see.
+func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && o.See(of, false) }
+
+// Change converts a planned change to its dry-run document, with a diff for each file.
+func (o *HostPlan) Change(c *model.Change) model.PlanChange {
+	out := model.PlanChange{
+		OrderNum:    c.OrderNum,
+		Description: c.Description,
+		Tasks:       []model.PlanTask{},
+		Warnings:    slices.Concat(c.Warnings, tagWarnings(c.Tasks)),
+		Risk:        describeRisk(c.Tasks),
+	}
+
+	if !o.NewMachine {
+		out.Planned = c.Tasks
+	}
+
+	for i := range c.Tasks {
+		task := o.describeTask(c, &c.Tasks[i])
+		if task.Collection == collection.Playbooks {
+			out.Warnings = slices.Concat(out.Warnings, o.describePlaybook(&c.Tasks[i], &task))
+		}
+
+		out.Tasks = append(out.Tasks, task)
+	}
+
+	return out
+}
+
+// describeTask converts a task of a change to its dry-run document, with a diff of what it would change and any drift
+// (a modification made on the machine) that it would overwrite.
+func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.PlanTask {
+	doc := model.PlanTask{
+		OrderNum:    task.OrderNum,
+		Description: task.Description,
+		Application: task.Origin.Application,
+		Collection:  task.Collection,
+		Resource:    task.Resource,
+		Action:      cmp.Or(task.Action, task.Verb),
+	}
+
+	// A rendering error may depend on the value of a secret. A caller who may not see it gets the result of rendering with
+	// masks instead.
+	doc.HidesSecret = task.Secret && !o.See.Secrets(change.Secrets)
+	if !doc.HidesSecret {
+		doc.Error = task.Fail
+	}
+
+	if task.Collection == model.TypeFiles && task.Verb == VerbApply && doc.Error == "" {
+		doc.Diff, doc.Note = o.diff(task)
+		doc.File = task.Origin.Name
+		if doc.Diff != "" && o.hasApplied(task) {
+			doc.Diff = ""
+			doc.Note = "the host has already applied this content"
+		}
+
+		if bytes.Contains(task.Want, []byte(`"keepContent":true`)) {
+			doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
+		}
+	} else if task.Place != "" && doc.Error == "" { // only entries of the "resources" list have a place
+		doc.Diff, doc.Note = o.diff(task)
+	}
+
+	if patch.IsVerb(task.Verb) {
+		doc.Diff = patchDetails(task)
+	}
+
+	doc.Drift = o.drift(task)
+	if doc.Error != "" && o.NewMachine {
+		doc.Note = o.unknownProperties()
+	}
+
+	return doc
+}
+
+// patchDetails returns the lines that a plan shows below a task that patches. The server encoded the task's arguments
+// itself, so they are valid.
+func patchDetails(task *model.Task) string {
+	var details strings.Builder
+	switch task.Verb {
+	case patch.VerbUpgrade:
+		upgrades, _ := patch.ParseUpgrades(task.Args)
+		return patch.Format(upgrades)
+	case patch.VerbRestart:
+		args, _ := patch.ParseRestart(task.Args)
+		for _, unit := range args.Known {
+			fmt.Fprintln(&details, unit)
+		}
+
+		if task.OrderNum > 0 {
+			fmt.Fprintln(&details, "any service that these updates make stale")
+		}
+
+		if args.Except != "" {
+			fmt.Fprintln(&details, "except", args.Except)
+		}
+	case patch.VerbVerify:
+		args, _ := patch.ParseVerify(task.Args)
+		for _, update := range args.Open {
+			fmt.Fprintln(&details, "not installed:", update)
+		}
+	}
+
+	return details.String()
+}
+
+// hasApplied reports whether a task writes the content that the machine has last applied. The earlier view can differ
+// from that, for example if a failure has kept its version from being written. The result is false for a file that
+// reads a secret, because it would confirm a guess.
+func (o *HostPlan) hasApplied(task *model.Task) bool {
+	isSent := func(change *model.Change) bool { return change.Order != "" }
+	hasNothing := o.NewMachine || o.Host.Observed
+	if hasNothing || slices.ContainsFunc(state.List[model.Change](o.Before, model.OpenChangesOf(o.Host.ID)), isSent) {
+		return false
+	}
+
+	if o.applied == nil {
+		o.applied = appliedTo(o.Before, o.Host.ID)
+	}
+
+	last, ok := o.applied[keyOfTask(task)]
+	return ok && !last.Secret && !task.Secret && last.Content == task.Content
+}
+
+// diff renders a task's file, or the attributes of another kind of resource, in the states before and after the
+// request, with secrets masked, and returns a unified diff. If there is no diff to show, note may say why.
+func (o *HostPlan) diff(task *model.Task) (diff, note string) {
+	var old []byte
+	var existed bool
+	if !o.NewMachine {
+		var err error
+		if old, existed, err = o.text(o.Before, "before", task); err != nil {
+			return "", "the current file cannot be rendered: " + err.Error()
+		}
+	}
+
+	cur, exists, err := o.text(o.After, "after", task)
+	if err != nil {
+		return "", "not shown: " + err.Error()
+	}
+
+	// Only items of the application's "resources" list, such as cron jobs, have a Place.
+	name := task.Resource
+	if task.Place != "" {
+		name = task.Collection + "/" + nameDigest.ReplaceAllString(task.Origin.Name, "")
+	}
+
+	diff, note = o.unifiedDiff(name, old, cur, existed, exists)
+	unchanged := existed && exists && bytes.Equal(old, cur)
+	if diff == "" && unchanged && !task.Secret {
+		note = "" // no mask can be hiding a difference
+	}
+
+	if task.Secret && existed && exists {
+		if keys := o.replacedSecrets(task); len(keys) > 0 {
+			note = "it gets a new value for the secret " + strings.Join(keys, ", ")
+		}
+	}
+
+	return diff, note
+}
+
+// replacedSecrets returns the keys of the secrets that a task's file reads and that the request rewrites or takes from
+// another setting. It compares the settings and not their values, or the result would confirm a guess.
+func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
+	installed, app := o.context(o.After, task.Origin.Application)
+	if installed == nil || task.Collection != model.TypeFiles || app.Document.File(task.Origin.Name) == nil {
+		return nil
+	}
+
+	uses := usesOf(o.After, app, app.Document.File(task.Origin.Name))
+	before := ChainOf(o.Before, lookup.OwnerOf(installed))
+	after := ChainOf(o.After, lookup.OwnerOf(installed))
+	marked := newMarks(o.After, o.Host.OrgID)
+	for _, setting := range after.resolve(o.After) {
+		if !uses.Reads(setting.Key) || marked.of(after, setting.Key, nil) == nil {
+			continue
+		}
+
+		old := ActiveSetting(o.Before, before, setting.Key)
+		current := ActiveSetting(o.After, after, setting.Key)
+		isReplaced := current != nil && (old == nil || old.ID != current.ID || old.Version != current.Version)
+		if setting.composed != nil {
+			earlier, _ := resolveKey(o.Before, before, setting.Key, nil)
+			isReplaced = earlier.version != setting.version
+		}
+
+		if isReplaced {
+			keys = append(keys, setting.Key)
+		}
+	}
+
+	return keys
+}
+
+// nameDigest matches the end of a derived name, which only makes the name unique.
+var nameDigest = regexp.MustCompile(`-[0-9a-f]{8}$`)
+
+// unifiedDiff returns the unified diff between two versions of a file, and subtracts its size from o.Budget. existed
+// and exists say whether the file exists before and after. If the file is binary or unchanged, or the diff is too long,
+// it returns a note instead.
+func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bool) (diff, note string) {
+	if !isText(prev) || !isText(cur) {
+		return "", "binary file"
+	}
+
+	from := "a/" + strings.TrimPrefix(path, "/")
+	to := "b/" + strings.TrimPrefix(path, "/")
+	if !existed {
+		from = "/dev/null"
+	}
+
+	if !exists {
+		to = "/dev/null"
+	}
+
+	// Unlike ToUnified, Unified panics on an error.
+	diff, err := udiff.ToUnified(from, to, string(prev), udiff.Lines(string(prev), string(cur)), udiff.DefaultContextLines)
+	switch {
+	case err != nil:
+		return "", "not shown: " + err.Error()
+	case diff == "" && existed && exists:
+		return "", "its description stays the same, except perhaps for masked secrets"
+	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
+		return "", "the diff is too long"
+	}
+
+	*o.Budget -= len(diff)
+	return diff, ""
+}
+
+// text renders a task's file, or the attributes of an item in the application's "resources" list, as declared in state
+// r, with secrets masked. The boolean is false if r does not declare the resource or declares the file absent.
+// stateName ("before" or "after") identifies r in the cache of renderers.
+func (o *HostPlan) text(r revision.View, stateName string, task *model.Task) ([]byte, bool, error) {
+	installed, app := o.context(r, task.Origin.Application)
+	if installed == nil {
+		return nil, false, nil
+	}
+
+	renderer := o.Renderers[stateName+installed.ID]
+	if renderer == nil {
+		renderer = newRenderer(r, o.Host, lookup.OwnerOf(installed), o.masked)
+		o.Renderers[stateName+installed.ID] = renderer
+	}
+
+	// Only items of the "resources" list have a Place.
+	if task.Place != "" {
+		return entryText(renderer, app, task)
+	}
+
+	file := app.Document.File(task.Origin.Name)
+	if file == nil || file.Path != task.Resource { // it may have another name in this state
+		all := app.Document.AllFiles()
+		i := slices.IndexFunc(all, func(file *model.File) bool { return file.Path == task.Resource })
+		if i < 0 {
+			return nil, false, nil
+		}
+
+		file = all[i]
+	}
+
+	if file.Ensure == model.Absent {
+		return nil, false, nil
+	}
+
+	content, _, err := renderer.file(app, file)
+	return content, true, err
+}
+
+// context returns an application on the host by its name before or after the write.
+func (o *HostPlan) context(r revision.View, name string) (*model.ContextRow, *model.ApplicationRow) {
+	for _, named := range []revision.View{o.After, o.Before} {
+		a, err := lookup.ByName[model.ApplicationRow](named, o.Host.OrgID, name)
+		if err != nil {
+			continue
+		}
+
+		ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
+		if !ok {
+			continue
+		}
+
+		if app, ok := ApplicationOn(r, ctx); ok {
+			return ctx, app
+		}
+	}
+
+	return nil, nil
+}

@@ -1,0 +1,156 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// failure is the last unresolved failure of one action on one resource.
+type failure struct {
+	Num         int // number of its change
+	Change      string
+	AppID       string // id of the application that its task belongs to
+	exec        string // path of the file that the task runs, or ""
+	isExpansion bool   // the application could not be expanded
+	handles     string // the notification that stays due, or ""
+	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
+	// is nil.
+	Action *Unapplied
+}
+
+// Subject identifies what a task is about. thing identifies the resource. part is the name of an action, such as
+// "restart", or "" if the task applies or releases the resource.
+func Subject(t *model.Task) (thing, part string) {
+	if t.Verb == verbAct {
+		part = t.Action
+	}
+
+	return t.Collection + "\x00" + t.Resource, part
+}
+
+// Failures returns the unresolved task failures of a machine, keyed by the two results of Subject.
+//
+// A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
+// its change. It also stops counting if it concerns running a file that is no longer declared, or an expansion that now
+// succeeds.
+func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
+	left, oldest := recordedFailures(r, i)
+	if len(left) == 0 {
+		return nil
+	}
+
+	view := revision.ViewOf(r, i.HostID)
+	deleteUndeclared(view, i.HostID, left)
+	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
+		return f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil
+	})
+
+	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
+	if !ok {
+		return left
+	}
+
+	// Failures are usually resolved soon, so going forward from the oldest reads few changes.
+	for n := oldest + 1; n < counter.Next && len(left) > 0; n++ {
+		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(i.HostID, n)); ok && c.Done {
+			resolveFailures(left, lookup.WithTasks(r, c))
+		}
+	}
+
+	return left
+}
+
+// recordedFailures returns the latest failure of each subject (a resource and an action on it) in a machine's failed
+// changes, without looking at what happened afterwards. oldest is the number of a change at or before all of these
+// failures, or -1 if there are none.
+func recordedFailures(r state.Reader, instance *model.InstanceRow) (failures map[[2]string]failure, oldest int) {
+	failures = map[[2]string]failure{}
+	oldest = -1
+	for _, change := range state.List[model.Change](r, model.FailedChangesOf(instance.HostID)) {
+		if change.Created.Before(instance.Created) { // it ran on an earlier machine of the host
+			continue
+		}
+
+		change = lookup.WithTasks(r, change)
+		started := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.Status == model.TaskOK || task.Attempted()
+		})
+		for k := range change.Tasks {
+			task := &change.Tasks[k]
+			resource, action := Subject(task)
+			key := [2]string{resource, action}
+			if task.Status != model.TaskError || task.Resolved || failures[key].Num > change.OrderNum {
+				continue
+			}
+
+			failures[key] = newFailure(change, task, action, started)
+			if oldest < 0 || change.OrderNum < oldest {
+				oldest = change.OrderNum
+			}
+		}
+	}
+
+	return failures, oldest
+}
+
+// newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
+func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
+	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
+	switch t.Collection {
+	case collectionExecutables:
+		f.exec = t.Resource
+	case collectionApplications:
+		f.isExpansion = true
+	}
+
+	if action != "" && started {
+		why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(action, ifRunning), c.OrderNum)
+		f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
+	}
+
+	return f
+}
+
+// resolveFailures removes the failures that a later change has resolved.
+func resolveFailures(left map[[2]string]failure, c *model.Change) {
+	if c.Retries != "" {
+		maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.Change == c.Retries })
+	}
+
+	done := map[[2]string]bool{}
+	for k := range c.Tasks {
+		if t := &c.Tasks[k]; t.Status == model.TaskOK {
+			what, part := Subject(t)
+			done[[2]string{what, part}] = true
+		}
+	}
+
+	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
+		return f.Num < c.OrderNum && (done[key] || done[[2]string{key[0], ""}])
+	})
+}
+
+// deleteUndeclared removes failed executions of files that no application of the host declares.
+func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(left)), func(f failure) bool { return f.exec != "" }) {
+		return
+	}
+
+	declared := map[string]bool{}
+	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
+		if app, ok := ApplicationOn(r, ctx); ok {
+			for _, f := range app.Document.AllFiles() {
+				declared[f.Path] = true
+			}
+		}
+	}
+
+	maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.exec != "" && !declared[f.exec] })
+}

@@ -1,0 +1,122 @@
+package plan_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const reactingNginx = `{"format": 2, "name": "nginx",
+	"parameters": [{"key": "workers", "value": 1}, {"key": "sites", "value": ["a"]}],
+	"files": [{"name": "main", "path": "/main", "content": "${workers}"}, {"name": "site", "each": "${sites}", "path": "/${item}", "content": "x"}],
+	"services": [{"name": "nginx", "enabled": true}],
+	"handlers": [{"on": ["file://site"], "do": [{"action": "reload", "resource": "service://nginx"}]}]}`
+
+// expectAfter changes a setting, compares the change that follows, and finishes it.
+func (w adapting) expectAfter(key, value, want string) {
+	w.T.Helper()
+	w.Finish(w.HostID)
+	w.Set(w.At, coretest.PlainSetting(key, value))
+	if got := w.Steps(w.HostID); got != want {
+		w.T.Errorf("%s = %s:\n got %s\nwant %s", key, value, got, want)
+	}
+}
+
+func TestAddedAndRemovedSitesReloadWithoutRestart(t *testing.T) {
+	t.Parallel()
+	const reload = "act services nginx reload if notified"
+	w := newAdapting(t, reactingNginx)
+	if got := w.Steps(w.HostID); got != "apply files /main, apply files /a, apply services nginx restart[0], "+reload {
+		t.Errorf("installation: %s", got)
+	}
+
+	w.expectAfter("sites", `["a", "b"]`, "apply files /b, "+reload)
+	w.expectAfter("sites", `["b", "a"]`, "")
+	w.expectAfter("sites", `["b"]`, "release files /a, "+reload)
+	w.expectAfter("workers", `2`, "apply files /main, apply services nginx restart[0]")
+}
+
+func TestChangedSettingRestartsServicesOnlyInFormat2(t *testing.T) {
+	t.Parallel()
+	for format, restart := range map[string]string{"1": "", "2": ", apply services postgresql restart[0]"} {
+		w := newAdapting(t, `{"format": `+format+`, "name": "db", "parameters": [{"name": "n", "key": "n", "value": 100}],
+			"services": [{"name": "postgresql", "enabled": true}],
+			"resources": [{"collection": "ini", "name": "n", "attributes": {"path": "/db.conf", "key": "max_connections", "value": "${n}"}}]}`)
+		w.expectAfter("n", "200", "apply ini /db.conf##max_connections"+restart)
+	}
+}
+
+func TestReappliedFileRestartsServicesUnlessAHandlerNamesIt(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, reactingNginx)
+	for _, c := range []struct{ resources, want string }{
+		{"files/main", "apply files /main, act services nginx try-restart if notified"},
+		{"files/site[a]", "apply files /a, act services nginx reload if notified"},
+		{"files/main services/nginx",
+			"apply files /main, apply services nginx restart[0], act services nginx reload if notified"},
+	} {
+		var origins []model.Origin
+		for id := range strings.FieldsSeq(c.resources) {
+			kind, name, _ := strings.Cut(id, "/")
+			origins = append(origins, model.Origin{Application: "nginx", Type: kind, Name: name})
+		}
+
+		w.Finish(w.HostID)
+		w.Do(func(tx *state.Tx) error {
+			h, _ := state.Get[model.HostRow](tx, w.HostID)
+			_, err := orchestrate.ApplyResources(tx, h, origins)
+			return err
+		})
+
+		if got := w.Steps(w.HostID); got != c.want {
+			t.Errorf("%s:\n got %s\nwant %s", c.resources, got, c.want)
+		}
+	}
+}
+
+func TestHandlerOfSettingAndResourceRunsOnceAndAlways(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, strings.Replace(reactingNginx, `["file://site"]`, `["file://site", "file://main", "workers"]`, 1))
+	w.expectAfter("workers", `2`, "apply files /main, act services nginx reload")
+
+	w.expectAfter("sites", `["a", "b"]`, "apply files /b, act services nginx reload if notified")
+
+	// A second write plans the unsent change again.
+	w.Do(w.PutSetting(w.Owner(model.LevelHost, w.HostID), "workers", `3`))
+	if got := coretest.TaskLine(t, w.Change(w.HostID).Tasks); got !=
+		"apply files /main, apply files /b, act services nginx reload" {
+		t.Errorf("planned again: %s", got)
+	}
+}
+
+func TestPlacedAndAbsentResourcesAreAppliedInOrder(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, `{"format": 2, "name": "a", "packages": [{"name": "p"}], "services": [{"name": "s", "running": true}],
+		"groups": [{"name": "old", "ensure": "absent"}, {"name": "new"}], "users": [{"name": "old", "ensure": "absent", "password": "x"}],
+		"directories": [{"name": "o", "path": "/o", "ensure": "absent"}, {"name": "i", "path": "/o/i", "ensure": "absent"},
+			{"name": "e", "path": "/e", "place": "before-packages"}],
+		"files": [{"name": "l", "path": "/late", "keepContent": true, "place": "after-services"}, {"name": "f", "path": "/o/i/f", "ensure": "absent"},
+			{"name": "e", "path": "/e/f", "content": "", "place": "before-packages"}],
+		"resources": [{"collection": "links", "name": "l", "place": "before-packages", "attributes": {"path": "/l", "target": "e"}}]}`)
+	const want = "groups new, users old, groups old, directories /e, files /e/f, links /l, packages p, files /o/i/f, " +
+		"directories /o/i, directories /o, " +
+		"services s restart[4 5 7], files /late"
+	if got := strings.ReplaceAll(coretest.TaskLine(t, w.Open(w.HostID)[0].Tasks), "apply ", ""); got != want {
+		t.Errorf("\n got %s\nwant %s", got, want)
+	}
+}
+
+func TestHandlerFollowsAddedAndReleasedPackages(t *testing.T) {
+	t.Parallel()
+	const reload = "act services s reload if notified"
+	w := newAdapting(t, `{"format": 2, "name": "a", "parameters": [{"key": "modules", "value": ["a"]}, {"key": "version", "value": "1"}],
+		"packages": [{"name": "m-${item}", "each": "${modules}"}, {"name": "base", "version": "${version}"}], "services": [{"name": "s", "enabled": true}],
+		"handlers": [{"on": ["package://m-${item}", "package://base"], "do": [{"action": "reload", "resource": "service://s"}]}]}`)
+	w.expectAfter("modules", `["a", "b"]`, "apply packages m-b, "+reload)
+	w.expectAfter("modules", `[]`, "release packages m-b, release packages m-a, "+reload)
+	w.expectAfter("version", `"2"`, "apply packages base, "+reload)
+}

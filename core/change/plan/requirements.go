@@ -1,0 +1,73 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// moveFollowers moves each installation that an application names in followedBy behind that application. It ignores
+// the conditions, so that the order doesn't depend on settings. In a cycle, the later installation goes first.
+func moveFollowers(r state.Reader, contexts []*model.ContextRow) {
+	for _, leader := range slices.Clone(contexts) {
+		app, _ := state.Get[model.ApplicationRow](r, leader.AppID) // the caller has checked that it exists
+		for _, follower := range app.Document.FollowedBy {
+			from := indexOfFollower(r, contexts, follower)
+			to := slices.Index(contexts, leader)
+			if from < 0 || from >= to {
+				continue
+			}
+
+			moved := contexts[from]
+			copy(contexts[from:], contexts[from+1:to+1])
+			contexts[to] = moved
+		}
+	}
+}
+
+// indexOfFollower returns the index of the first installation of a follower, or -1.
+func indexOfFollower(r state.Reader, contexts []*model.ContextRow, follower model.Follower) int {
+	return slices.IndexFunc(contexts, func(installed *model.ContextRow) bool {
+		app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
+		return ok && follower.Matches(app)
+	})
+}
+
+// checkFollowers returns an Invalid error if a host lacks an application that has to follow an expanded one.
+func checkFollowers(r revision.View, host *model.HostRow, expanded *model.ApplicationRow) error {
+	for _, follower := range expanded.Document.FollowedBy {
+		if indexOfFollower(r, state.List[model.ContextRow](r, model.ContextsOf(host.ID)), follower) < 0 {
+			return model.Errorf(model.Invalid,
+				"application %s on %s: with these settings, it requires the application %s: add %[3]s to the host's role",
+				expanded.Name, host.Name, follower.Application)
+		}
+	}
+
+	return nil
+}
+
+// changesFollower reports whether the host gains or loses an application that has to follow an installation.
+func (t *transition) changesFollower(installed *model.ContextRow) bool {
+	if len(t.arriving) == 0 && len(t.previous) == len(t.current) {
+		return false
+	}
+
+	app, _ := state.Get[model.ApplicationRow](t.is, installed.AppID) // current has only applications that exist
+	return slices.ContainsFunc(app.Document.FollowedBy, func(follower model.Follower) bool {
+		had := indexOfFollower(t.was, ContextsByPosition(t.was, installed.HostID), follower) >= 0
+		has := indexOfFollower(t.is, t.current, follower) >= 0
+		return had != has
+	})
+}
+
+// warnings returns the current application's conflicts with other applications, and the warnings that it declares.
+func (p *planner) warnings() []string {
+	all := p.conflicts()
+	for _, warning := range p.app.Document.Warnings {
+		all = append(all, model.PlainText("application "+p.app.Name+": "+warning.Text))
+	}
+
+	return all
+}

@@ -1,0 +1,310 @@
+package plan
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Readers returns the IDs of the installed applications whose templates may, in any version, read a changed setting or
+// a link to one. The result is the value for Delta.Readers.
+func (s *Scope) Readers() (readers []string) {
+	owners := map[model.Owner]bool{}
+	for _, p := range s.places {
+		owners[p.Owner] = true
+	}
+
+	for _, r := range s.states {
+		var apps []string
+		for owner := range owners {
+			apps = append(apps, installedBelow(r, owner)...)
+		}
+
+		for _, id := range model.Union(apps) {
+			if app, ok := state.Get[model.ApplicationRow](r, id); ok && s.reads(r, app) {
+				readers = append(readers, id)
+			}
+		}
+	}
+
+	return model.Union(readers)
+}
+
+// reads reports whether the templates of one version of an application may read a key of the scope.
+func (s *Scope) reads(r state.Reader, app *model.ApplicationRow) bool {
+	reads, known := s.readers[app]
+	if known {
+		return reads
+	}
+
+	var keys []string
+	for _, p := range s.places {
+		keys = append(keys, p.Key)
+	}
+
+	s.readers[app] = readsAny(r, app, model.Union(keys))
+	return s.readers[app]
+}
+
+// readsAny reports whether the templates of an application may read any of the keys.
+func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
+	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
+		return true
+	}
+
+	return slices.ContainsFunc(keys, entryUses(r, app.OrgID, app.Document.Entries...).Reads) ||
+		slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+			return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
+		})
+}
+
+// installedBelow returns the ids of the applications that may get the settings of an owner.
+func installedBelow(r state.Reader, o model.Owner) (apps []string) {
+	switch o.Level {
+	case model.LevelContext:
+		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelHost:
+		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
+		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
+			if state.Any[model.ContextRow](r, model.ContextsOfApplication(id)) {
+				apps = append(apps, id)
+			}
+		}
+	}
+
+	return apps
+}
+
+// analysis has the variables that the files of one application, platform or distribution may read.
+type analysis struct {
+	uses map[parsedKey]freemarker.Uses
+	cost freemarker.Cost // of parsing the files
+}
+
+// usesOf returns the variables that a file may read.
+func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses {
+	type analysisKey struct{ id string }
+	known := state.Cached(r, analysisKey{k.Base().ID}, func() *analysis {
+		return &analysis{uses: map[parsedKey]freemarker.Uses{}}
+	})
+
+	key := parsedKeyOf(k, f)
+	if uses, ok := known.uses[key]; ok {
+		return uses
+	}
+
+	// The files are too large to render, even if the transaction has seen two versions of each. Assume the worst instead
+	// of parsing the rest.
+	if known.cost.Steps > 2*freemarker.MaxSteps || known.cost.Bytes > 2*freemarker.MaxWorkBytes {
+		return freemarker.Uses{Any: true}
+	}
+
+	p := parsedFile(r, k, f)
+	known.uses[key] = p.uses
+	known.cost = known.cost.Plus(p.cost)
+	return p.uses
+}
+
+func mayRead(r state.Reader, app *model.ApplicationRow, f *model.File, keys []string) bool {
+	return slices.ContainsFunc(keys, usesOf(r, app, f).Reads)
+}
+
+func hasHandler(app *model.ApplicationRow, key string) bool {
+	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
+}
+
+// settingsDraft plans the effect of changed settings on one application of a host: first the resources that now render
+// differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
+// Format 2 applications, in which any field can be a template, are planned by templateDraft, because their settings can
+// also add and remove resources.
+func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) Draft {
+	// No value changes. But the application may be keeping an earlier value of a machine property, and the request may
+	// have removed the reason for that, so ask the caller to compare again.
+	if len(keys) == 0 {
+		return Draft{Compare: len(t.writtenKeys(installed)) > 0 && heldFactsReason(t.is, installed) != ""}
+	}
+
+	p := t.planner(t.is, installed)
+	old := t.planner(t.was, t.previous[installed.ID])
+
+	if p.app.Document.Format == model.Format2 {
+		return t.templateDraft(old, p, keys)
+	}
+
+	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
+	var candidates []model.Resource
+	unfinished := p.findBacklog(&p.app.Document, false)
+
+	// If no template reads the written keys, the resources need a look only if earlier changes left work unfinished.
+	// The keys of edited defaults are not in the scope, so t.reads doesn't cover them.
+	if t.isEdited(installed) || t.reads(t.is, p.unexpanded) || !unfinished.empty() {
+		candidates = inOrder(&p.app.Document)
+	}
+
+	// Remove what earlier changes should have removed. p.files lists the tasks that restart the application's services.
+	removal := p.beginEdit(nil, unfinished)
+	p.files = slices.Clone(removal.files)
+	causes := slices.Clone(handled) // the keys that cause a task
+	for _, res := range candidates {
+		causes = append(causes, t.applyIfAffected(old, p, res, keys, unfinished)...)
+	}
+
+	if len(causes) == 0 { // unfinished work waits for an edit that changes something here
+		return Draft{Compare: p.draft.Compare}
+	}
+
+	removal.finishEdit()
+	p.handlers(handled...)
+	what := "Update files"
+	if len(handled) > 0 {
+		what = "Run handlers"
+	} else if slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool { return t.Place != "" }) {
+		what = "Update resources"
+	}
+
+	slices.Sort(causes)
+	p.draft.Description = what + " of application " + p.app.Name + ": " +
+		strings.Join(slices.Compact(causes), ", ") + " changed"
+	p.draft.Warnings = p.warnings()
+
+	return p.draft
+}
+
+// applyIfAffected adds the task for a resource to p's draft if it is unfinished, if the draft writes its input file, or
+// if the changed keys make it render differently than with the planner old. It returns the keys that the change should
+// name as the cause.
+func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, unfinished *backlog) []string {
+	if p.applyIfInBacklog(res, unfinished) {
+		return keysReadBy(p.uses(res), keys)
+	}
+
+	if p.writesInputOf(res) {
+		p.apply(res)
+		return nil
+	}
+
+	uses := p.uses(res)
+	if !slices.ContainsFunc(keys, uses.Reads) {
+		return nil
+	}
+
+	// p.plan adds the task, which is dropped again if it is the same as before and the write is not forced. A resource
+	// that reads secrets is always applied, because whether it renders the same would tell the user something about them.
+	if t := p.plan(res); len(s.Delta.ForcedKeys) == 0 && !t.Secret && old.plansSame(res, &t) {
+		p.dropLastTask()
+		return nil
+	}
+
+	return keysReadBy(uses, keys)
+}
+
+// keysReadBy returns the subset of keys that a template may read.
+func keysReadBy(uses freemarker.Uses, keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })
+}
+
+// applyIfInBacklog adds the task of a resource that an earlier change left undone, and reports whether it did.
+func (p *planner) applyIfInBacklog(res model.Resource, o *backlog) bool {
+	if !o.mayInclude(res.Ref()) {
+		return false
+	}
+
+	if t := p.plan(res); o.includes(&t) {
+		return true
+	}
+
+	p.dropLastTask()
+	return false
+}
+
+// uses returns the variables that a resource of the application may read.
+func (p *planner) uses(res model.Resource) freemarker.Uses {
+	uses := p.ownUses(res)
+	b := model.BindingOf(res)
+	if b.Each == "" && b.Secret == "" {
+		return uses
+	}
+
+	bound := state.Cached(p.r, model.Binding{Each: b.Each, Secret: b.Secret}, func() freemarker.Uses {
+		c := compile(p.r, p.unexpanded)
+		return addUses(c.usesIn(p.r, []byte(b.Each)), c.usesIn(p.r, model.ToJSON(b.Secret)))
+	})
+
+	return addUses(addUses(freemarker.Uses{}, uses), bound)
+}
+
+// ownUses returns the variables that a file's content or an entry's attributes may read.
+func (p *planner) ownUses(res model.Resource) freemarker.Uses {
+	if f, ok := res.(*model.File); ok && !f.Verbatim() {
+		return usesOf(p.r, p.app, f)
+	}
+
+	if e, ok := res.(*model.Entry); ok {
+		return entryUses(p.r, p.app.OrgID, *e)
+	}
+
+	return freemarker.Uses{}
+}
+
+// plansSame reports whether p plans a resource exactly like the task t. It is always false if the resource reads
+// secrets.
+func (p *planner) plansSame(res model.Resource, t *model.Task) bool {
+	own := p.plan(res)
+	return !own.Secret && own.Fail == t.Fail && sameContent(&own, t) && bytes.Equal(own.Want, t.Want)
+}
+
+// dropLastTask removes the task that was just added.
+func (p *planner) dropLastTask() {
+	last := len(p.draft.Tasks) - 1
+	delete(p.done, doneKey(&p.draft.Tasks[last]))
+	delete(p.draft.Contents, last)
+	p.draft.Tasks = p.draft.Tasks[:last]
+	p.files = slices.DeleteFunc(p.files, func(num int) bool { return num == last })
+}
+
+// inputs returns the value of model.Task.Inputs for a file that was just rendered: a digest of its template and the
+// values that it may read, or "" if it does not read the clock. A file with a line like "generated at ${.now}" renders
+// differently every time, so it is compared by its inputs instead of its content.
+func (p *planner) inputs(declared *model.File) string {
+	if !p.data.timed {
+		return ""
+	}
+
+	file := p.data.parsedFile(p.app, declared)
+	if !file.timed {
+		return ""
+	}
+
+	start, end := declared.Marks()
+	parts := []string{string(file.content), start, end}
+	uses := file.uses
+	if uses.Reads(HostVariable) {
+		parts = append(parts, lookup.Path(p.r, p.host), p.host.Description)
+	}
+
+	if p.data.compiled != nil { // in format 2, list items and computed defaults may depend on any setting
+		uses.Any = true
+		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
+	}
+
+	for _, e := range p.data.chain.resolve(p.r) {
+		if uses.Reads(e.Key) {
+			e, _ = p.data.chain.blindfolded(p.r, e)
+			parts = append(parts, e.Key, string(e.Value))
+		}
+	}
+
+	encoded := model.ToJSON(parts)
+	_ = p.data.budget.Spend(freemarker.Cost{Steps: len(parts) + len(encoded)/bytesPerStep}) // the next file checks it
+	return state.Digest(encoded)
+}

@@ -1,0 +1,505 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/core/change/gate"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxOpenPipelines is how many runs of pipelines an organization may have open.
+const maxOpenPipelines = 50
+
+// PipelineRequest asks for a run of a pipeline.
+type PipelineRequest struct {
+	Pipeline  *model.PipelineRow
+	Author    model.JobActor
+	Scheduled bool // a job starts the run, so it skips unreachable hosts
+}
+
+// StartPipeline stores a new run of a pipeline, which is a sequence of orchestrations and webhook calls, and returns it
+// with a preview. It also creates the rollout of each orchestration step right away, waiting for its turn, so that the
+// permissions and hosts of all steps are checked as part of the request. An earlier run that has failed is canceled.
+//
+// The preview lists hosts only in a dry run. It can fail with an Invalid or Forbidden error, or a Conflict error if the
+// pipeline is already running, or too many runs are open.
+func (w World) StartPipeline(
+	tx *state.Tx, req PipelineRequest,
+) (*model.PipelineRunRow, model.Plan, error) {
+	pipeline := req.Pipeline
+	run := &model.PipelineRunRow{
+		ID:         strings.ToLower(model.NewID()[:12]),
+		OrgID:      pipeline.OrgID,
+		PipelineID: pipeline.ID,
+		Name:       pipeline.Name,
+		Author:     req.Author,
+		Scheduled:  req.Scheduled,
+		Actor:      tx.Actor(),
+		Created:    tx.Now(),
+		Epoch:      tx.Epoch(),
+	}
+
+	preview := model.Plan{Description: "Workflow " + pipeline.Name, Selected: []string{}}
+	if err := endEarlierRun(tx, pipeline); err != nil {
+		return nil, preview, err
+	}
+
+	// If the run needs approval, whoever last edited the pipeline may not be the one who approves it.
+	gate.WrittenBy(tx, pipeline.Editors...)
+	for _, stage := range pipeline.Stages {
+		for _, step := range stage.Steps {
+			planned, err := w.addStep(tx, run, stage.Name, step)
+			if err != nil {
+				return nil, preview, err
+			}
+
+			addToPlan(&preview, planned, run.Steps[len(run.Steps)-1].Title())
+		}
+	}
+
+	if len(run.Steps) == 0 {
+		return nil, preview, model.Errorf(model.Invalid, "workflow %q has no stages: add some", pipeline.Name)
+	}
+
+	return run, preview, state.Put(tx, run)
+}
+
+// ErrPipelineWaves returns the error for a request that specifies waves for a pipeline.
+func ErrPipelineWaves() error {
+	return model.Errorf(model.Invalid,
+		"a workflow with stages takes no batch, max_failures, canary, check or soak: "+
+			"set waves in the workflows that it runs; nothing was done")
+}
+
+// MayRun checks whether author could run the orchestration o or, if o is nil, the pipeline p. It stores nothing. For an
+// orchestration it returns any error about its hosts or permissions. For a pipeline it returns only Forbidden errors,
+// and ignores webhooks.
+func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.JobActor) error {
+	if o != nil {
+		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
+		return err
+	}
+
+	for _, stage := range p.Stages {
+		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool {
+			return step.WebhookID != ""
+		}) {
+			if err := w.checkStep(r, p.OrgID, step, author); model.CodeOf(err) == model.Forbidden {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// checkStep returns the error with which a step would fail to start.
+func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, author model.JobActor) error {
+	req, err := stepRequest(r, orgID, step, author)
+	if err != nil {
+		return err
+	}
+
+	_, err = w.planRun(r, &model.RolloutRow{}, req)
+	return err
+}
+
+// stepRequest returns the request for the orchestration of a step.
+func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
+	req.Author = author
+	req.Query = step.Query
+	if len(step.Hostgroups) > 0 {
+		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
+	}
+
+	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)
+	return req, err
+}
+
+// endEarlierRun cancels the open run of a pipeline if it has failed. It returns a Conflict error if that run has not
+// failed, or if the organization has too many open runs.
+func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
+	open := state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
+	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
+	switch {
+	case i < 0 && len(open) >= maxOpenPipelines:
+		return model.Errorf(model.Conflict, "the organization has %d open runs with stages: wait for some, or cancel them",
+			len(open))
+	case i < 0:
+		return nil
+	}
+
+	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
+		return model.Errorf(model.Conflict, "run %s of workflow %q is still %s: let it end, or cancel it",
+			open[i].ID, p.Name, now)
+	}
+
+	_, err := ControlPipeline(tx, open[i], VerbCancel)
+	return err
+}
+
+// addStep appends a pending step to a pipeline run, and returns a preview of the step. For a webhook, it checks that
+// the author may call it. For an orchestration, it creates the rollout, which waits until the PipelineRunner reaches
+// the step.
+func (w World) addStep(
+	tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow,
+) (preview model.Plan, err error) {
+	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
+	if step.WebhookID != "" {
+		hook, err := w.webhookOf(tx.Untracked(), run, step.WebhookID)
+		if err != nil {
+			return preview, err
+		}
+
+		added.Webhook = hook.Name
+		added.WebhookID = hook.ID
+		run.Steps = append(run.Steps, added)
+		return model.Plan{Operations: []model.PlanOperations{{Webhook: hook.Name}}}, nil
+	}
+
+	req, err := stepRequest(tx, run.OrgID, step, run.Author)
+	if err != nil {
+		return preview, err
+	}
+
+	// This makes the rollout wait until the pipeline reaches the step.
+	req.pipeline = run.ID
+	req.Scheduled = run.Scheduled
+	ro, preview, err := w.StartRun(tx, req)
+	if err != nil {
+		return preview, err
+	}
+
+	added.Orchestration = req.Orchestration.Name
+	added.Rollout = ro.ID
+	run.Steps = append(run.Steps, added)
+	return preview, nil
+}
+
+// webhookOf returns a webhook that the author of a run may call. It can fail with a Forbidden or Conflict error.
+func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
+	// For a host without an environment and an ID, May checks the permissions on the organization.
+	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}}
+	if !w.May(r, run.Author, organization, model.PermOperate) {
+		return nil, model.Errorf(model.Forbidden, "%s may not call the webhooks of the organization", run.Author.Name)
+	}
+
+	hook, err := lookup.ByID[model.WebhookRow](r, run.OrgID, id)
+	if err != nil {
+		return nil, model.Errorf(model.Conflict, "the webhook was deleted")
+	}
+
+	return hook, nil
+}
+
+// addToPlan merges the plan of one step into the plan of its pipeline.
+func addToPlan(all *model.Plan, one model.Plan, step string) {
+	for _, operations := range one.Operations {
+		operations.Step = step
+		all.Operations = append(all.Operations, operations)
+	}
+
+	for _, groups := range [][]model.PlanGroup{one.Skipped, one.Missed, one.Refused} {
+		for i := range groups {
+			groups[i].Reason = step + ": " + groups[i].Reason
+		}
+	}
+
+	all.Skipped = append(all.Skipped, one.Skipped...)
+	all.Missed = append(all.Missed, one.Missed...)
+	all.Refused = append(all.Refused, one.Refused...)
+	all.Selected = append(all.Selected, one.Selected...)
+	slices.Sort(all.Selected)
+	all.Selected = slices.Compact(all.Selected)
+	all.Count = min(all.Count+one.Count, len(all.Selected))
+	all.LeftOut = min(all.LeftOut+one.LeftOut, all.Count)
+}
+
+// rolloutOf returns the rollout of a step with its hosts, if it has one.
+func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (status, bool) {
+	ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(run.OrgID, step.Rollout))
+	if !ok {
+		return status{}, false
+	}
+
+	return load(r, ro), true
+}
+
+// stepState returns the state of a step. A running orchestration step has the state of its rollout.
+func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) model.RolloutState {
+	if step.State != model.RolloutRunning {
+		return step.State
+	}
+
+	if step.Rollout == "" {
+		return cmp.Or(run.Outcome, step.State)
+	}
+
+	if s, ok := rolloutOf(r, run, step); ok {
+		return s.runState()
+	}
+
+	return model.RolloutFailed
+}
+
+// pipelineState returns the state of a run. A restore pauses it, because its next steps may have run after the
+// snapshot.
+func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState {
+	if run.Outcome != "" {
+		return run.Outcome
+	}
+
+	switch now := stepState(r, run, run.Steps[run.At]); {
+	case now.Status() == model.RunError:
+		return model.RolloutFailed
+	case now == model.RolloutPaused || run.Paused || run.Epoch < r.Epoch():
+		return model.RolloutPaused
+	}
+
+	return model.RolloutRunning
+}
+
+// PipelineStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run
+// does not exist.
+func PipelineStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
+	run, ok := state.Get[model.PipelineRunRow](r, model.RolloutKey(orgID, id))
+	if !ok {
+		return "", false
+	}
+
+	return pipelineState(r, run), run.Outcome == ""
+}
+
+// pipelineVerbs returns what can be done with a run now.
+func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
+	switch now := pipelineState(r, run); {
+	case run.Outcome != "":
+		return []string{}
+	case now == model.RolloutRunning:
+		return []string{VerbPause, VerbCancel}
+	case now == model.RolloutPaused:
+		return []string{VerbResume, VerbCancel}
+	}
+
+	step := run.Steps[run.At]
+	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || !s.canContinue()) {
+		return []string{VerbCancel, VerbSkip}
+	}
+
+	return []string{VerbCancel, VerbRestart, VerbSkip}
+}
+
+// canContinue reports whether the rollout of a failed step has hosts to continue with.
+func (s status) canContinue() bool { return s.Outcome == "" && (!s.allSkipped || s.planning) }
+
+// ControlPipeline applies a verb, such as pause or cancel, to a run of a pipeline, and returns the updated run. If the
+// current step is an orchestration that can continue, the verb is passed on to ControlRun. Otherwise VerbSkip skips the
+// failed step, and VerbRestart calls a failed webhook again.
+//
+// It returns a Conflict error if the verb is not possible in the run's state.
+func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
+	view := tx.Before()
+	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
+		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
+	}
+
+	// The epoch counts restores of the cluster. A run from an earlier one counts as paused, so bring it up to date.
+	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
+	run.Epoch = tx.Epoch()
+	run.Paused = verb == VerbPause
+	if err := controlStep(tx, run, verb); err != nil {
+		return nil, err
+	}
+
+	// When the run continues, the environments' gates (approvals and maintenance windows) must see the hosts of all
+	// remaining steps.
+	continues := verb != VerbPause && verb != VerbCancel
+	for _, step := range old.Steps[old.At:] {
+		if s, ok := rolloutOf(view, old, step); ok && continues {
+			if err := s.declareRemainingHosts(tx); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	return run, state.Put(tx, run)
+}
+
+// controlStep applies a verb that is known to be possible to the current step of a pipeline run. Canceling ends all
+// remaining steps. The other verbs are passed on to the step's orchestration if it can continue, and otherwise skip or
+// reset the failed step. The caller stores run.
+func controlStep(tx *state.Tx, run *model.PipelineRunRow, verb string) (err error) {
+	view := tx.Before()
+	step := &run.Steps[run.At]
+	s, hasRollout := rolloutOf(view, run, *step)
+	switch {
+	case verb == VerbCancel:
+		err = cancelSteps(tx, run)
+	case step.State == model.RolloutPending:
+		// Nothing has started, so run.Paused is all that changes.
+	case verb == VerbPause || verb == VerbResume:
+		if hasRollout && slices.Contains(s.runVerbs(view), verb) {
+			_, err = ControlRun(tx, s.RolloutRow, verb)
+		}
+	case hasRollout && s.canContinue():
+		_, err = ControlRun(tx, s.RolloutRow, verb)
+	case verb == VerbSkip:
+		endStep(tx, run, model.RolloutSkipped)
+	default: // restart a webhook
+		step.State = model.RolloutPending
+		step.Error = ""
+		step.Ended = time.Time{}
+	}
+
+	return err
+}
+
+func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
+	run.Outcome = model.RolloutCanceled
+	run.Ended = tx.Now()
+	for i := run.At; i < len(run.Steps); i++ {
+		step := &run.Steps[i]
+		if step.State == model.RolloutPending {
+			step.State = model.RolloutCanceled
+		}
+
+		if s, ok := rolloutOf(tx.Before(), run, *step); ok && slices.Contains(s.verbs(tx.Before()), VerbCancel) {
+			if _, err := Control(tx, s.RolloutRow, VerbCancel, ""); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// endStep gives the turn to the next step, or ends the run after the last.
+func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState) {
+	run.Steps[run.At].State = result
+	run.Steps[run.At].Ended = tx.Now()
+	switch {
+	case run.Outcome != "":
+	case run.At+1 < len(run.Steps):
+		run.At++
+	case !slices.ContainsFunc(run.Steps, func(step model.RunStep) bool { return step.State != model.RolloutSkipped }):
+		run.Outcome = model.RolloutCanceled
+		run.Ended = tx.Now()
+	default:
+		run.Outcome = model.RolloutSucceeded
+		run.Ended = tx.Now()
+	}
+}
+
+// GetPipelineRun returns a run of a pipeline. It can fail with a NotFound error.
+func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, error) {
+	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
+	if !ok || run.PipelineID != pipelineID {
+		return nil, ErrNoRun()
+	}
+
+	return run, nil
+}
+
+// MayPipeline reports whether the caller may apply a verb to a pipeline run. That requires permission to operate the
+// organization, and to apply the verb to the rollout of every remaining step.
+func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
+	mayOperate := v.Grants.At("", "").Has(model.PermOperate)
+	return mayOperate && !slices.ContainsFunc(run.Steps[run.At:], func(step model.RunStep) bool {
+		ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(run.OrgID, step.Rollout))
+		return ok && !v.May(ro, verb)
+	})
+}
+
+// PipelineContexts returns the last runs of a pipeline, the newest first.
+func (v Viewer) PipelineContexts(pipelineID string) (docs []model.PipelineContext) {
+	runs := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(pipelineID)))
+	for _, run := range runs[:min(len(runs), maxContexts)] {
+		docs = append(docs, v.PipelineContext(run))
+	}
+
+	return docs
+}
+
+func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
+	slices.SortFunc(runs, func(a, b *model.PipelineRunRow) int {
+		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
+	})
+	return runs
+}
+
+// PipelineContext returns the API document of a pipeline run, which ComodIT calls a context. The steps are grouped into
+// their stages, and a stage has the state of its first unfinished step. The document names no hosts.
+func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext {
+	doc := model.PipelineContext{
+		UUID:         run.ID,
+		Organization: lookup.OrganizationName(v.State, run.OrgID),
+		Pipeline:     run.Name,
+		CreatedBy:    run.Actor,
+		Created:      model.FormatTime(run.Created),
+		Progress:     progress(pipelineState(v.State, run), run.Created, run.Ended),
+		Actions: slices.DeleteFunc(pipelineVerbs(v.State, run), func(verb string) bool {
+			return !v.MayPipeline(run, verb)
+		}),
+	}
+
+	// The epoch counts restores of the cluster.
+	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
+		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
+	}
+
+	for i, step := range run.Steps {
+		stepDoc := v.stepContext(run, step)
+		if i == 0 || run.Steps[i-1].Stage != step.Stage {
+			doc.Stages = append(doc.Stages, model.StageContext{
+				Position: len(doc.Stages),
+				Name:     step.Stage,
+				Progress: stepDoc.Progress,
+			})
+		}
+
+		stage := &doc.Stages[len(doc.Stages)-1]
+		stepDoc.Position = len(stage.Steps)
+
+		// RunStopped is ComodIT's status for "done". If the stage's earlier steps are done, it takes on this step's progress,
+		// but keeps its start time and counts as running even if this step has yet to start.
+		if stage.Status == model.RunStopped {
+			started := stage.Started
+			stage.Progress = stepDoc.Progress
+			stage.Started = started
+			if stepDoc.State == model.RolloutPending {
+				stage.State = model.RolloutRunning
+				stage.Status = model.RunRunning
+			}
+		}
+
+		stage.Steps = append(stage.Steps, stepDoc)
+		if i == run.At && doc.State == model.RolloutFailed {
+			doc.Error = fmt.Sprintf("stage %s: %s", step.Title(), stepDoc.Error)
+		}
+	}
+
+	return doc
+}
+
+func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model.StepContext {
+	doc := model.StepContext{
+		Name:                 step.Name,
+		Webhook:              step.Webhook,
+		Orchestration:        step.Orchestration,
+		OrchestrationContext: step.Rollout,
+		Progress:             progress(stepState(v.State, run, step), step.Started, step.Ended),
+	}
+
+	doc.Error = step.Error
+	if step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
+		doc.Error = "the state of its rollout is " + string(doc.State) + ": see muster rollout show " + step.Rollout
+	}
+
+	return doc
+}

@@ -1,0 +1,292 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// PromotionRequest says what to promote to an environment, and how.
+type PromotionRequest struct {
+	UpTo     int   // number of the last revision to promote, or 0 for all that the source has released
+	Override []int // numbers of the revisions whose refusals the caller overrules
+	Waves    model.Waves
+}
+
+// Promote delivers the released state of an environment's source to the environment. It returns the promotion's
+// rollout, which is stored only if begun is true, because a promotion may change no host.
+//
+// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, if there is
+// nothing to promote, or if a revision is failing or unfinished there or on a host of an earlier role.
+func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
+	track, err := orchestrate.OwnTrack(tx, env)
+	if err != nil {
+		return nil, false, err
+	}
+
+	p, err := revision.PlanPromotion(tx, track, req.UpTo)
+	if err != nil {
+		return nil, false, err
+	}
+
+	if len(p.Promotes) == 0 && p.Diff.IsEmpty() {
+		reason := nothingToPromoteReason(tx.Before(), env, p)
+		return nil, false, model.Errorf(model.Conflict, "nothing to promote: %s", reason)
+	}
+
+	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p.Promotes, req.Override); err != nil {
+		return nil, false, err
+	}
+
+	ro := orchestrate.NewRollout(tx, env.OrgID)
+	begun, err = orchestrate.Promote(tx, ro, track, p, req.Override, req.Waves)
+	if err != nil || !begun {
+		return ro, begun, err
+	}
+
+	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
+}
+
+// nothingToPromoteReason says why a promotion is empty. That need not mean that the hosts have everything.
+func nothingToPromoteReason(r state.Reader, env *model.EnvironmentRow, p revision.Promotion) string {
+	track := revision.TrackOf(r, env.ID)
+	var ids []string
+	for _, u := range orchestrate.UnreleasedIn(r, env.OrgID, track) {
+		if u.Open {
+			ids = append(ids, u.Rollout)
+		}
+	}
+
+	if last, _ := revision.Running(r, env.OrgID, track, 0); last != nil {
+		ids = append(ids, last.Rollout)
+	}
+
+	for _, id := range ids {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(env.OrgID, id))
+		if ok && (ro.Unreleased || load(r, ro).isUnfinished(r)) {
+			return fmt.Sprintf("%s has released nothing new, but rollout %s has not succeeded on all hosts of %s: "+
+				"see muster rollout show %[2]s", env.PromoteFrom, id, env.Name)
+		}
+	}
+
+	if len(p.Remaining) > 0 {
+		return fmt.Sprintf("%s has not released its newest revisions: see muster rollout show %s",
+			env.PromoteFrom, p.Remaining[0].Rollout)
+	}
+
+	return fmt.Sprintf("%s has everything that %s has released", env.Name, env.PromoteFrom)
+}
+
+// isUnfinished reports whether a host of a rollout has yet to finish its turn, or has failed it and is still failing.
+func (s status) isUnfinished(r state.Reader) bool {
+	return s.planning || slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.State.Open() || (row.State == model.RolloutFailed && hasFailures(r, row.HostID))
+	})
+}
+
+// checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,
+// unless override has its number. A revision without waves is released before any host has tried it.
+func checkProven(r state.Reader, env *model.EnvironmentRow, rows []*model.RevisionRow, override []int) error {
+	index := revision.NewIndex(r, env.OrgID)
+	passed := map[string]bool{} // hosts on which a later revision has succeeded, by ID
+	checked := map[string]bool{}
+	for _, row := range slices.Backward(rows) {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(row.OrgID, row.Rollout))
+		if !ok || checked[ro.ID] {
+			continue
+		}
+
+		checked[ro.ID] = true
+		number := index.Number(row.ID)
+		if problem := load(r, ro).problemIn(r, env, passed); problem != "" && !slices.Contains(override, number) {
+			return model.Errorf(model.Conflict, "revision %d %s: see muster rollout show %s. "+
+				"To promote it anyway, add --override %[1]d", number, problem, ro.ID)
+		}
+	}
+
+	return nil
+}
+
+// problemIn says why a rollout does not prove that its revisions work in an environment, or returns "". passed has the
+// hosts that have succeeded in a later rollout, and gains the ones that have succeeded in this one.
+func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[string]bool) (problem string) {
+	if s.planning {
+		return "is still being planned"
+	}
+
+	rows := s.where(func(row *model.RolloutHostRow) bool {
+		return row.EnvID == env.ID && orchestrate.HasMachine(r, row.HostID)
+	})
+	isTried := slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutSucceeded
+	})
+	for _, row := range rows {
+		host := env.Name + "/" + row.Name
+		switch {
+		case row.State == model.RolloutSucceeded:
+			passed[row.HostID] = true
+		case row.State == model.RolloutFailed && (!passed[row.HostID] || hasFailures(r, row.HostID)):
+			problem = "has failed on " + host
+		case row.State.Open() && (!isTried || !orchestrate.IsUnreachable(r, row.HostID)):
+			problem = cmp.Or(problem, "has not finished on "+host)
+		}
+	}
+
+	return problem
+}
+
+// ReturnTo restores the state that a track had released at a time, and returns the rollout that delivers it. It cancels
+// the track's open rollouts. The errors are the same as for orchestrate.ReturnTo.
+func ReturnTo(
+	tx *state.Tx, orgID string, track model.TrackID, at time.Time, waves model.Waves,
+) (*model.RolloutRow, revision.Return, error) {
+	ro := orchestrate.NewRollout(tx, orgID)
+	for _, u := range orchestrate.UnreleasedIn(tx, orgID, track) {
+		open, ok := state.Get[model.RolloutRow](tx, u.Key())
+		if !ok || !u.Open {
+			continue
+		}
+
+		if err := markReverted(tx, *open, ro.ID); err != nil {
+			return nil, revision.Return{}, err
+		}
+	}
+
+	back, err := orchestrate.ReturnTo(tx, ro, track, at, waves)
+	back.Actions = slices.DeleteFunc(back.Actions, func(action *model.RevisionRow) bool {
+		hosts := state.List[model.RolloutHostRow](tx.Before(), model.ObjectsOf(model.RolloutKey(orgID, action.Rollout)))
+		return action.RevertedBy != "" || !slices.ContainsFunc(hosts, func(host *model.RolloutHostRow) bool {
+			return host.Undo != nil && revision.TrackOf(tx.Before(), host.EnvID) == track
+		})
+	})
+
+	return ro, back, err
+}
+
+// maxWaiting is how many waiting revisions the document of a track lists.
+const maxWaiting = 100
+
+// Tracks describes the environments that the caller may read, each after its source. The result is empty if no
+// environment has PromoteFrom.
+func (h History) Tracks() (docs []model.Track) {
+	r := h.viewer.State
+	if len(h.tracks) == 0 {
+		return nil
+	}
+
+	depth := func(env *model.EnvironmentRow) (n int) {
+		for ; env != nil && n <= revision.MaxTracks; n++ {
+			env = revision.SourceEnvironment(r, model.TrackID(env.ID))
+		}
+
+		return n
+	}
+
+	envs := slices.SortedFunc(slices.Values(lookup.All[model.EnvironmentRow](r, h.viewer.OrgID)),
+		func(a, b *model.EnvironmentRow) int {
+			return cmp.Or(cmp.Compare(depth(a), depth(b)), cmp.Compare(a.Name, b.Name))
+		})
+
+	for _, env := range envs {
+		if h.viewer.mayRead(env.ID, "") {
+			docs = append(docs, h.describeTrack(env))
+		}
+	}
+
+	return docs
+}
+
+func (h History) describeTrack(env *model.EnvironmentRow) model.Track {
+	r := h.viewer.State
+	id := revision.TrackOf(r, env.ID)
+	doc := model.Track{
+		Environment: env.Name,
+		PromoteFrom: env.PromoteFrom,
+		Waiting:     []model.Revision{},
+		Hotfixes:    []model.Revision{},
+	}
+
+	last, commit := revision.Running(r, env.OrgID, id, 0)
+	doc.Commit = commit
+	if last != nil && h.isVisible(last) {
+		running := h.describe(h.viewer.index.Number(last.ID), last)
+		doc.Revision = &running
+	}
+
+	track, hasOwn := state.Get[model.TrackRow](r, env.ID)
+	if !hasOwn {
+		return doc
+	}
+
+	for _, u := range h.unreleased {
+		if u.Open && u.Track == id {
+			doc.Rollout = u.Rollout
+		}
+	}
+
+	p, _ := revision.PlanPromotion(r, track, 0) // only a number can be wrong
+	doc.Waiting = h.describeVisible(p.Waiting[max(len(p.Waiting)-maxWaiting, 0):])
+	doc.MoreWaiting = len(p.Waiting) - len(doc.Waiting)
+	doc.Hotfixes = h.describeVisible(p.Hotfixes)
+	doc.Differences = len(p.Diff.Names())
+	doc.MayPromote = h.viewer.Grants.Throughout(env.ID).Has(model.PermEdit) && (len(p.Promotes) > 0 || doc.Differences > 0)
+	return doc
+}
+
+// describeVisible returns the documents of the revisions that the caller may see. The result is not nil.
+func (h History) describeVisible(rows []*model.RevisionRow) []model.Revision {
+	docs := []model.Revision{}
+	for _, row := range rows {
+		if h.isVisible(row) {
+			docs = append(docs, h.describe(h.viewer.index.Number(row.ID), row))
+		}
+	}
+
+	return docs
+}
+
+// awaitedBy returns the names of the readable environments to which a revision has yet to be promoted.
+func (h History) awaitedBy(row *model.RevisionRow) (names []string) {
+	for _, track := range revision.NextTracks(h.viewer.State, row) {
+		if h.waiting[track.ID] == nil {
+			h.waiting[track.ID] = map[string]bool{}
+			for _, waiting := range revision.StandingOf(h.viewer.State, track).Waiting {
+				h.waiting[track.ID][waiting.ID] = true
+			}
+		}
+
+		if h.waiting[track.ID][row.ID] && h.viewer.mayRead(track.Key(), "") {
+			names = append(names, revision.TrackName(h.viewer.State, track.ID))
+		}
+	}
+
+	slices.Sort(names)
+	return names
+}
+
+// PromotionDiff shows how promoting up to a revision, or everything for 0, would change an environment. The diff is
+// empty if the environment has no source. It returns a Conflict error if that revision cannot be promoted.
+func (h History) PromotionDiff(env *model.EnvironmentRow, upTo int) (doc model.PromotionDiff, err error) {
+	r := h.viewer.State
+	track, hasOwn := state.Get[model.TrackRow](r, env.ID)
+	if !hasOwn {
+		return model.PromotionDiff{Revisions: []int{}, Objects: []model.RevisionObject{}}, nil
+	}
+
+	p, err := revision.PlanPromotion(r, track, upTo)
+	if err != nil {
+		return doc, err
+	}
+
+	doc.Revisions = append([]int{}, h.viewer.index.Numbers(revision.IDs(p.Promotes)...)...)
+	doc.Objects, doc.MoreObjects = document.NewPromotionChanges(r, track, p, h.viewer.See).Objects(true)
+	return doc, nil
+}

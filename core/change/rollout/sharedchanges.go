@@ -1,0 +1,78 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// otherBatches keeps one decision of a rollout within the batch sizes of other rollouts. A host that has missed several
+// releases has one change for all of them, so the turn that sends it counts in each.
+type otherBatches struct {
+	r       state.Reader
+	ro      *model.RolloutRow
+	batches map[string]*batch // by the key of the other rollout
+}
+
+func newOtherBatches(r state.Reader, ro *model.RolloutRow) otherBatches {
+	return otherBatches{r: r, ro: ro, batches: map[string]*batch{}}
+}
+
+// admit reports whether a host fits into the other batches and the gates let it begin. It then takes its places in all
+// of them.
+func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
+	batches := o.of(row)
+	if slices.ContainsFunc(batches, func(b *batch) bool { return !b.hasRoom(row) }) || !gates.take(row) {
+		return false
+	}
+
+	for _, b := range batches {
+		b.add(row)
+	}
+
+	return true
+}
+
+// of returns the batches of other rollouts in which a host's turn would take a place.
+func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
+	if !orchestrate.KeepsOtherBatches(o.ro) {
+		return nil
+	}
+
+	for _, change := range state.List[model.Change](o.r, model.OpenChangesOf(row.HostID)) {
+		for _, other := range agents.WavesAwaitedBy(o.r, change) {
+			if len(change.Moves) == 0 || agents.MayPass(o.r, o.ro, other) {
+				continue
+			}
+
+			if o.batches[other.Key()] == nil {
+				o.batches[other.Key()] = load(o.r, other).currentBatch(o.r)
+			}
+
+			batches = append(batches, o.batches[other.Key()])
+		}
+	}
+
+	return batches
+}
+
+// currentBatch returns the batch that other rollouts must fit into. It has no room if the rollout is about to stop.
+func (s status) currentBatch(r state.Reader) *batch {
+	b := s.newBatch(s.where(func(row *model.RolloutHostRow) bool { return s.isProgressing(r, row) }))
+	b.isClosed = s.stopReason(r) != ""
+	return b
+}
+
+// isProgressing reports whether a host's turn will end without the help of a person or of another turn. Other rollouts
+// wait only for such hosts, so they cannot block each other.
+func (s status) isProgressing(r state.Reader, row *model.RolloutHostRow) bool {
+	if row.State != model.RolloutRunning || s.isAbsent(r, row) {
+		return false
+	}
+
+	first := agents.FirstOpen(r, row.HostID)
+	return first == nil || agents.WithheldReason(r, first) == ""
+}

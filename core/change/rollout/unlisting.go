@@ -1,0 +1,85 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// A host leaves its host lists before the turn that removes its role, not during it. A turn cannot be taken back, and
+// its change must be sent in the same commit. So when the host is chosen for a wave, it is only marked as leaving. The
+// HostLister then omits it, and its turn starts once the readers of the lists have applied them. After a cancel, the
+// mark means nothing, and the host returns to its lists.
+
+// unlistingFailed is the reason why a rollout stops if a leaving host is still in use.
+const unlistingFailed = "a host cannot leave its host lists, because a list is broken or a host has failed to apply it"
+
+// mustLeaveLists reports whether a host has to leave host lists before its turn.
+func (s status) mustLeaveLists(r state.Reader, row *model.RolloutHostRow) bool {
+	if !s.Unreleased || row.Order == nil || len(row.Order.Leaves) == 0 {
+		return false
+	}
+
+	return !slices.Contains(revision.PositionOf(r, row.HostID), s.ID)
+}
+
+// unlisting returns how far each leaving host is, by host ID.
+func (s status) unlisting(r state.Reader) map[string]orchestrate.Unlisting {
+	if !s.Ordered {
+		return nil
+	}
+
+	leaving := s.where(func(row *model.RolloutHostRow) bool { return row.Leaving && s.mustLeaveLists(r, row) })
+	if len(leaving) == 0 {
+		return nil
+	}
+
+	progress := orchestrate.NewRoster(r, s.OrgID).UnlistingOf(leaving)
+	for id := range progress {
+		if progress[id] == orchestrate.UnlistingFailed && s.SkipsStuck {
+			progress[id] = orchestrate.Unlisted
+		}
+	}
+
+	return progress
+}
+
+func (s status) hasFailedUnlisting(r state.Reader) bool {
+	for _, progress := range s.unlisting(r) {
+		if progress == orchestrate.UnlistingFailed {
+			return true
+		}
+	}
+
+	return false
+}
+
+// startHosts returns the step that starts the turns of some hosts and stores ro. If any of them has yet to leave its
+// host lists, the step does that instead, or omits the host until it has left.
+func (w World) startHosts(r state.Reader, s status, ro *model.RolloutRow, rows []*model.RolloutHostRow) step {
+	listed := slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool {
+		return row.Leaving || !s.mustLeaveLists(r, row)
+	})
+	if len(listed) > 0 {
+		unchanged := *s.RolloutRow
+		return step{rollout: &unchanged, rows: listed, each: markLeaving}
+	}
+
+	progress := s.unlisting(r)
+	rows = slices.DeleteFunc(rows, func(row *model.RolloutHostRow) bool {
+		return progress[row.HostID] != orchestrate.Unlisted
+	})
+	if len(rows) == 0 {
+		return step{}
+	}
+
+	return step{rollout: ro, rows: rows, each: w.release}
+}
+
+func markLeaving(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	row.Leaving = true
+	return state.Put(tx, row)
+}

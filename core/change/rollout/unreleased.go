@@ -1,0 +1,199 @@
+package rollout
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/core/tenant/access"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// nextUnreleased decides the next step of a rollout whose revisions are not released yet. It proceeds in waves until no
+// reachable host is left, and then releases the revisions.
+func (w World) nextUnreleased(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	if reason := w.ownerReason(r, s); reason != "" && ro.Halt == "" {
+		ro.Halt = model.RolloutPaused
+		ro.Reason = reason + ": resume the rollout to become its owner, or cancel it"
+		return step{rollout: &ro}
+	}
+
+	ro.Windows = slices.DeleteFunc(slices.Clone(ro.Windows), func(id string) bool {
+		return ro.Clearance.Emergency || !orchestrate.IsWindowClosed(r, id)
+	})
+	if len(ro.Windows) < len(s.Windows) {
+		return step{rollout: &ro}
+	}
+
+	if next := w.nextWave(r, s); next.rollout != nil || !next.at.IsZero() {
+		return next
+	}
+
+	isReachable := func(row *model.RolloutHostRow) bool { return !s.isAbsent(r, row) }
+	hasWork := len(s.awaited(r))+len(s.recovering()) > 0 || slices.ContainsFunc(s.in(model.RolloutPending), isReachable)
+	if ro.Halt != "" || hasWork {
+		return step{}
+	}
+
+	return step{rollout: &ro, finish: s.finish}
+}
+
+// ownerReason explains why a rollout's owner may no longer release its revisions, or returns "". An owner who could
+// only propose them relies on the approver's permission to deploy.
+func (w World) ownerReason(r state.Reader, s status) string {
+	owner := s.Clearance.OwnedBy
+	if owner.IsNobody() {
+		return ""
+	}
+
+	grants := w.Grants.Get(r, owner, s.OrgID)
+	if !grants.Anywhere().Has(model.PermEdit) {
+		return access.LacksReason(r, owner, s.OrgID, model.PermEdit)
+	}
+
+	if approver := s.Clearance.Approver; approver != "" {
+		grants = grants.Union(w.Grants.Get(r, model.JobActor{UserID: approver}, s.OrgID))
+	}
+
+	if grants.Everywhere().Has(model.PermDeploy) {
+		return ""
+	}
+
+	for _, row := range s.in(model.RolloutPending) {
+		if host, ok := state.Get[model.HostRow](r, row.HostID); ok && !grants.OnHost(host).Has(model.PermDeploy) {
+			return "its owner " + owner.Name + " may no longer deploy to all remaining hosts"
+		}
+	}
+
+	return ""
+}
+
+// finish is step.finish for a rollout that has no host left that it could start.
+func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error {
+	// Somebody must have tried the revisions, unless they change no host at all.
+	isUntried := s.has(model.RolloutPending) || s.has(model.RolloutRunning)
+	switch {
+	case len(found) > 0:
+		return listFound(found)
+	case len(s.Windows) > 0:
+		return nil
+	case s.has(model.RolloutSucceeded):
+		return orchestrate.Release
+	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled)) && !isUntried:
+		return stopWithoutSuccess
+	case isUntried:
+		return nil
+	}
+
+	return orchestrate.Release
+}
+
+func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
+	ro.Halt = model.RolloutStopped
+	ro.Reason = "no host has succeeded"
+	return notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason)
+}
+
+const defaultOrderTTL = 24 * time.Hour
+
+// errNoOrder aborts a turn whose change cannot be sent.
+var errNoOrder = errors.New("its agent takes no orders at the moment: retry it")
+
+// onceRunningError aborts a turn whose change has a command with once that another host is running.
+type onceRunningError struct{ commands []model.OnceCommand }
+
+func (onceRunningError) Error() string { return "another host is running a command with once" }
+
+// giveTurn moves a host's view to include the revisions of ro, plans its change and creates the order, all in one
+// commit. If the order came later, a host that went offline in between could receive a revision that was canceled by
+// then.
+func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	// The host may have gone offline, or received another change, after the step was decided.
+	if (status{RolloutRow: ro}).waitReason(tx, row) != "" {
+		return nil
+	}
+
+	if !orchestrate.HasMachine(tx, row.HostID) {
+		return skipHost(tx, row, needless(errNoMachine)) // a new machine starts from the released state
+	}
+
+	if row.Failing != model.FailingThis && orchestrate.FailingIn(tx, ro, row.HostID) == model.FailingOther {
+		row.Failing = model.FailingOther
+	}
+
+	next := *ro // so that ro is unchanged after an error
+	err := tx.Atomic(func() error { return w.startTurn(tx, &next, *row) })
+	if running, ok := errors.AsType[onceRunningError](err); ok {
+		row.Once = running.commands
+		return state.Put(tx, row)
+	}
+
+	if err != nil {
+		return failHost(tx, ro, row, err)
+	}
+
+	*ro = next
+	return nil
+}
+
+func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHostRow) error {
+	// A host that has been here before gets another turn for a retry, or because it links to a later host.
+	isRepeated := row.State == model.RolloutFailed || row.Follows
+	mustRecover := row.Failing == model.FailingThis
+	if err := orchestrate.TakeTurn(tx, ro, row.HostID, mustRecover && !ro.Reverts); err != nil {
+		return err
+	}
+
+	// The turn may have deleted a change that was waiting for it.
+	held := slices.DeleteFunc(agents.ChangesOf(tx, &row), func(c *model.Change) bool { return !isUnsent(c) })
+	held = append(held, slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool {
+		return c.HostID != row.HostID
+	})...)
+	switch {
+	case len(held) > 0:
+	case ((mustRecover && !ro.Reverts) || row.State == model.RolloutFailed) && hasFailures(tx, row.HostID):
+		return errors.New("it still has failed tasks, and nothing in this rollout repairs them: see muster host show")
+	case !mustRecover && !isRepeated:
+		row.Changes = nil
+		if err := skipHost(tx, &row, needless("nothing changes there")); err != nil {
+			return err
+		}
+
+		return orchestrate.EnlistOwn(tx, ro)
+	}
+
+	markRunning(&row, ro)
+	row.Started = tx.Now()
+	if err := releaseHeldChanges(tx, ro, &row, held); err != nil {
+		return err
+	}
+
+	first := agents.FirstOpen(tx, row.HostID)
+	if first == nil || !slices.Contains(first.Rollouts(), ro.Key()) {
+		return nil
+	}
+
+	if agents.OnceWaitReason(tx, row.HostID, first.Once) != "" {
+		return onceRunningError{first.Once}
+	}
+
+	_, created, err := agents.NextOrder(tx, row.HostID, rand.Text(), tx.Term(), cmp.Or(w.OrderTTL, defaultOrderTTL))
+	if err == nil && !created {
+		return errNoOrder
+	}
+
+	return err
+}
+
+func hasFailures(r state.Reader, hostID string) bool {
+	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	return ok && len(plan.Failures(r, instance)) > 0
+}

@@ -1,0 +1,646 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// canaryWatch is how long a canary is watched after its change, because a service may start and then exit.
+const canaryWatch = 5 * time.Second
+
+// step is the next thing to do for a rollout. It is decided on a view, and then committed by apply. The zero value
+// means to wait until something changes.
+type step struct {
+	// rollout is the updated row to store, or nil to wait.
+	rollout *model.RolloutRow
+	// rows are the hosts to process.
+	rows []*model.RolloutHostRow
+	// each processes one host. It receives a copy of the row.
+	each func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error
+	// finish is set instead of each if an unreleased rollout has no host left that it could start. It receives the hosts
+	// that turn out to need a turn too, and returns what to commit, or nil to wait.
+	finish func(found []string) func(tx *state.Tx, ro *model.RolloutRow) error
+	// at is when to decide again even if nothing changes, or zero.
+	at time.Time
+}
+
+// next decides the next step of a rollout whose hosts are all known. Health checks that are due come before other work.
+// If both have to wait, the earlier wake-up time is returned.
+func (w World) next(r state.Reader, s status) step {
+	var check step
+	if s.Waves.Verifies() && s.Halt != model.RolloutPaused {
+		check = w.nextCheck(r, s)
+		if check.rollout != nil {
+			return check
+		}
+	}
+
+	work := w.nextWork(r, s)
+	if work.rollout == nil && !check.at.IsZero() && (work.at.IsZero() || check.at.Before(work.at)) {
+		return check
+	}
+
+	return work
+}
+
+// nextWork decides the next step of a rollout, apart from starting health checks. It only reads. Hosts whose platform
+// driver or execution has finished come first, even if the rollout is paused. After that, it continues orchestrations,
+// cleans up after a restore or a cancellation, marks a finished rollout as inactive, or starts more hosts.
+func (w World) nextWork(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return isDriverDone(r, row) }); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: endDriverWork}
+	}
+
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return isExecutionDone(r, row) }); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: afterCheck}
+	}
+
+	if ro.Halt == "" && s.hasLostApprover(r) {
+		ro.Halt = model.RolloutPaused
+		ro.Reason = "its approver no longer has the permissions for it: resume the rollout, which may need another " +
+			"approval, or cancel it"
+		return step{rollout: &ro}
+	}
+
+	if rows := s.dueRetirements(r); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: w.continueRetirement}
+	}
+
+	// A step stores its rollout and calls its each function for its rows. The zero step means to wait.
+	if ro.Orchestration != nil {
+		if next, decided := w.nextOperation(r, s); decided {
+			return next
+		}
+	}
+
+	switch {
+	case s.restoredExecutions(r):
+		// The cluster was restored from a backup. Hosts that were pending in it may have run the command since, and a command
+		// must not run twice, so they fail.
+		return s.nextAfterRestore(r)
+	case ro.Halt == model.RolloutCanceled:
+		return w.cancellation(r, s)
+	case !s.state().Open():
+		ro.Active = false
+		ro.Halt = ""
+		ro.Reason = ""
+		ro.Plan = ""
+		return step{rollout: &ro}
+	case ro.Halt == model.RolloutPaused:
+		return step{}
+	case ro.Unreleased:
+		return w.nextUnreleased(r, s)
+	case s.action.executes():
+		return w.nextExecutions(r, s)
+	case s.isScheduled():
+		return w.nextScheduled(r, s)
+	case ro.InWaves():
+		return w.nextWave(r, s)
+	}
+
+	// Without waves, start every pending host that the maintenance windows and limits on concurrent hosts allow.
+	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
+		return step{rollout: &ro, rows: rows, each: w.release}
+	}
+
+	return step{}
+}
+
+// cancellation returns the step that withdraws the work of a canceled rollout that no agent has started. When none is
+// left, the step clears Halt, so that the rollout ends when its running hosts do.
+func (w World) cancellation(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	rows := s.where(func(row *model.RolloutHostRow) bool {
+		_, waits := unclaimed(r, row)
+		return waits || s.stateOf(row) == model.RolloutPending ||
+			(row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), isUnsent))
+	})
+
+	if len(rows) == 0 {
+		ro.Halt = ""
+	}
+
+	return step{rollout: &ro, rows: rows, each: w.withdraw}
+}
+
+func isUnsent(c *model.Change) bool { return !c.Done && c.Order == "" }
+
+// nextWave decides the next step of a rollout in waves, which are groups of hosts that change together. While hosts of
+// the current wave are working, it only fills free places in that wave. Once they are done, it checks their services,
+// stops the rollout if too many hosts have failed, watches a canary (a first wave of one host) for a moment, and
+// otherwise starts the next wave.
+func (w World) nextWave(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
+	stopReason := s.stopReason(r)
+
+	// Retries go first, and are all that may run once the rollout has stopped or is about to.
+	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
+	onlyRetries := stopReason != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
+	if len(s.awaited(r)) > 0 {
+		return w.fillWave(r, s, wave, onlyRetries)
+	}
+
+	// The canary and the hosts of the last two waves are still watched after they have succeeded. They fail after all if
+	// one of their services has broken since.
+	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenServiceReason(r, row) != "" })
+	if until := endOfRepairWatch(broken); r.Now().Before(until) {
+		return step{at: until}
+	}
+
+	if len(broken) > 0 {
+		return step{rollout: &ro, rows: broken, each: failForService}
+	}
+
+	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
+		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
+	}
+
+	if stopReason != "" && ro.Halt == "" {
+		ro.Halt = model.RolloutStopped
+		ro.Reason = stopReason
+		return step{rollout: &ro}
+	}
+
+	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
+		if until := wave[0].Ended.Add(canaryWatch); r.Now().Before(until) {
+			return step{at: until}
+		}
+	}
+
+	return w.startWave(r, s, onlyRetries)
+}
+
+// isRepaired reports whether a host's change has failed in a stopped rollout, and a later change has since resolved all
+// the host's failures. That may have been a reapply, or a correction in another object.
+func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
+	isStoppedEdit := s.Halt == model.RolloutStopped && s.Edit != nil
+
+	// A failure with a reason has another cause than a task, such as a health check.
+	hasFailedTask := s.stateOf(row) == model.RolloutFailed && row.Reason == "" && len(row.Changes) > 0
+	if !isStoppedEdit || !hasFailedTask {
+		return false
+	}
+
+	// Most failed hosts have no later change, which is much cheaper to find out than their failures.
+	counter, ok := state.Get[model.ChangeCounter](r, row.HostID)
+	if !ok || counter.Next <= slices.Max(row.Changes)+1 || agents.FirstOpen(r, row.HostID) != nil {
+		return false
+	}
+
+	return orchestrate.HasMachine(r, row.HostID) && !hasFailures(r, row.HostID)
+}
+
+// endWithoutWork reports the work of a failed host as done. If the rollout has a health check, the host must still pass
+// that.
+func endWithoutWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	markRunning(row, ro)
+	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
+}
+
+// fillWave returns a step that adds hosts to the current wave if it has fewer than were planned for it. That happens
+// when a wave is too large to start in one commit.
+func (w World) fillWave(r state.Reader, s status, wave []*model.RolloutHostRow, onlyRetries bool) step {
+	free := s.WaveSize - len(wave)
+	if free <= 0 {
+		return step{}
+	}
+
+	rows := s.candidates(r, onlyRetries, free, wave)
+	if len(rows) == 0 {
+		return step{}
+	}
+
+	ro := *s.RolloutRow
+	return w.startHosts(r, s, &ro, rows)
+}
+
+// startWave returns a step that starts the next wave. The step waits if no host is ready, or if a related rollout is in
+// the middle of a wave.
+func (w World) startWave(r state.Reader, s status, onlyRetries bool) step {
+	ro := *s.RolloutRow
+	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
+	if len(rows) > 0 && s.needsCanary(rows[0]) {
+		ro.Waves.Canary = rows[0].HostID
+		rows = rows[:1]
+	}
+
+	if len(rows) == 0 || s.hasBusySibling(r, rows) {
+		return step{}
+	}
+
+	ro.Wave++
+	ro.WaveSize = len(rows)
+	return w.startHosts(r, s, &ro, rows)
+}
+
+// hasBusySibling reports whether another run of the same orchestration has hosts working on a wave, in an environment
+// of the next wave's hosts. Such runs take turns, so that their batch sizes do not add up. Other environments don't
+// count, or a run that never ends in Dev would block the runs in Prod.
+func (s status) hasBusySibling(r state.Reader, wave []*model.RolloutHostRow) bool {
+	if s.Orchestration == nil {
+		return false
+	}
+
+	environments := map[string]bool{}
+	for _, row := range wave {
+		environments[row.EnvID] = true
+	}
+
+	isInTheWay := func(row *model.RolloutHostRow) bool { return environments[row.EnvID] }
+	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
+		func(ro *model.RolloutRow) bool {
+			isSibling := ro.ID != s.ID && ro.Wave > 0 && sameOrchestration(s.RolloutRow, ro)
+			return isSibling && slices.ContainsFunc(load(r, ro).in(model.RolloutRunning), isInTheWay)
+		})
+}
+
+// retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays
+// no other host.
+func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
+	return s.retries(row) && s.waitReason(r, row) == ""
+}
+
+// needsCanary reports whether the next host must go alone, as the canary. Another host stands in for a canary that had
+// nothing to do. A host that is failing the rollout's revisions goes before the canary without taking its place.
+func (s status) needsCanary(next *model.RolloutHostRow) bool {
+	canaryWaits := slices.ContainsFunc(s.in(model.RolloutPending), func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary
+	})
+	if s.Waves.Canary == "" || (canaryWaits && next.HostID != s.Waves.Canary) {
+		return false
+	}
+
+	return !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.Wave > 0 && row.State != model.RolloutCanceled
+	})
+}
+
+// watches reports whether a host that has succeeded is still being watched, so that a broken service fails it. That
+// applies to the canary and the hosts of the last two waves.
+func (s status) watches(row *model.RolloutHostRow) bool {
+	recent := row.Wave >= s.Wave-1 || row.HostID == s.Waves.Canary
+	hasRevisions := len(row.Changes) > 0 || row.Failing == model.FailingThis
+	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && hasRevisions && recent
+}
+
+// endOfRepairWatch returns until when to wait before the hosts with a broken service fail, or the zero time. A host
+// whose turn was meant to repair the service reports the end of that drift only after the result of its change.
+func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
+	for _, row := range broken {
+		if end := row.Ended.Add(canaryWatch); row.Failing == model.FailingThis && len(row.Changes) > 0 && end.After(until) {
+			until = end
+		}
+	}
+
+	return until
+}
+
+// brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
+func brokenServiceReason(r state.Reader, row *model.RolloutHostRow) string {
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(row.HostID)) {
+		// The service of a host that was already failing these revisions may have broken in an earlier turn.
+		isRecent := !c.Since.Before(row.Started) || row.Failing == model.FailingThis
+		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && isRecent {
+			return "after the change, " + c.Message
+		}
+	}
+
+	return ""
+}
+
+// stopReason returns why no further wave may begin, or "".
+func (s status) stopReason(r state.Reader) string {
+	failed := s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
+	})
+	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
+		return "the canary failed"
+	}
+
+	count := map[string]int{}
+	for _, row := range failed {
+		if row.Failing == model.FailingThis {
+			return "a host that had failed an earlier attempt has failed again"
+		}
+
+		if row.Failing == model.FailingOther {
+			continue
+		}
+
+		group, waves := s.wavesOf(row)
+		count[group]++
+		if count[group] >= waves.MaxFailures {
+			return fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)
+		}
+	}
+
+	return s.orderStopReason(r, failed)
+}
+
+// orderStopReason returns why the order of the hosts stops a rollout that tolerates its failed hosts, or "".
+func (s status) orderStopReason(r state.Reader, failed []*model.RolloutHostRow) string {
+	if s.hasFailedUnlisting(r) {
+		return unlistingFailed
+	}
+
+	if !s.Ordered || len(failed) == 0 {
+		return ""
+	}
+
+	for _, row := range failed {
+		for _, change := range agents.ChangesOf(r, row) {
+			if name := agents.UncertainCommand(r, change); name != "" {
+				return "the outcome of the command " + name + " is unknown"
+			}
+		}
+	}
+
+	if role := s.fullSequence(r).failedRole(); role != "" {
+		return "a host of the role " + role + " has failed, and other hosts wait for it"
+	}
+
+	return ""
+}
+
+// wavesOf returns the wave settings that apply to a host. If its environment has its own, group is the environment's
+// ID. Otherwise group is "".
+func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Waves) {
+	if own, ok := s.Environments[row.EnvID]; ok {
+		return row.EnvID, own
+	}
+
+	return "", s.Waves
+}
+
+// awaited returns the running hosts that the next wave must wait for. It omits unreachable hosts that a user has
+// accepted by resuming the rollout.
+func (s status) awaited(r state.Reader) []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutRunning && (row.Wave > s.Accepted || s.waitReason(r, row) == "")
+	})
+}
+
+// isStalled reports whether the next wave waits only for hosts that have become unreachable. The change may be the
+// cause.
+func (s status) isStalled(r state.Reader) bool {
+	if !s.InWaves() || !s.has(model.RolloutPending) {
+		return false
+	}
+
+	if s.stuckRole(r) != "" {
+		return true
+	}
+
+	rows := s.awaited(r)
+	if len(rows) == 0 {
+		rows = s.nextToRecover(r)
+	}
+
+	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
+		return s.waitReason(r, row) == "" || (row.State == model.RolloutPending && !s.isAbsent(r, row))
+	})
+}
+
+// stuckRole returns the name of a role that no reachable host can provide although hosts wait for it, or "".
+func (s status) stuckRole(r state.Reader) string {
+	if !s.Ordered || len(s.awaited(r)) > 0 {
+		return ""
+	}
+
+	return s.fullSequence(r).stuckRole()
+}
+
+// recovering returns the hosts that were failing the rollout's revisions and have yet to finish their turn.
+func (s status) recovering() []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool {
+		return row.Failing == model.FailingThis && row.State.Open() && (row.Wave == 0 || row.Wave > s.Accepted)
+	})
+}
+
+// nextToRecover returns the recovering hosts that go first. A host whose earlier turn was only unfinished may be
+// healthy, so it waits for the hosts that have really failed.
+func (s status) nextToRecover(r state.Reader) []*model.RolloutHostRow {
+	failed := slices.DeleteFunc(s.recovering(), func(row *model.RolloutHostRow) bool {
+		return !orchestrate.HasFailedReplaced(r, s.RolloutRow, row.HostID)
+	})
+	if len(failed) > 0 {
+		return failed
+	}
+
+	return s.recovering()
+}
+
+// candidates returns up to limit pending hosts that can join a wave of the rollout now, in order of name or of position
+// in an orchestration. Together with the hosts already in wave, they stay within the batch size of their environment or
+// rollout, and the gates (maintenance windows and limits on concurrent hosts) admit them. If onlyRetries is set, only
+// hosts that are to be retried qualify. If the canary, the host that goes first, has yet to run, it is the only
+// candidate.
+func (s status) candidates(
+	r state.Reader, onlyRetries bool, limit int, wave []*model.RolloutHostRow,
+) (rows []*model.RolloutHostRow) {
+	pending := s.queue(r, onlyRetries)
+
+	own := s.newBatch(wave)
+	others := newOtherBatches(r, s.RolloutRow)
+	gates := newPacer(r, s.RolloutRow)
+	for _, row := range pending {
+		// A scheduled run passes unreachable hosts. They get their turn if they return before it ends.
+		if s.isScheduled() && s.isOutOfReach(r, row) {
+			continue
+		}
+
+		// Otherwise, in an orchestration no host may overtake another, so stop at the first one that cannot start.
+		if row.Turn != nil {
+			full := len(rows) == limit || len(rows) == s.Waves.Size(len(s.rows))
+			if full || s.waitReason(r, row) != "" || gates.waitReason(row) != "" {
+				break
+			}
+		}
+
+		if len(rows) == limit || !own.hasRoom(row) || s.waitReason(r, row) != "" {
+			continue
+		}
+
+		if others.admit(row, gates) {
+			rows = append(rows, row)
+			own.add(row)
+		}
+	}
+
+	return rows
+}
+
+// batch counts the hosts of a rollout that work together. An environment with its own waves is a separate group, with
+// its own batch size.
+type batch struct {
+	s                   status
+	all, working, taken map[string]int // by group
+	isClosed            bool           // it takes no more hosts
+}
+
+// newBatch returns the batch that consists of the hosts in taken.
+func (s status) newBatch(taken []*model.RolloutHostRow) *batch {
+	// A batch that is a percentage counts only the hosts that have something to do.
+	working := s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped })
+	return &batch{s: s, all: s.countByWaves(s.rows), working: s.countByWaves(working), taken: s.countByWaves(taken)}
+}
+
+func (b *batch) hasRoom(row *model.RolloutHostRow) bool {
+	group, waves := b.s.wavesOf(row)
+	return !b.isClosed && b.taken[group] < waves.Size(cmp.Or(b.working[group], b.all[group]))
+}
+
+func (b *batch) add(row *model.RolloutHostRow) {
+	group, _ := b.s.wavesOf(row)
+	b.taken[group]++
+}
+
+// queue returns the hosts that are waiting for their turn, in order. Hosts that were failing the rollout's revisions go
+// first and by themselves, and then the canary does. Hosts that are failing another rollout go last. It omits the hosts
+// that have to follow others.
+func (s status) queue(r state.Reader, onlyRetries bool) []*model.RolloutHostRow {
+	pending := s.in(model.RolloutPending)
+	if onlyRetries {
+		pending = s.where(s.retries)
+	}
+
+	// A host that is retried has had its turn, so it need not wait for the hosts that go first.
+	if first := s.nextToRecover(r); len(first) > 0 && !onlyRetries {
+		pending = s.recoveryQueue(r, pending, first)
+	}
+
+	order := s.sequence(r, pending)
+	goesFirst := func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
+	}
+	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
+		canary := pending[i]
+		if !order.isWaiting(canary) {
+			return pending[i : i+1]
+		}
+
+		pending = slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return !order.precedes(row, canary) })
+	}
+
+	pending = slices.DeleteFunc(pending, order.isWaiting)
+	slices.SortStableFunc(pending, inTurnOrder)
+	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return rank(a) - rank(b) })
+	return pending
+}
+
+// rank sorts a queue. A host that has left its host lists keeps its place in the next wave.
+func rank(row *model.RolloutHostRow) int {
+	switch {
+	case row.Leaving:
+		return -1
+	case row.Failing == model.FailingOther:
+		return 1
+	}
+
+	return 0
+}
+
+// recoveryQueue returns the pending hosts that may start while the hosts in first have yet to pass.
+func (s status) recoveryQueue(r state.Reader, pending, first []*model.RolloutHostRow) []*model.RolloutHostRow {
+	order := s.sequence(r, pending)
+	return slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool {
+		// A host that has failed again is not in first, but may be retried.
+		if slices.Contains(first, row) || (row.Failing == model.FailingThis && s.retries(row)) {
+			return false
+		}
+
+		// The correction for a web server may be on its database. That host can go first if it already has the
+		// revisions that failed.
+		return !order.precedes(row, first...) || !orchestrate.HasReplaced(r, s.RolloutRow, row.HostID)
+	})
+}
+
+// countByWaves counts hosts by the groups of wavesOf.
+func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
+	count := map[string]int{}
+	for _, row := range rows {
+		group, _ := s.wavesOf(row)
+		count[group]++
+	}
+
+	return count
+}
+
+// waitReason returns why a host cannot work on the rollout now, or "" if it can. The host may be paused, its agent may
+// be unreachable, or an earlier change that another rollout holds back may be in the way. Maintenance windows and
+// limits on concurrent hosts are not considered, because pacer handles them.
+func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
+	host, ok := state.Get[model.HostRow](r, row.HostID)
+
+	// A deleted host has nothing to wait for. Neither does an action that does not involve the agent, such as setting a
+	// label, unless row.Follows says that the host's turn delivers queued changes instead of running the action.
+	if !ok || (s.action.noAgent && !row.Follows) || isAtPowerOperation(s.RolloutRow, row) {
+		return ""
+	}
+
+	// There is no agent to wait for, or it is expected to be offline.
+	if !orchestrate.HasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
+		return ""
+	}
+
+	switch {
+	case s.action.executes() && host.Pause != nil: // a command skips a paused host instead of waiting
+		return ""
+	case s.action.executes():
+		// A command does not queue behind the host's changes.
+		return agents.HostWaitReason(r, host.ID)
+	case host.Pause != nil:
+		return host.Pause.String()
+	}
+
+	return cmp.Or(s.queueWaitReason(r, row), agents.HostWaitReason(r, host.ID),
+		agents.OnceWaitReason(r, host.ID, row.Once))
+}
+
+// queueWaitReason returns which of a host's changes is in the way of the rollout, or "".
+func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) string {
+	changes := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(row.HostID)))
+	if i := slices.IndexFunc(changes, waitsForRole); i >= 0 && !s.endsRoleWait(row) {
+		return changes[i].Waits
+	}
+
+	for _, change := range changes {
+		if holder := agents.HaltedHolder(r, change, s.RolloutRow); holder != nil && isUnsent(change) {
+			return fmt.Sprintf("behind change %d: rollout %s is %s", change.OrderNum, holder.ID, holder.HaltIn(r.Epoch()))
+		}
+
+		why := agents.WithheldReason(r, change)
+		isHeld := why != "" && isUnsent(change)
+		switch takesTurn := s.Unreleased && row.State != model.RolloutRunning; {
+		case waitsForRole(change):
+			// This turn may end the wait, and no other rollout can send the change until then.
+			return ""
+		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
+			// The turn would send the other rollout's values too, beyond that rollout's batch size.
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
+		case takesTurn && isHeld && len(change.Moves) > 0:
+			return "" // the turn plans that change again
+		case takesTurn:
+			// The turn creates the order, so the host must be free.
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, agents.ChangeWaitReason(r, nil, change))
+		case slices.Contains(change.Rollouts(), s.Key()):
+			return ""
+		case isHeld && (len(change.Moves) == 0 || !s.action.reversible):
+			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
+		}
+	}
+
+	return ""
+}
+
+func waitsForRole(c *model.Change) bool { return c.Waits != "" }

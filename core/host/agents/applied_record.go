@@ -1,0 +1,277 @@
+package agents
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// spareCatalogs is how many catalogs an AppliedRow may have, in addition to two for each application, before they are
+// merged.
+const spareCatalogs = 8
+
+// editApplied calls edit with a copy of the host's AppliedRow, which records what was applied to its machine, and
+// stores the copy if it changed. It does nothing for a host without a machine.
+func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) error) error {
+	old, ok := state.Get[model.AppliedRow](tx, hostID)
+	if !ok {
+		i, ok := state.Get[model.InstanceRow](tx, hostID)
+		if !ok || i.Provisioning {
+			return nil
+		}
+
+		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
+	}
+
+	a := *old
+	a.Catalogs = slices.Clone(a.Catalogs)
+	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
+		return err
+	}
+
+	return state.Put(tx, &a)
+}
+
+// DeleteApplied deletes the records of what was applied to a host's machine.
+func DeleteApplied(tx *state.Tx, hostID string) {
+	state.Delete[model.AppliedRow](tx, hostID)
+	state.Delete[model.NotAppliedRow](tx, hostID)
+	for _, key := range state.Keys[model.UnlistedDrift](tx, model.UnlistedDriftOf(hostID)) {
+		state.Delete[model.UnlistedDrift](tx, key)
+	}
+}
+
+// recordApplied adds what a finished change did to the host's AppliedRow, which records the tasks that have reached the
+// machine. late means that the results arrived after the change had expired.
+//
+// Comparing the machine with its desired state renders every file of the host, so it is only requested if there is a
+// reason to expect a difference, such as a failure.
+func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
+	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
+		// A catalog is a stored list of one application's tasks. c.Tasks is the concatenation of the change's catalogs, and
+		// catalog.Tasks is a count.
+		tasks := c.Tasks
+		for _, catalog := range c.Catalogs {
+			if err := addCatalog(tx, applied, catalog, tasks[:catalog.Tasks]); err != nil {
+				return err
+			}
+
+			tasks = tasks[catalog.Tasks:]
+		}
+
+		// Each change appends catalogs. Once there are more than two for each application on the host, plus some spare ones,
+		// keep only the last task of each resource.
+		if n := len(applied.Catalogs) - spareCatalogs; n > 0 &&
+			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
+			var err error
+			if applied.Catalogs, err = putCatalogs(tx, applied.OrgID, plan.AppliedTasks(tx, applied)); err != nil {
+				return err
+			}
+		}
+
+		if err := endRepairedDrift(tx, applied, c); err != nil {
+			return err
+		}
+
+		// A NotAppliedRow means that the last comparison found a difference, which this change may have fixed. So may a
+		// change that retries a failed one, whose id is in c.Retries.
+		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
+		applied.Compare = applied.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
+
+		// The comparison runs now if it was requested and the host has no other open change. Otherwise the request stays in
+		// the row.
+		applied.Compare = applied.Compare || c.Teardown
+		if err := compareIfIdle(tx, applied); err != nil {
+			return err
+		}
+
+		recordTeardown(tx, applied, c)
+		return nil
+	})
+}
+
+// maxTeardowns is how many teardowns an AppliedRow remembers.
+const maxTeardowns = 20
+
+// recordTeardown adds a finished change to applied.Teardowns if it is one. It clears the list once another change has
+// succeeded and the machine has its desired state again, which lets the host return to its host lists.
+func recordTeardown(r state.Reader, applied *model.AppliedRow, c *model.Change) {
+	if c.Teardown {
+		recent := applied.Teardowns[max(0, len(applied.Teardowns)-maxTeardowns+1):]
+		applied.Teardowns = append(slices.Clone(recent), c.OrderNum)
+		return
+	}
+
+	if len(applied.Teardowns) == 0 || c.Failed() || applied.Compare {
+		return
+	}
+
+	if _, isBehind := state.Get[model.NotAppliedRow](r, c.HostID); !isBehind {
+		applied.Teardowns = nil
+	}
+}
+
+// addCatalog records in applied which tasks of a catalog (a stored list of one application's tasks) reached the
+// machine. A catalog that succeeded completely is referenced as it is. Otherwise a new catalog is stored with the tasks
+// that succeeded, and with the tasks that failed while applying a resource, marked as failed. Actions such as restarts
+// are not recorded.
+func addCatalog(tx *state.Tx, applied *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
+	hasResources := false
+	succeeded := true
+
+	// Monitor is nil for an action. It is true if the task applies a resource, and false if it releases one.
+	for i := range tasks {
+		t := &tasks[i]
+		hasResources = hasResources || t.Monitor != nil
+		succeeded = succeeded && t.Status == model.TaskOK
+	}
+
+	// Later catalogs take precedence, so move a catalog that is already listed to the end.
+	if hasResources && succeeded {
+		applied.Catalogs = append(slices.DeleteFunc(applied.Catalogs, func(c model.Catalog) bool { return c == catalog }),
+			catalog)
+		return nil
+	}
+
+	var reached []model.Task
+	for i, t := range tasks {
+		// Restart refers to other tasks by position, which would be wrong in the shorter list.
+		t.Restart = nil
+		switch {
+		case t.Monitor == nil:
+		case plan.HasFailedRun(tasks, i): // the failure must outlive the change, which can be deleted
+			t.Fail = "its run has not succeeded"
+			reached = append(reached, t)
+		case t.Status == model.TaskOK:
+			reached = append(reached, t)
+		case t.Attempted() && *t.Monitor: // the resource may be in neither its old nor its desired state
+			t.Fail = "its last change failed"
+			reached = append(reached, t)
+		}
+	}
+
+	partial, err := putCatalogs(tx, applied.OrgID, reached)
+	applied.Catalogs = append(applied.Catalogs, partial...)
+	return err
+}
+
+// CompareApplied compares a host's desired state with what was applied to its machine, and stores the differences. If
+// the host has open changes, the comparison happens when the last one ends.
+//
+// Call it after a request that may change the desired state without queueing the difference. It does nothing in a dry
+// run, whose response must not depend on secrets.
+func CompareApplied(tx *state.Tx, hostID string) error {
+	if tx.IsDryRun() {
+		return nil
+	}
+
+	// The request may have removed the reason to hold back new facts, so have them planned again.
+	facts, ok := state.Edit[model.FactsRow](tx, hostID)
+	if ok && !facts.Pending && (len(facts.Held) > 0 || facts.Quarantine != nil) {
+		facts.Pending = true
+		if err := state.Put(tx, facts); err != nil {
+			return err
+		}
+	}
+
+	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
+		a.Compare = true
+		return compareIfIdle(tx, a)
+	})
+}
+
+// compareIfIdle compares the tasks that have reached a host's machine with the host's desired state, if applied.Compare
+// requests it. It stores a summary of the differences as the host's NotAppliedRow, or deletes that row if nothing
+// differs. It does nothing in a dry run, or while the host has open changes, because they would make the result stale.
+// The caller stores applied.
+func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
+	if !applied.Compare || tx.IsDryRun() || state.Any[model.Change](tx, model.OpenChangesOf(applied.HostID)) {
+		return nil
+	}
+
+	applied.Compare = false
+	differences := plan.NotApplied(tx, applied)
+
+	if len(differences) == 0 {
+		// These are the last good results of applications whose templates fail to expand. If nothing differs, none is needed.
+		applied.Expansions = nil
+		applied.Exhausted = nil
+		state.Delete[model.NotAppliedRow](tx, applied.HostID)
+		return nil
+	}
+
+	row := model.NotAppliedRow{OrgID: applied.OrgID, HostID: applied.HostID, Message: plan.Summarize(differences)}
+	if old, ok := state.Get[model.NotAppliedRow](tx, applied.HostID); ok && *old == row {
+		return nil
+	}
+
+	return state.Put(tx, &row)
+}
+
+// markAppliedUnknown marks every applied resource of a host as possibly different from its desired state. It is used
+// after a restore, when the machine has run changes whose tasks are unknown.
+func markAppliedUnknown(tx *state.Tx, hostID string) error {
+	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
+		tasks := plan.AppliedTasks(tx, a)
+		for i := range tasks {
+			tasks[i].Fail = "the machine got changes that the restored backup lacks"
+		}
+
+		a.Compare = true
+		a.Catalogs, err = putCatalogs(tx, a.OrgID, tasks)
+		return err
+	})
+}
+
+// RecordSecrets remembers the secret values that a host is about to receive, so that they are still masked in its
+// output after they change.
+func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
+	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
+		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
+		return err
+	})
+}
+
+// RecordExpansion remembers the last expansion of an application that cannot be expanded any more, until its host is
+// applied again.
+func RecordExpansion(tx *state.Tx, ctx *model.ContextRow, app *model.ApplicationRow) error {
+	return editApplied(tx, ctx.HostID, func(a *model.AppliedRow) (err error) {
+		all := map[string]string{}
+		maps.Copy(all, a.Expansions)
+		maps.DeleteFunc(all, func(id, _ string) bool {
+			_, installed := state.Get[model.ContextRow](tx, id)
+			return !installed
+		})
+
+		all[ctx.ID], err = state.PutContent(tx, ctx.OrgID, app.EncodeExpansion())
+		a.Expansions = all
+		return err
+	})
+}
+
+// RecordExhaustion stores the failure of a task that reports an exhausted template budget, so that the expansion is not
+// repeated until its inputs change. It does nothing for other tasks.
+func RecordExhaustion(tx *state.Tx, hostID string, task *model.Task) error {
+	exhaustion, ok := plan.ExhaustionOf(task)
+	if !ok {
+		return nil
+	}
+
+	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
+		all := map[string]model.Exhaustion{}
+		for appID, old := range a.Exhausted {
+			if state.Any[model.ContextRow](tx, model.ContextOf(hostID, appID)) {
+				all[appID] = old
+			}
+		}
+
+		exhaustion.Error = Truncate(exhaustion.Error, MaxError)
+		all[task.AppID] = exhaustion
+		a.Exhausted = all
+		return nil
+	})
+}

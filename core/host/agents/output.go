@@ -1,0 +1,149 @@
+package agents
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Placeholders for text that the caller may not see.
+const (
+	HiddenError  = "failed; the output is hidden because it may contain secrets"
+	HiddenOutput = "the output is hidden because it may contain secrets"
+)
+
+// VisibleTasks returns the tasks of a change as a caller with the permissions in see may view them. It does not modify
+// c.
+//
+// Any program on a host can print the content of any of its files. So unless the caller may see every secret that the
+// host's files have read, output from the machine is hidden, and so is whether a task changed something. If a file that
+// reads secrets could not be rendered, all tasks are made to look alike, because the position of the failure could
+// reveal something about a secret.
+func VisibleTasks(c *model.Change, see plan.See) []model.Task {
+	if see.Secrets(c.Secrets) {
+		return c.Tasks
+	}
+
+	out := slices.Clone(c.Tasks)
+
+	// A task's Fail is the error from planning it on the server, such as a template that could not be rendered.
+	secretFailed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
+	for i := range out {
+		t := &out[i]
+		t.Changed = false
+		t.Undone = t.Undone && !secretFailed
+		switch {
+		case secretFailed && !c.Done:
+			t.Status = model.TaskPending
+			t.Error = ""
+			t.Output = ""
+			t.Interrupted = false
+		case secretFailed:
+			t.Status = model.TaskError
+			t.Error = HiddenError
+			t.Output = ""
+			t.Interrupted = false
+		// The task has no text from the machine, so there is nothing to hide.
+		case !t.Reported:
+		case t.Undone:
+			t.Error = "undone by the agent; " + HiddenOutput
+			t.Output = ""
+		case t.Status == model.TaskError && t.Fail != "":
+			// The error comes from the planner, not the machine, and does not depend on a secret.
+			t.Error = t.Fail
+			t.Output = ""
+		case t.Status == model.TaskError:
+			t.Error = HiddenError
+			t.Output = ""
+		case t.Output != "":
+			t.Output = HiddenOutput
+		}
+	}
+
+	return out
+}
+
+// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have
+// output.
+func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome {
+	var at []int
+	var texts []string
+	for i, out := range outs {
+		if out.Error != "" || out.Output != "" {
+			at = append(at, i)
+			texts = append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
+		}
+	}
+
+	if len(at) == 0 {
+		return outs
+	}
+
+	outs = slices.Clone(outs)
+	texts = plan.MaskTexts(r.Untracked(), hostID, texts...)
+	for n, i := range at {
+		outs[i].Error = texts[2*n]
+		outs[i].Output = texts[2*n+1]
+	}
+
+	return outs
+}
+
+// checkError is the observed state of a resource that cannot be checked.
+type checkError struct {
+	Error string `json:"error"`
+}
+
+// maskCheckError masks the host's secrets in an observed state that says why a resource cannot be checked.
+func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.RawMessage {
+	var found checkError
+	if json.Unmarshal(observed, &found) != nil || found.Error == "" {
+		return observed
+	}
+
+	found.Error = plan.MaskTexts(r.Untracked(), hostID, found.Error)[0]
+	return model.ToJSON(found)
+}
+
+// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, and leaves a
+// placeholder. Those errors are program output, and the rest of the row reaches users who may not see the secrets,
+// through logs, events and notifications. Checking a file or directory runs no program, so that error stays.
+func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
+	var found checkError
+	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&
+		json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
+	if (!failed && row.Correction.Error == "") || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
+		return
+	}
+
+	if failed {
+		row.Output.Check = model.PlainText(found.Error)
+		row.Observed = model.ToJSON(checkError{HiddenOutput})
+	}
+
+	if row.Correction.Error != "" {
+		row.Output.Correction = row.Correction.Error
+		row.Correction.Error = HiddenOutput
+	}
+}
+
+// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the
+// host.
+func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
+	out := *c
+	if text := c.Output.Check; text != "" {
+		out.Observed = model.ToJSON(checkError{text})
+		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+
+	if text := c.Output.Correction; text != "" {
+		out.Correction.Error = text
+		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+
+	return &out
+}

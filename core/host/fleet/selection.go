@@ -1,0 +1,164 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// Access describes what a caller may see. Read and Secrets take the IDs of an environment and a host. An empty host ID
+// asks about the environment, and two empty IDs ask about the organization.
+type Access struct {
+	Read     func(envID, hostID string) bool
+	Secrets  func(envID, hostID string) bool
+	Settings plan.See
+	Output   plan.See // for the output of machines, whose known secrets are already masked; nil hides all secrets
+	Complete bool     // nothing in the organization is hidden, except perhaps secrets
+}
+
+// FullAccess returns an Access that hides nothing, for the server's own use.
+func FullAccess() Access {
+	all := func(string, string) bool { return true }
+	return Access{Read: all, Secrets: all, Settings: plan.SeeAll, Complete: true}
+}
+
+// Selection holds the hosts that a selector matches. It is not safe for concurrent use.
+type Selection struct {
+	Hosts []*Host
+	All   int // number of hosts that the caller may read
+	// NeedsConfirmation means that an action on the selection must be confirmed. Either the selector matches parts of
+	// names, or a warning explains why it may match other hosts than intended.
+	NeedsConfirmation bool
+	// Unsafe is a stronger form of NeedsConfirmation. The selector may match hosts that were meant to be excluded, so jobs
+	// must not use it.
+	Unsafe   bool
+	Warnings []string
+
+	query *query
+	// nearMisses are the hosts that fail only terms of one facet, by the key of the facet.
+	nearMisses map[string][]*Host
+}
+
+// condition is a top-level part of a selector.
+type condition struct {
+	matches predicate
+	facet   string // the key of the facet that is counted without it, or ""
+}
+
+func (f *Fleet) newQuery(access Access) *query {
+	q := &query{own: f.view, shared: f.view, orgID: f.orgID, access: access, hosts: f.hosts, work: maxWork}
+	if !access.Complete {
+		q.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool {
+			return !access.Read(h.profile.environment, h.Summary.UUID)
+		})
+	}
+
+	return q
+}
+
+// Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all.
+// It returns an Invalid error for an invalid selector or too much work.
+func (f *Fleet) Select(text string, access Access) (*Selection, error) {
+	return f.newQuery(access).selectHosts(text)
+}
+
+// selectHosts compiles the selector text and evaluates it for each host that q may read. Along the way it determines
+// whether an exclusion (a negated term) might have missed a host, because the host has not reported the necessary data.
+// The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns an Invalid error for an invalid
+// selector or if the work budget is exceeded.
+func (q *query) selectHosts(text string) (*Selection, error) {
+	conditions, err := q.conditions(text)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "q: %v", err)
+	}
+
+	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
+	for _, h := range q.hosts {
+		// Evaluating the conditions sets this field if an exclusion needs data that the host has not reported.
+		q.missingForExclusion = ""
+		if selected := s.add(h, conditions); selected && q.missingForExclusion != "" {
+			level := unsafe
+			if h.instance == nil { // it has no machine to harm yet
+				level = unusual
+			}
+
+			q.doubt(level,
+				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs",
+					q.missingForExclusion))
+		}
+	}
+
+	s.NeedsConfirmation = q.doubts >= unusual
+	s.Unsafe = q.doubts == unsafe
+	s.Warnings = q.warnings
+	return s, q.checkWork()
+}
+
+// add adds a host to the matches, to the near misses of a facet, or to neither. It reports whether the host matches.
+func (s *Selection) add(h *Host, conditions []condition) bool {
+	missed := ""
+	for _, c := range conditions {
+		if c.matches(h) {
+			continue
+		}
+
+		if c.facet == "" || (missed != "" && missed != c.facet) {
+			return false
+		}
+
+		missed = c.facet
+	}
+
+	if missed == "" {
+		s.Hosts = append(s.Hosts, h)
+	} else {
+		s.nearMisses[missed] = append(s.nearMisses[missed], h)
+	}
+
+	return missed == ""
+}
+
+// conditions parses a selector and compiles each of its top-level parts separately. A host must match all of them.
+// Keeping them apart lets Facets, which computes the counts next to the filters of a host list, count the hosts that
+// fail only the terms for one key. It warns about terms like "env:a env:b", whose author probably meant either value.
+func (q *query) conditions(text string) ([]condition, error) {
+	tree, err := selector.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+
+	nodes, ok := tree.(selector.And)
+	if !ok {
+		nodes = selector.And{tree}
+	}
+
+	conditions := make([]condition, len(nodes))
+	seen := map[string]string{}
+	for i, node := range nodes {
+		if conditions[i].matches, err = q.compile(node); err != nil {
+			return nil, err
+		}
+
+		// For a node that is not a plain term, the key is empty and is skipped. Applications are skipped because a host has
+		// several, so "app:a app:b" makes sense.
+		term, _ := node.(selector.Term)
+		key := canonicalKey(term.Key)
+		if key == keyApplication || !slices.Contains(facetKeys(), key) {
+			continue
+		}
+
+		conditions[i].facet = key
+		value := term.Values[0].Text
+		if other, ok := seen[key]; ok && other != value {
+			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s",
+				term.Key, model.Term(term.Key, other, value)))
+		}
+
+		seen[key] = value
+	}
+
+	return conditions, nil
+}

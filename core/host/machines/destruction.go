@@ -1,0 +1,209 @@
+package machines
+
+import (
+	"errors"
+
+	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/instances"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/record/notify"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const onlyForgotten = "its machine was only forgotten, because no platform created it"
+
+// Destroy asks the driver to destroy a host's machine in the background. The host keeps its instance (the record of the
+// machine) and its agent until the driver has succeeded. A machine that no driver created is only forgotten. It can
+// fail with a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
+func Destroy(tx *state.Tx, orgID, hostID string) error {
+	instance, err := instances.Edit(tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+
+	// If the platform no longer has the machine but its agent is connected, it probably runs elsewhere on the same disk,
+	// which must not be deleted.
+	if err := checkNotMigrated(tx, host, instance); err != nil {
+		return err
+	}
+
+	if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
+		return err
+	}
+
+	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
+	if !ok {
+		if err := notify.MachineNote(tx, instance, model.StageRemoved, onlyForgotten); err != nil {
+			return err
+		}
+
+		return orchestrate.DeleteInstance(tx, orgID, hostID)
+	}
+
+	if err := instances.CheckManaged(host); err != nil {
+		return err
+	}
+
+	work := model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall}
+
+	// The new work replaces any earlier one, which must not undo a deletion of the host that was already accepted.
+	if earlier, ok := state.Get[model.MachineWork](tx, instance.ID); ok && !earlier.Failed {
+		work.DeletesHost = earlier.DeletesHost
+	}
+
+	if instance.Handle == "" {
+		// The platform has never confirmed this machine, so the host is free immediately. The driver is still asked,
+		// because a call to create the machine may be in progress.
+		work.Properties = instance.Properties
+		err = orchestrate.DeleteInstance(tx, orgID, hostID)
+	} else {
+		instance.Error = ""
+		err = putInstance(tx, instance)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, work)
+}
+
+// IsBeingDestroyed reports whether a driver is trying to destroy the machine with an ID.
+func IsBeingDestroyed(r state.Reader, instanceID string) bool {
+	work, ok := state.Get[model.MachineWork](r, instanceID)
+	return ok && work.Do == model.ActionDestroy && !work.Failed
+}
+
+// Removal returns how the destruction of a host's machine has ended. It returns false if the destruction is unfinished,
+// has failed, or was called off.
+func Removal(r state.Reader, hostID, instanceID string) (text string, ok bool) {
+	timeline, ok := state.Get[model.MachineTimeline](r, hostID)
+	if !ok {
+		return "", false
+	}
+
+	return model.RemovalOf(timeline.Entries, instanceID)
+}
+
+// removalText says what a successful destruction has done, because not every driver deletes anything. instance may be
+// nil.
+func removalText(r state.Reader, work *model.MachineWork, instance *model.InstanceRow) string {
+	platform, ok := state.Get[model.PlatformRow](r, work.PlatformID)
+	switch {
+	case ok && platform.Document.Driver.ClassName == model.FreeDriver:
+		return onlyForgotten
+	case instance != nil && len(instance.Addresses) > 0:
+		return "its server was released, but its disks were not erased"
+	}
+
+	return "its machine was destroyed"
+}
+
+// finishDestruction records that the platform has destroyed a machine. It deletes the instance unless that is nil, and
+// the host if someone has asked for that in the meantime.
+func finishDestruction(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow) error {
+	if err := finishWork(tx, work, nil, "it was destroyed"); err != nil {
+		return err
+	}
+
+	err := notify.MachineEntry(tx, work.HostID, model.MachineEntry{
+		Instance: work.InstanceID,
+		Step:     model.StageRemoved,
+		Result:   model.StepNote,
+		Text:     removalText(tx, work, instance),
+	})
+	if err != nil || instance == nil {
+		return err
+	}
+
+	// A lock that was set during the driver's call has nothing left to protect.
+	instance.Lock = model.Lock{}
+	if err := state.Put(tx, instance); err != nil {
+		return err
+	}
+
+	if !work.DeletesHost {
+		return orchestrate.DeleteInstance(tx, work.OrgID, work.HostID)
+	}
+
+	if err := leaveRollouts(tx, work); err != nil {
+		return err
+	}
+
+	if err := orchestrate.DeleteInstance(tx, work.OrgID, work.HostID); err != nil {
+		return err
+	}
+
+	return orchestrate.DeleteHost(tx, work.OrgID, work.HostID)
+}
+
+// leaveRollouts skips a host that is about to be deleted in the open rollouts of edits. One request can both change and
+// delete a host, and its rollout must not fail because the deletion came first.
+func leaveRollouts(tx *state.Tx, work *model.MachineWork) error {
+	for _, listed := range state.List[model.RolloutHostRow](tx.Before(), model.OpenRolloutHostsOf(work.OrgID)) {
+		if listed.HostID != work.HostID {
+			continue
+		}
+
+		ro, hasRollout := state.Get[model.RolloutRow](tx.Untracked(), listed.Rollout)
+		row, hasRow := state.Edit[model.RolloutHostRow](tx, listed.Key())
+		if !hasRollout || !hasRow || ro.Action != nil {
+			continue
+		}
+
+		row.Changes = nil
+		row.Needless = true
+		if err := agents.EndRolloutHost(tx, row, model.RolloutSkipped, "it was deleted"); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// AssumeDestroyed completes the destructions that a dry run has started, so that its plan shows how other hosts react.
+func AssumeDestroyed(tx *state.Tx) error {
+	for _, change := range state.Changed[model.MachineWork](tx) {
+		if change.New == nil || change.New.Do != model.ActionDestroy {
+			continue
+		}
+
+		if instance := instanceOfWork(tx, change.New); instance != nil {
+			if err := finishDestruction(tx, change.New, instance); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// AbandonMachine gives up destroying a machine, and leaves it on its platform. If a host still has the machine, it
+// keeps it. It can fail with a NotFound error, or a Conflict error if the work is not a destruction.
+func AbandonMachine(tx *state.Tx, orgID, id string) error {
+	work, err := machineWork(tx, orgID, id)
+	if err != nil {
+		return err
+	}
+
+	if work.Do != model.ActionDestroy {
+		return model.Errorf(model.Conflict, "the machine belongs to host %s: delete or forget that host's instance",
+			work.Name)
+	}
+
+	state.Delete[model.MachineWork](tx, id)
+	if instance := instanceOfWork(tx, work); instance != nil && !instance.Gone {
+		instance.Error = ""
+		err = putInstance(tx, instance)
+	}
+
+	return errors.Join(err,
+		endStage(tx, work, model.StepCanceled, "the machine was left on its platform"+orchestrate.AskedBy(tx)))
+}
