@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/test/glewlwyd"
+	"github.com/muster-hq/muster/test/lab/glewlwyd"
 )
 
 // People log in at a real provider. Without an account, they get one or an error. An existing account can only be

@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // prepare creates the command "as USER SCRIPT", which logs in from another machine and types the script.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )

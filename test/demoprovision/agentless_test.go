@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 // wantReadyWithoutAgent waits for the host web1, and then stops, starts and destroys its machine.

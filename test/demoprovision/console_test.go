@@ -14,7 +14,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 func TestAnyNodeRelaysConsoleScreenAndVNCOfABootingMachine(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/hypervisor"
-	"github.com/muster-hq/muster/test/moto"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
+	"github.com/muster-hq/muster/test/lab/moto"
 	"github.com/muster-hq/muster/test/pages"
 	"github.com/muster-hq/muster/test/site"
 )

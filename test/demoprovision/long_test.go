@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 // lxd is a private LXD in the namespaces of a hypervisor, whose network its containers use.

@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/test/hypervisor"
-	"github.com/muster-hq/muster/test/moto"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
+	"github.com/muster-hq/muster/test/lab/moto"
 )
 
 // The machine is a container, which starts in seconds. Its image has nginx, because the lab has no package mirror.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/sandbox"
+	"github.com/muster-hq/muster/test/lab/sandbox"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 // addBlankHost creates the host web1 on the platform vms, whose virtual machines boot nothing.

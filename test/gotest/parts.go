@@ -139,7 +139,7 @@ func fullParts() []part {
 			summary: "the drivers for libvirt, EC2 and PXE",
 			setup:   []string{setupLab},
 			tests: []selector{
-				lab("./test/provisioning"), lab("./test/demoprovision"), lab("./test/moto"), lab("./drivers/..."),
+				lab("./test/provisioning"), lab("./test/demoprovision"), lab("./test/lab/moto"), lab("./drivers/..."),
 			},
 		},
 		{

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/acme"
-	"github.com/muster-hq/muster/test/guest"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/acme"
+	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 func TestPagesWithGuestsShowWhatTheirCommandsPrint(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // emulatedAgent runs the arm64 agent under qemu-user. The agent starts itself again for each session, so the kernel has

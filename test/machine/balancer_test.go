@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // One apply of testdata/balanced makes HAProxy serve the pages of three hosts. A fourth joins them by its token, and leaves

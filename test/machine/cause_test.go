@@ -5,7 +5,7 @@ package machine
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func TestDriftNamesItsLikelyCause(t *testing.T) {

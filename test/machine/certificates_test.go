@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/library"
-	"github.com/muster-hq/muster/test/acme"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/acme"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 const shopName = "shop.example.org"

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 const idleUnit = "[Service]\nExecStart=/bin/sleep infinity\nExecReload=/bin/true\n[Install]\nWantedBy=multi-user.target\n"

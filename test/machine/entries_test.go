@@ -11,7 +11,7 @@ import (
 	"github.com/aymanbagabas/go-udiff"
 
 	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // sampleEntry is a resource and a command that makes it drift. If it specifies no attributes, the resource type's

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/site"
 )
 

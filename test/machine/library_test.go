@@ -21,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/library"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // sshCase is something that a client does in the same way through sshd and through Muster.

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // webUnit serves HTTP, a second after it was started.

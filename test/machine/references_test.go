@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // The hash of the commit and the path of the repository are missing.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // recorded is a line of sh that adds a step to /root/steps, and then waits while /root/hold names that step.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/test/acme"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/acme"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // One apply of examples/shop takes new machines to a page that comes from the database over HTTPS.

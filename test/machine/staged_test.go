@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 const migrationsQuery = `cd /; runuser -u postgres -- psql -XAt shop -c 'select version from migrations order by ran'`

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func TestReadmeSiteBalancesOverDebianAndUbuntu(t *testing.T) {

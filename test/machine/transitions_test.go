@@ -5,7 +5,7 @@ package machine
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // gatedScript waits while the file /root/closed exists. It notes its start and its end in /root/runs.

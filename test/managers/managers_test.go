@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 const absent = `{"ensure":"absent"}`

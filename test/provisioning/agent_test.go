@@ -39,8 +39,8 @@ import (
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/guest"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/guest"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
 

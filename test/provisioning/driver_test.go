@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/drivertest"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 func TestDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/drivertest"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 )
 
 // serveLocally serves HTTP to the rig's own driver, and returns the URL.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/lab/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing/fstest"
 
 	"github.com/muster-hq/muster/fsm/model/filetree"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // A real agent runs the playbook on this machine. Its tasks stay in a directory of the test.

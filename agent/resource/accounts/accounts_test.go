@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/resource/users"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func shell(t *testing.T, script string) string {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func sh(t *testing.T, script string) string {

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/groups"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func TestShadowTools(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func TestApt(t *testing.T) {

@@ -28,7 +28,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func TestMain(m *testing.M) {

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/repos"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // Locations of the test's repositories.

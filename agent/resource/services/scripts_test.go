@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // beforeStart makes a start wait while /run/hold exists, and fail while /run/broken exists.

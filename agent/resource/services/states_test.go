@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 // stateRow is a row of the table of states. Its scripts have the unit's name in $U, and the definitions of prelude.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 func testMounts(t *testing.T, h host) {

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/testenv"
-	"github.com/muster-hq/muster/test/glewlwyd"
+	"github.com/muster-hq/muster/test/lab/glewlwyd"
 )
 
 // newShellWithProvider returns a shell whose server creates accounts for people who log in at a real provider.

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/drivers/drivertest"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/test/moto"
+	"github.com/muster-hq/muster/test/lab/moto"
 )
 
 type values = map[string]any
@@ -39,7 +39,7 @@ func TestEC2Driver(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cloud := moto.New(t, "../..", listener)
+	cloud := moto.New(t, "../../..", listener)
 	for _, test := range []struct {
 		name string
 		run  func(rig)

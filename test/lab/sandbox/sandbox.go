@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 //go:embed init.sh

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/poll"
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 	"github.com/muster-hq/muster/test/site"
 )
 

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/lab/guest"
 )
 
 const (
