@@ -6,8 +6,6 @@ import (
 	"testing"
 )
 
-const module = "github.com/muster-hq/muster/"
-
 // Every other package may import the packages in internal, so they must not import any of them in turn. The rule
 // includes their tests.
 func TestInternalImportsNothingAboveIt(t *testing.T) {

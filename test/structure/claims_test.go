@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"io/fs"
@@ -16,7 +16,7 @@ func TestPagesNameExistingTests(t *testing.T) {
 	tests := testNames(t)
 	name := regexp.MustCompile(`\bTest[A-Z]\w*(\.\.\.)?`)
 	for page, atLeast := range map[string]int{"faults.md": 20, "security.md": 40} {
-		doc, err := os.ReadFile(filepath.Join("..", "docs", "explanation", page))
+		doc, err := os.ReadFile(filepath.Join("../..", "docs", "explanation", page))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func TestPagesNameExistingTests(t *testing.T) {
 // In the tour, each name in backticks must be declared in one of the files that the page links to.
 func TestTourNamesExistingFunctions(t *testing.T) {
 	const name = "docs/develop/tour.md"
-	files := sources(t, os.DirFS(".."))
+	files := sources(t, os.DirFS("../.."))
 	var code strings.Builder
 	for _, file := range references(name, files[name]) {
 		code.WriteString(files[file])
@@ -75,7 +75,7 @@ func TestTourNamesExistingFunctions(t *testing.T) {
 // testNames returns the names of all tests in the repository.
 func testNames(t *testing.T) (names []string) {
 	head := regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
-	err := filepath.WalkDir("..", func(path string, entry fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}

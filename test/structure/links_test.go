@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"fmt"
@@ -103,7 +103,7 @@ func brokenLinks(t *testing.T, root fs.FS) (broken []string) {
 }
 
 func TestLinksLeadToFilesAndHeadings(t *testing.T) {
-	for _, link := range brokenLinks(t, os.DirFS("..")) {
+	for _, link := range brokenLinks(t, os.DirFS("../..")) {
 		t.Errorf("broken link: %s", link)
 	}
 }
@@ -124,7 +124,7 @@ func TestLinkCheckFindsMissingFilesAndHeadings(t *testing.T) {
 }
 
 func TestIndexLeadsToEveryPage(t *testing.T) {
-	files := sources(t, os.DirFS(".."))
+	files := sources(t, os.DirFS("../.."))
 
 	// Only indexes are followed: a link from another page does not make a page easy to find.
 	listed := []string{"docs/README.md"}

@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"os"
@@ -23,7 +23,7 @@ func TestWordCountIgnoresCommentsAndMarkup(t *testing.T) {
 }
 
 func TestReadmeHasAtMost500Words(t *testing.T) {
-	page, err := os.ReadFile("../README.md")
+	page, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestReadmeHasAtMost500Words(t *testing.T) {
 
 func TestHandwrittenPagesHaveAtMost45000Words(t *testing.T) {
 	total := 0
-	for name, page := range sources(t, os.DirFS("../docs")) {
+	for name, page := range sources(t, os.DirFS("../../docs")) {
 		isGenerated := strings.HasPrefix(page, "<!-- Generated") || path.Dir(name) == "reference/cli" ||
 			name == "reference/api.md"
 		if path.Ext(name) == ".md" && !isGenerated && name != "reference/api-contract.md" {
@@ -61,7 +61,7 @@ func TestGuidesAreShortAndHaveAllParts(t *testing.T) {
 		{"the section Next steps", `(?m)^## Next steps$`},
 	}
 
-	guides := sources(t, os.DirFS("../docs/guides"))
+	guides := sources(t, os.DirFS("../../docs/guides"))
 	if len(guides) < 12 {
 		t.Errorf("found only %d guides", len(guides))
 	}

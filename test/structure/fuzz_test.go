@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"maps"
@@ -10,7 +10,7 @@ import (
 )
 
 func TestFuzzingPageListsTheDirectoriesWithTargets(t *testing.T) {
-	files := sources(t, os.DirFS(".."))
+	files := sources(t, os.DirFS("../.."))
 	withTargets := map[string]bool{}
 	for name, source := range files {
 		if strings.HasSuffix(name, "_test.go") && strings.Contains(source, "\nfunc Fuzz") {

@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"os"
@@ -24,7 +24,7 @@ func setUp(t *testing.T, apt, reply string) (out, calls string, err error) {
 		}
 	}
 
-	cmd := exec.CommandContext(t.Context(), "../scripts/setup-lab", "tool")
+	cmd := exec.CommandContext(t.Context(), "../../scripts/setup-lab", "tool")
 	cmd.Stdin = strings.NewReader(reply)
 	cmd.Env = append(os.Environ(), "CI=", "PATH="+dir+":"+os.Getenv("PATH"))
 	printed, err := cmd.CombinedOutput()

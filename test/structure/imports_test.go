@@ -1,4 +1,4 @@
-package cmd_test
+package structure
 
 import (
 	"bytes"
@@ -246,7 +246,7 @@ func TestImportTableSeesABreach(t *testing.T) {
 // Work in the rules must end with its request or background task. A template that gets a context or a budget of its own
 // would escape that, and the limits of the application that it belongs to.
 func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
-	const source = "../core/change/plan/budget.go"
+	const source = "../../core/change/plan/budget.go"
 	allowedIn := map[string]string{
 		"context.Background":    "",
 		"context.TODO":          "",
@@ -255,7 +255,7 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 	}
 
 	sawSource := false
-	err := filepath.WalkDir("../core", func(path string, _ fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../../core", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}

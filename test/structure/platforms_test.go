@@ -1,6 +1,6 @@
 //go:build lab
 
-package cmd_test
+package structure
 
 import (
 	"os"
