@@ -126,14 +126,14 @@ web-pictures: setup build ## retake the screenshots in docs/images
 	@scripts/web-pictures
 
 .PHONY: docs docs-serve recording
-WEBSITE := command -v npm >/dev/null || { echo "npm is missing: install Node.js" >&2; exit 1; }; \
-	cd website && npm install --silent --ignore-scripts --no-audit --no-fund &&
+DOCS_TOOLS := command -v npm >/dev/null || { echo "npm is missing: install Node.js" >&2; exit 1; }; \
+	cd docs && npm install --silent --ignore-scripts --no-audit --no-fund &&
 
-docs: ## build the documentation site in website/dist and check its links; needs npm
-	@$(WEBSITE) npx vitepress build
+docs: ## build the documentation site in docs/.vitepress/dist and check its links; needs npm
+	@$(DOCS_TOOLS) npx vitepress build
 
 docs-serve: ## preview the documentation site while you edit it; needs npm
-	@$(WEBSITE) npx vitepress dev
+	@$(DOCS_TOOLS) npx vitepress dev
 
 recording: build ## record the README's terminal session again
 	@scripts/setup-lab termtosvg
@@ -162,4 +162,4 @@ demo-provision: build ## demonstrate provisioning on a private libvirt (needs ro
 	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 
 clean: ## remove everything that the other targets built
-	rm -rf bin dist bench .cache website/dist
+	rm -rf bin dist bench .cache docs/.vitepress/dist

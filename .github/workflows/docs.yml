@@ -27,7 +27,7 @@ jobs:
           DOCS_BASE: /${{ github.event.repository.name }}/
       - uses: actions/upload-pages-artifact@v3
         with:
-          path: website/dist
+          path: docs/.vitepress/dist
 
   publish:
     if: github.ref == 'refs/heads/main'

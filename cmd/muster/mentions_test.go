@@ -89,7 +89,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 	root.InitDefaultCompletionCmd()
 	found := 0
 	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || (e.IsDir() && slices.Contains([]string{".git", "node_modules", "website"}, e.Name())) {
+		if err != nil || (e.IsDir() && slices.Contains([]string{".git", "node_modules", ".vitepress"}, e.Name())) {
 			return cmp.Or(err, fs.SkipDir)
 		}
 

@@ -27,15 +27,14 @@ func makeDocs(t *testing.T, dir string) (output string, err error) {
 
 func TestDocumentationSiteFailsToBuildWithBrokenLinks(t *testing.T) {
 	dir := t.TempDir()
-	copyTools := exec.CommandContext(t.Context(), "cp", "-a", "--parents", "Makefile", "website",
-		"api/ui/static/icon.svg", dir)
+	copyTools := exec.CommandContext(t.Context(), "cp", "-a", "--parents", "Makefile", "docs/.vitepress",
+		"docs/.npmrc", "docs/package.json", "docs/package-lock.json", "api/ui/static/icon.svg", dir)
 	copyTools.Dir = repository
 	must(t, copyTools.Run())
 
 	const index = "# Index\n\n## 1. The `--x` flag\n\n" +
 		"[page](README.md) [heading](#1-the---x-flag) [file](../Makefile) [website](https://example.org)\n\n" +
 		"[page](no-page.md) [heading](README.md#no-heading) [file](../no-file.go)\n"
-	must(t, os.Mkdir(filepath.Join(dir, "docs"), 0o755))
 	must(t, os.WriteFile(filepath.Join(dir, "docs", "README.md"), []byte(index), 0o644))
 
 	output, err := makeDocs(t, dir)
@@ -67,7 +66,7 @@ func TestDocumentationSiteInBrowser(t *testing.T) {
 		t.Fatalf("make docs: %v\n%s", err, output)
 	}
 
-	site := httptest.NewServer(http.StripPrefix("/muster", http.FileServer(http.Dir(repository+"/website/dist"))))
+	site := httptest.NewServer(http.StripPrefix("/muster", http.FileServer(http.Dir(repository+"/docs/.vitepress/dist"))))
 	t.Cleanup(site.Close)
 	p := (&Server{URL: site.URL, t: t, lab: lab}).Browser()
 

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { slug } from "github-slugger";
 import { defineConfig } from "vitepress";
-import { checkLinks, docsDirectory, repositoryURL, siteLink } from "./links.js";
+import { checkLinks, repositoryURL, siteLink } from "./links.js";
 import { sidebar } from "./sidebar.js";
 
 const localPath = (name) => fileURLToPath(new URL(name, import.meta.url));
@@ -13,8 +13,6 @@ export default defineConfig({
   title: "Muster",
   description: "Configuration management for Linux servers",
   base: process.env.DOCS_BASE ?? "/",
-  srcDir: docsDirectory,
-  outDir: "dist",
   rewrites: (page) => page.replace(/README\.md$/, "index.md"),
   head: [["link", { rel: "icon", href: icon }]],
   metaChunk: true,
@@ -33,8 +31,6 @@ export default defineConfig({
   },
 
   vite: {
-    // The pages are outside this directory, so they can't find its node_modules.
-    resolve: { alias: [{ find: /^vue(\/server-renderer)?$/, replacement: localPath("../node_modules/vue") + "$1" }] },
     build: { chunkSizeWarningLimit: 3000 },
   },
 
