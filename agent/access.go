@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/allow"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // Access is what the machine's owner allows the orchestrator to do. The zero value allows everything, for all accounts.
@@ -71,7 +71,7 @@ func (c Access) checkStep(s wire.Step) error {
 		permission = allow.Changes
 	}
 
-	namesResource := s.Collection != patch.Collection || s.Want != nil || s.Handles != "" || s.Successor != ""
+	namesResource := s.Type != patch.ResourceType || s.Want != nil || s.Handles != "" || s.Successor != ""
 	if isPatchStep(s) && namesResource {
 		return fmt.Errorf("a step with the verb %s cannot concern a resource", s.Verb)
 	}

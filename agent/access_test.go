@@ -23,11 +23,11 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 
 	s.start()
 	upgrade := wire.Step{Verb: wire.VerbUpgrade, Args: json.RawMessage(`{"digest":"` + strings.Repeat("a", 64) + `"}`)}
-	withContent := wire.Step{Collection: "files", Resource: "/b", Verb: wire.VerbApply, Content: strings.Repeat("b", 64)}
+	withContent := wire.Step{Type: "files", Resource: "/b", Verb: wire.VerbApply, Content: strings.Repeat("b", 64)}
 	for i, step := range []wire.Step{
 		apply("files", "/a", "1"),
 		act("files", "/run", "run"),
-		{Collection: "files", Resource: "/a", Verb: wire.VerbRelease},
+		{Type: "files", Resource: "/a", Verb: wire.VerbRelease},
 		upgrade,
 		withContent,
 	} {
@@ -40,7 +40,7 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 
 	for i, question := range []wire.Question{
 		{Subject: wire.SubjectFile, Name: "/etc/shadow", Limit: 10},
-		{Subject: wire.SubjectSensor, Collection: "files", Name: "/etc/shadow"}, {Subject: wire.SubjectPreview},
+		{Subject: wire.SubjectSensor, Type: "files", Name: "/etc/shadow"}, {Subject: wire.SubjectPreview},
 	} {
 		q, key := s.newQuery(strconv.Itoa(i), question)
 		s.sendQuery(q)

@@ -46,7 +46,7 @@ type Options struct {
 	Identity Identity
 	// Key is the agent's original signing key. Keys that have replaced it are in the state directory.
 	Key           ed25519.PrivateKey
-	Collections   []resource.Collection
+	Types         []resource.Type
 	Version       string        // sent with every heartbeat
 	CheckInterval time.Duration // between checks of a resource without events; 0: DefaultCheckInterval
 	StepTimeout   time.Duration // 0: DefaultStepTimeout
@@ -100,7 +100,7 @@ type Agent struct {
 	interval     time.Duration
 	stepTimeout  time.Duration
 	heartbeat    time.Duration
-	collections  resource.Set
+	types        resource.Set
 	journal      *journal.Journal
 	store        *store
 	ledger       *ownership.Ledger
@@ -163,7 +163,7 @@ func Open(o Options) (*Agent, error) {
 		interval:    o.CheckInterval,
 		stepTimeout: o.StepTimeout,
 		heartbeat:   o.Heartbeat,
-		collections: resource.Set{},
+		types:       resource.Set{},
 		locks:       newLocks(),
 		journalErr:  make(chan error, 1),
 		wake:        make(chan struct{}, 1),
@@ -205,7 +205,7 @@ func Open(o Options) (*Agent, error) {
 		return nil, err
 	}
 
-	a.risky = &risky.Machine{Log: a.log, State: state, Collections: a.collections, Guard: o.Guard}
+	a.risky = &risky.Machine{Log: a.log, State: state, Types: a.types, Guard: o.Guard}
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
 		return nil, err
 	}
@@ -236,12 +236,12 @@ func Open(o Options) (*Agent, error) {
 	a.refused = o.Refused
 	if o.Inventory != nil {
 		a.inventory = inventory.New(o.Inventory, a.log)
-		a.inventory.SetDeclaredPackages(func() []string { return a.store.list(packagesCollection) })
+		a.inventory.SetDeclaredPackages(func() []string { return a.store.list(packagesType) })
 	}
 
 	a.setPatcher(o.Patcher)
-	for _, c := range o.Collections {
-		a.collections[c.Name()] = c
+	for _, c := range o.Types {
+		a.types[c.Name()] = c
 	}
 
 	// These two need the collections.
@@ -582,19 +582,19 @@ func validateOrder(o wire.Order) error {
 	return nil
 }
 
-// collection returns a collection by name.
-func (a *Agent) collection(name string) (resource.Collection, error) {
-	if c := a.collections.Get(name); c != nil {
+// resourceType returns a collection by name.
+func (a *Agent) resourceType(name string) (resource.Type, error) {
+	if c := a.types.Get(name); c != nil {
 		return c, nil
 	}
 
-	names := make([]string, 0, len(a.collections))
-	for n := range a.collections {
+	names := make([]string, 0, len(a.types))
+	for n := range a.types {
 		names = append(names, n)
 	}
 
 	slices.Sort(names)
-	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownCollection, name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownType, name, strings.Join(names, ", "))
 }
 
 // wakeUp signals ch, which has a buffer of one, without blocking.

@@ -18,7 +18,7 @@ import (
 )
 
 // startAgent enrolls an agent over the bus and runs it until the test ends.
-func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) *Agent {
+func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Type) *Agent {
 	t.Helper()
 	dir := t.TempDir()
 	s := openState(t, dir)
@@ -32,7 +32,7 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 		t.Fatal(err)
 	}
 
-	a, err := Open(Options{Log: log, State: dir, Identity: *s.Identity, Key: s.Key, Collections: []resource.Collection{c}})
+	a, err := Open(Options{Log: log, State: dir, Identity: *s.Identity, Key: s.Key, Types: []resource.Type{c}})
 	if err != nil {
 		t.Fatal(err)
 	}

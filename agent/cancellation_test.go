@@ -15,7 +15,7 @@ func cancelOf(o wire.Order) wire.Order {
 }
 
 // blockActions makes the actions of a collection wait for gate. Each sends its id to entered first.
-func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
+func blockActions(c *FakeType) (entered chan string, gate chan struct{}) {
 	entered = make(chan string, 100)
 	gate = make(chan struct{})
 	c.hook = func(call, id string) error {

@@ -70,15 +70,15 @@ func (w *watch) likelyCause(ctx context.Context, id string, subject resource.Ref
 		return rival
 	}
 
-	subject = cmp.Or(subject, resource.Ref{Collection: w.c.Name(), ID: id})
+	subject = cmp.Or(subject, resource.Ref{Type: w.c.Name(), ID: id})
 
 	w.mu.Lock()
 	t := w.times[id]
 	w.mu.Unlock()
 	return w.a.causes.Find(ctx, cause.Drift{
-		Collection: subject.Collection,
-		ID:         subject.ID,
-		Since:      cmp.Or(t.known, w.a.lastActive),
-		Event:      t.first,
+		Type:  subject.Type,
+		ID:    subject.ID,
+		Since: cmp.Or(t.known, w.a.lastActive),
+		Event: t.first,
 	})
 }

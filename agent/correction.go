@@ -43,14 +43,14 @@ func (a *Agent) enforce(ctx context.Context) bool {
 func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup) {
 	// The findings may be out of date, so check again before deciding.
 	for _, r := range a.enforcer.listRepairs(groups) {
-		a.checkNow(ctx, r.subject().collection, r.id)
+		a.checkNow(ctx, r.subject().resourceType, r.id)
 	}
 
 	// The drift may be the first sign of a package that is being upgraded or removed.
 	for _, g := range groups {
-		if g.Collection == packagesCollection {
+		if g.Type == packagesType {
 			for _, id := range g.Resources {
-				a.checkNow(ctx, g.Collection, id)
+				a.checkNow(ctx, g.Type, id)
 			}
 		}
 	}
@@ -58,7 +58,7 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 	repairs := a.enforcer.listRepairs(groups)
 	steps := make([]step, len(repairs))
 	for i, r := range repairs {
-		steps[i].Collection = r.collection
+		steps[i].Type = r.resourceType
 		steps[i].Resource = r.id
 	}
 
@@ -79,7 +79,7 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 		}
 
 		settled := a.correct(ctx, r)
-		a.checkNow(ctx, r.subject().collection, r.id)
+		a.checkNow(ctx, r.subject().resourceType, r.id)
 		resumeChecks(i, false) // it has just been checked
 		if !settled {
 			return
@@ -89,8 +89,8 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 
 // checkNow checks a resource and reports a change immediately. It bypasses the rate limit for alerts, because the
 // number of correction attempts is limited already.
-func (a *Agent) checkNow(ctx context.Context, collection, id string) {
-	w := a.watches.get(collection)
+func (a *Agent) checkNow(ctx context.Context, resourceType, id string) {
+	w := a.watches.get(resourceType)
 	if w == nil || ctx.Err() != nil {
 		return
 	}
@@ -119,8 +119,8 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		return true
 	}
 
-	w := a.watches.get(r.collection)
-	expected, watched := a.store.get(r.collection, r.id)
+	w := a.watches.get(r.resourceType)
+	expected, watched := a.store.get(r.resourceType, r.id)
 	if !watched || w == nil {
 		// The resource is no longer managed, so drop its pending restart.
 		if a.enforcer.isRestartDue(r) {
@@ -158,7 +158,7 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 // reapply makes one attempt to bring a drifted resource back to its desired state want, if the enforcer allows one now.
 // The enforcer counts the attempt against the policy's limit and records its outcome. The caller holds the resource's
 // lock.
-func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, want json.RawMessage) {
+func (a *Agent) reapply(ctx context.Context, c resource.Type, r repair, want json.RawMessage) {
 	end := a.enforcer.begin(r)
 	if end == nil {
 		return
@@ -166,20 +166,20 @@ func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, wa
 
 	// c is the code for this type of resource. Let it look up the desired states of its other resources through ctx. The
 	// "" and nil are the id and steps of an order from the orchestrator, which a correction does not have.
-	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
+	ctx = a.ledger.Change(a.types, a.store.want, "", nil).WithPeers(ctx, r.resourceType)
 	diff, err := a.applyRepair(ctx, c, r, want)
 	end(!diff.Empty(), err)
-	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
+	a.log.Info("a correction ended", "collection", r.resourceType, "resource", r.id, "error", loggable(err))
 
 	// The package list that the agent reports may have changed.
-	if a.inventory != nil && r.collection == packagesCollection {
+	if a.inventory != nil && r.resourceType == packagesType {
 		a.inventory.Refresh()
 	}
 }
 
 // applyRepair applies the desired state, and returns what it has changed even if a later step fails.
 func (a *Agent) applyRepair(
-	ctx context.Context, c resource.Collection, r repair, want json.RawMessage,
+	ctx context.Context, c resource.Type, r repair, want json.RawMessage,
 ) (diff resource.Diff, err error) {
 	// For some types, applying one resource also applies the others. Refuse if that would overwrite drift that must stay.
 	if err := a.checkCoupled(ctx, c, r); err != nil {
@@ -195,7 +195,7 @@ func (a *Agent) applyRepair(
 	}
 
 	// A restart or a handler that failed after an earlier correction also counts as drift, so retry it.
-	if _, failed := a.enforcer.failedRestart(r.collection, r.id); failed {
+	if _, failed := a.enforcer.failedRestart(r.resourceType, r.id); failed {
 		err := a.restartIfRunning(ctx, r)
 		a.enforcer.recordRestart(r.id, err != nil)
 		if err != nil {
@@ -213,13 +213,13 @@ func (a *Agent) applyRepair(
 // checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. In a coupled
 // collection (see resource.Coupler), applying one resource also applies the others. So the repair is refused if another
 // resource has drifted and is not set to be corrected automatically.
-func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repair) error {
+func (a *Agent) checkCoupled(ctx context.Context, c resource.Type, r repair) error {
 	if coupler, ok := c.(resource.Coupler); !ok || !coupler.Coupled() {
 		return nil
 	}
 
-	for _, id := range a.store.list(r.collection) {
-		other := repair{collection: r.collection, id: id}
+	for _, id := range a.store.list(r.resourceType) {
+		other := repair{resourceType: r.resourceType, id: id}
 		if id == r.id || a.enforcer.isEnforced(other) {
 			continue
 		}
@@ -229,7 +229,7 @@ func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repai
 			return err
 		}
 
-		d, err := caller{log: a.log, c: c, limit: checkTimeout}.check(ctx, id, a.store.want(r.collection, id))
+		d, err := caller{log: a.log, c: c, limit: checkTimeout}.check(ctx, id, a.store.want(r.resourceType, id))
 		unlock()
 		if err != nil {
 			return fmt.Errorf("check %s: %w", id, err)
@@ -275,8 +275,8 @@ func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d 
 // returns an error instead of restarting a service whose mount is missing. The caller holds the service's lock.
 func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	service := r.id
-	expected, watched := a.store.get(servicesCollection, service)
-	c, err := a.collection(servicesCollection)
+	expected, watched := a.store.get(servicesType, service)
+	c, err := a.resourceType(servicesType)
 	if err != nil || !watched || !wantsRunning(expected.Want) {
 		return err
 	}

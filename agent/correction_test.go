@@ -52,9 +52,9 @@ func (s *enforcing) policy(edit func(*wire.Rules)) wire.Policy {
 	synctest.Wait()
 	rule := wire.Rule{Attempts: 3, Wait: 10 * time.Second}
 	rules := &wire.Rules{Applications: [][]wire.RuleGroup{{
-		{Rule: rule, Collection: "files", Resources: []string{"/a"}},
-		{Rule: rule, Collection: "files", Resources: []string{"/b"}, Restarts: true},
-		{Rule: rule, Collection: "services", Resources: []string{"s"}},
+		{Rule: rule, Type: "files", Resources: []string{"/a"}},
+		{Rule: rule, Type: "files", Resources: []string{"/b"}, Restarts: true},
+		{Rule: rule, Type: "services", Resources: []string{"s"}},
 	}}}
 
 	edit(rules)
@@ -116,7 +116,7 @@ func (s *enforcing) onApply(do func(id string) error) {
 }
 
 func (s *enforcing) takeWork() (work []string) {
-	for _, c := range []*FakeCollection{s.files, s.services} {
+	for _, c := range []*FakeType{s.files, s.services} {
 		c.mu.Lock()
 		work = slices.Concat(work, c.applies, c.acts)
 		c.applies = nil
@@ -326,10 +326,10 @@ func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
 	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.deliver(s.policy(func(r *wire.Rules) {
-			r.Applications = append(r.Applications, []wire.RuleGroup{{Collection: "files", Resources: []string{"/a"}}})
+			r.Applications = append(r.Applications, []wire.RuleGroup{{Type: "files", Resources: []string{"/a"}}})
 			r.Suspended = []wire.Suspension{
-				{Collection: "files", Resource: "/b", Until: time.Now().Add(time.Minute)},
-				{Collection: "services", Resource: "s"},
+				{Type: "files", Resource: "/b", Until: time.Now().Add(time.Minute)},
+				{Type: "services", Resource: "s"},
 			}
 		}))
 
@@ -345,7 +345,7 @@ func TestCoupledResourceIsNotCorrectedWhileAnExemptOneDiffers(t *testing.T) {
 	t.Parallel()
 	for _, exempt := range []func(r *wire.Rules){
 		func(r *wire.Rules) { r.Applications[0][1].Rule = wire.Rule{} },
-		func(r *wire.Rules) { r.Suspended = []wire.Suspension{{Collection: "files", Resource: "/b"}} },
+		func(r *wire.Rules) { r.Suspended = []wire.Suspension{{Type: "files", Resource: "/b"}} },
 	} {
 		withEnforcement(t, func(s *enforcing) {
 			s.files.mu.Lock()
@@ -473,7 +473,7 @@ func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
 	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.deliver(s.policy(func(r *wire.Rules) {
-			plain := wire.RuleGroup{Rule: r.Applications[0][1].Rule, Collection: "files", Resources: []string{"/b"}}
+			plain := wire.RuleGroup{Rule: r.Applications[0][1].Rule, Type: "files", Resources: []string{"/b"}}
 			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
 			r.Applications = slices.Insert(r.Applications, 0, []wire.RuleGroup{plain})
 		}))

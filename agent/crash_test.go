@@ -107,11 +107,11 @@ func twentySteps() []wire.Step {
 	}
 
 	steps[18] = wire.Step{
-		Collection: "services",
-		Resource:   "nginx",
-		Verb:       wire.VerbApply,
-		Want:       []byte(`{"running":true}`),
-		Restart:    []int{0, 2, 16},
+		Type:     "services",
+		Resource: "nginx",
+		Verb:     wire.VerbApply,
+		Want:     []byte(`{"running":true}`),
+		Restart:  []int{0, 2, 16},
 	}
 
 	return steps
@@ -285,11 +285,11 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 	}
 
 	service := wire.Step{
-		Collection: "services",
-		Resource:   "nginx",
-		Verb:       wire.VerbApply,
-		Want:       []byte(`{"running":true}`),
-		Restart:    []int{0},
+		Type:     "services",
+		Resource: "nginx",
+		Verb:     wire.VerbApply,
+		Want:     []byte(`{"running":true}`),
+		Restart:  []int{0},
 	}
 
 	s.send(s.order(1, apply("files", "/a", "1"), service))

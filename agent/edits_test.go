@@ -43,7 +43,7 @@ type editRig struct {
 	w           *coretest.Synced
 	root, state string
 	repository  string // made when it is first needed
-	collections []resource.Collection
+	types       []resource.Type
 	agent       *Agent
 	log         strings.Builder
 
@@ -87,7 +87,7 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 
 		editor, err := textfile.NewEditor(m, r.state)
 		w.Must(err)
-		r.collections = append(entries.New(editor), files.New(m, files.Options{
+		r.types = append(entries.New(editor), files.New(m, files.Options{
 			Contents: ReadContent(r.state),
 			Validate: editor.Validate,
 		}),
@@ -107,7 +107,7 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 }
 
 func (r *editRig) start() {
-	l, err := OpenLocal(LocalOptions{Dir: r.state, Collections: r.collections})
+	l, err := OpenLocal(LocalOptions{Dir: r.state, Types: r.types})
 	r.w.Must(err)
 	r.agent = l.a
 }
@@ -262,7 +262,7 @@ func (r *editRig) work() {
 			})
 
 			fmt.Fprintf(&r.log, "  %s %s %s: %s %.300q\n",
-				c.Tasks[i].Verb, c.Tasks[i].Collection, c.Tasks[i].Resource, s.Status, s.Error)
+				c.Tasks[i].Verb, c.Tasks[i].Type, c.Tasks[i].Resource, s.Status, s.Error)
 		}
 
 		w.Reply("a1", o.ID, outcomes...)

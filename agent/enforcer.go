@@ -29,9 +29,9 @@ const (
 
 // Collections that the agent treats specially.
 const (
-	filesCollection    = "files"
-	packagesCollection = "packages"
-	servicesCollection = "services"
+	filesType    = "files"
+	packagesType = "packages"
+	servicesType = "services"
 )
 
 // finding is the result of a resource's last check.
@@ -220,7 +220,7 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	key := journal.Key(alert.Collection, alert.Resource)
+	key := journal.Key(alert.Type, alert.Resource)
 	now := e.a.clock.now()
 	limit := e.rules[key].Attempts
 	alert.Enforced = limit > 0
@@ -325,8 +325,8 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 
 // repair is one unit of a correction: applying a drifted resource again, restarting a service, or running a handler.
 type repair struct {
-	collection, id string
-	apply          bool // false for a service that at most needs a restart
+	resourceType, id string
+	apply            bool // false for a service that at most needs a restart
 	// restarts are the services to restart and the notifications to send if the repair changes something.
 	restarts        []string
 	action, handles string // set for the action of a handler, as in wire.RuleGroup
@@ -334,7 +334,7 @@ type repair struct {
 	trial           *riskyCorrection // nil unless this repair or one beside it is risky
 }
 
-func (r repair) key() string { return journal.Key(r.collection, r.id) }
+func (r repair) key() string { return journal.Key(r.resourceType, r.id) }
 
 // listRepairs returns the repairs that are due now for one application, in the order of its rules.
 //
@@ -356,7 +356,7 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 		services := servicesOf(application)
 		for _, group := range application {
 			for _, id := range group.Resources {
-				if r := byKey[journal.Key(group.Collection, id)]; r != nil && group.Action == "" {
+				if r := byKey[journal.Key(group.Type, id)]; r != nil && group.Action == "" {
 					r.addConsequences(group, services)
 				}
 			}
@@ -384,7 +384,7 @@ func (r *repair) addConsequences(group wire.RuleGroup, services []string) {
 // servicesOf returns the services that restart when a file of the application is corrected.
 func servicesOf(application []wire.RuleGroup) (services []string) {
 	for _, g := range application {
-		if g.Collection == servicesCollection && g.Action == "" && !g.HandlersOnly {
+		if g.Type == servicesType && g.Action == "" && !g.HandlersOnly {
 			services = append(services, g.Resources...)
 		}
 	}
@@ -398,12 +398,12 @@ func (e *enforcer) dueRepairs(groups []wire.RuleGroup) []repair {
 	list := repairList{enforcer: e, notified: map[string]bool{}}
 	for _, group := range groups {
 		for _, id := range group.Resources {
-			key := journal.Key(group.Collection, id)
+			key := journal.Key(group.Type, id)
 			found := e.findings[key]
 
 			// Later resources may depend on one that is still changing, such as a package that is being upgraded, so they wait
 			// for it. They do not wait for a service.
-			if found == foundTransition && group.Collection != servicesCollection {
+			if found == foundTransition && group.Type != servicesType {
 				return list.repairs
 			}
 
@@ -440,7 +440,7 @@ func (l *repairList) addHandlerIfDue(group wire.RuleGroup, found finding) {
 // addResourceIfDue adds a resource that has drifted and has an attempt left, or a service that needs a restart.
 func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found finding) {
 	e := l.enforcer
-	r := repair{collection: group.Collection, id: id, risky: group.Risky}
+	r := repair{resourceType: group.Type, id: id, risky: group.Risky}
 	r.apply = found == foundDrift && e.canAttempt(r)
 	if r.apply {
 		for _, key := range group.Notifies {
@@ -453,7 +453,7 @@ func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found fin
 	}
 
 	followsRepair := l.restartServices && !group.HandlersOnly
-	needsRestart := group.Collection == servicesCollection && (followsRepair || e.stored.Restarts[id].Due)
+	needsRestart := group.Type == servicesType && (followsRepair || e.stored.Restarts[id].Due)
 	if needsRestart && found != foundTransition && !e.isSuspended(r) {
 		l.repairs = append(l.repairs, r)
 	}
@@ -551,16 +551,16 @@ func (e *enforcer) revertRestarts(keys []string, before map[string]restart) {
 func (e *enforcer) isRestartDue(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return r.collection == servicesCollection && e.stored.Restarts[r.id].Due && !e.isPaused() && !e.isSuspended(r)
+	return r.resourceType == servicesType && e.stored.Restarts[r.id].Due && !e.isPaused() && !e.isSuspended(r)
 }
 
 // failedRestart reports whether a service failed to restart after a correction and still runs with the old files, and
 // when that happened.
-func (e *enforcer) failedRestart(collection, id string) (at time.Time, failed bool) {
+func (e *enforcer) failedRestart(resourceType, id string) (at time.Time, failed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	at = e.stored.Restarts[id].Failed
-	return at, collection == servicesCollection && !at.IsZero()
+	return at, resourceType == servicesType && !at.IsZero()
 }
 
 // forgetFailedRestart records that a service no longer runs with old files.

@@ -13,7 +13,7 @@ import (
 // runs them through the "executables" collection.
 func newExecutions(a *Agent, supervisors *once.Supervisors) *once.Runner {
 	executors := map[string]once.Executor{}
-	if programs, ok := a.collections.Get("executables").(once.Programs); ok {
+	if programs, ok := a.types.Get("executables").(once.Programs); ok {
 		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
 	}
 

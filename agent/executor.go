@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // This file contains the executor, which runs orders. An order is a signed list of steps from the orchestrator, and a
@@ -215,7 +215,7 @@ func (ex *execution) afterStep(
 
 	if mayHaveChanged {
 		ex.a.log.Info("a step ended", "order", ex.order.ID, "change", ex.order.ChangeNum, "step", num,
-			"collection", s.Collection, "resource", s.Resource, "status", result.Status, "changed", result.Changed)
+			"collection", s.Type, "resource", s.Resource, "status", result.Status, "changed", result.Changed)
 	}
 
 	return nil
@@ -307,7 +307,7 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	// Only the manifest of a playbook's tree reveals the files that it needs.
 	var treeFiles []string
 	for _, s := range steps {
-		treeFiles = append(treeFiles, a.treeContents(s.Collection, s.Content)...)
+		treeFiles = append(treeFiles, a.treeContents(s.Type, s.Content)...)
 	}
 
 	return steps, a.contents.missing(treeFiles), nil
@@ -365,7 +365,7 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	held := make([]*watch, len(steps)) // nil once released, or if the step's resource type is unknown
 	for i, s := range steps {
-		if w := a.watches.get(s.Collection); w != nil {
+		if w := a.watches.get(s.Type); w != nil {
 			w.hold(s.Resource)
 			held[i] = w
 		}
@@ -537,7 +537,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 
 	s := ex.steps[num]
 	if !ex.skip(begun, &r) {
-		unlock, err := ex.a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
+		unlock, err := ex.a.locks.lock(ctx, journal.Key(s.Type, s.Resource))
 		if err != nil {
 			return r, errStopping
 		}
@@ -617,8 +617,8 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return nil
 	}
 
-	isPassedGuard := s.Verb == wire.VerbApply && collection.IsGuard(s.Collection, s.Want) &&
-		ex.a.hasPassedGuard(s.Collection, s.Resource)
+	isPassedGuard := s.Verb == wire.VerbApply && resourcetype.IsGuard(s.Type, s.Want) &&
+		ex.a.hasPassedGuard(s.Type, s.Resource)
 	if isPassedGuard || ex.runsAbandonedCommand(s) || ex.followsStart(s) {
 		return nil
 	}
@@ -631,7 +631,7 @@ func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Be
 		return ex.runPatchStep(ctx, s, begun, r)
 	}
 
-	c, err := ex.a.collection(s.Collection)
+	c, err := ex.a.resourceType(s.Type)
 	if err != nil {
 		fail(r, err)
 		return nil
@@ -663,11 +663,11 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 		return ex.a.settleNotification(s, status)
 	}
 
-	if len(s.Restart) == 0 && (s.Collection != servicesCollection || s.Action != "" || s.Verb == wire.VerbForget) {
+	if len(s.Restart) == 0 && (s.Type != servicesType || s.Action != "" || s.Verb == wire.VerbForget) {
 		return nil
 	}
 
-	key := journal.Key(s.Collection, s.Resource)
+	key := journal.Key(s.Type, s.Resource)
 	succeeded := status == wire.StatusOK
 	due := ex.a.journal.RestartDue(key)
 	switch {
@@ -689,7 +689,7 @@ func (ex *execution) dependencyChanged(s step) bool {
 // failed or skipped apply, the agent keeps watching for the previous desired state, because a state that never reached
 // the machine is not drift. It returns an error only if the journal cannot be written.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
-	w := a.watches.get(s.Collection)
+	w := a.watches.get(s.Type)
 
 	// s.Fail is set if the step's template could not be rendered, in which case it has no desired state to watch for.
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
@@ -698,17 +698,17 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 
 	// After a successful step, automatic correction gets all its attempts again.
 	if status == wire.StatusOK && s.Monitor != nil {
-		a.enforcer.resetAttempts(journal.Key(s.Collection, s.Resource))
+		a.enforcer.resetAttempts(journal.Key(s.Type, s.Resource))
 	}
 
 	// s.Monitor says whether to watch the resource from now on. Nil leaves that as it is.
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
 	case forget || (s.Monitor != nil && !*s.Monitor):
-		if a.store.remove(s.Collection, s.Resource) {
+		if a.store.remove(s.Type, s.Resource) {
 			w.idsChanged()
 		}
 
-		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Collection, s.Resource) })
+		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Type, s.Resource) })
 	case status == wire.StatusOK && s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
 		// A step may watch for less than it applies: a package is updated once, but afterward only has to be installed.
 		want := s.Want
@@ -717,11 +717,11 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 		}
 
 		if a.store.put(expectation{
-			Collection: s.Collection,
-			Resource:   s.Resource,
-			Want:       want,
-			Content:    s.Content,
-			Origin:     s.Origin,
+			Type:     s.Type,
+			Resource: s.Resource,
+			Want:     want,
+			Content:  s.Content,
+			Origin:   s.Origin,
 		}) {
 			w.idsChanged()
 		}

@@ -106,10 +106,10 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 	t.Parallel()
 	service := func() wire.Step {
 		st := wire.Step{
-			Collection: "services",
-			Resource:   "nginx",
-			Verb:       wire.VerbApply,
-			Want:       json.RawMessage(`{"running":true}`),
+			Type:     "services",
+			Resource: "nginx",
+			Verb:     wire.VerbApply,
+			Want:     json.RawMessage(`{"running":true}`),
 		}
 
 		st.Restart = []int{0, 1}
@@ -162,11 +162,11 @@ func TestRestartStaysDueAfterFailedChange(t *testing.T) {
 	s.services.running["nginx"] = true
 	s.start()
 	service := wire.Step{
-		Collection: "services",
-		Resource:   "nginx",
-		Verb:       wire.VerbApply,
-		Want:       json.RawMessage(`{"running":true}`),
-		Restart:    []int{0},
+		Type:     "services",
+		Resource: "nginx",
+		Verb:     wire.VerbApply,
+		Want:     json.RawMessage(`{"running":true}`),
+		Restart:  []int{0},
 	}
 
 	failing := apply("files", "/b", "1")

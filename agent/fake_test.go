@@ -20,9 +20,9 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// FakeCollection is a collection of values in memory: want {"value": v} sets the value of an id to v. It
+// FakeType is a collection of values in memory: want {"value": v} sets the value of an id to v. It
 // outlives the agents that use it, as a machine does.
-type FakeCollection struct {
+type FakeType struct {
 	name string
 
 	mu         sync.Mutex
@@ -41,20 +41,20 @@ type FakeCollection struct {
 	coupled    bool
 }
 
-func newFake(name string) *FakeCollection {
-	return &FakeCollection{name: name, values: map[string]string{}, running: map[string]bool{}, active: map[string]int{}}
+func newFake(name string) *FakeType {
+	return &FakeType{name: name, values: map[string]string{}, running: map[string]bool{}, active: map[string]int{}}
 }
 
-func (c *FakeCollection) Name() string { return c.name }
+func (c *FakeType) Name() string { return c.name }
 
-func (c *FakeCollection) Coupled() bool {
+func (c *FakeType) Coupled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.coupled
 }
 
 // enter records a call and detects concurrent calls for one id.
-func (c *FakeCollection) enter(call, id string) (leave func(), err error) {
+func (c *FakeType) enter(call, id string) (leave func(), err error) {
 	c.mu.Lock()
 	c.active[id]++
 	c.overlapped = c.overlapped || c.active[id] > 1
@@ -76,7 +76,7 @@ func (c *FakeCollection) enter(call, id string) (leave func(), err error) {
 	return leave, nil
 }
 
-func (c *FakeCollection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *FakeType) Read(_ context.Context, id string) (resource.State, error) {
 	leave, err := c.enter("read", id)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (c *FakeCollection) Read(_ context.Context, id string) (resource.State, err
 	return resource.State{"value": c.values[id], "running": c.running[id]}, nil
 }
 
-func (c *FakeCollection) diff(id string, want json.RawMessage) (d resource.Diff, value string, err error) {
+func (c *FakeType) diff(id string, want json.RawMessage) (d resource.Diff, value string, err error) {
 	var w struct {
 		Value *string `json:"value"`
 	}
@@ -114,7 +114,7 @@ func (c *FakeCollection) diff(id string, want json.RawMessage) (d resource.Diff,
 	return d, *w.Value, nil
 }
 
-func (c *FakeCollection) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *FakeType) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	leave, err := c.enter("check", id)
 	if err != nil {
 		return resource.Diff{}, err
@@ -129,7 +129,7 @@ func (c *FakeCollection) Check(_ context.Context, id string, want json.RawMessag
 	return d, err
 }
 
-func (c *FakeCollection) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *FakeType) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	leave, err := c.enter("apply", id)
 	if err != nil {
 		return resource.Diff{}, err
@@ -149,7 +149,7 @@ func (c *FakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	return d, nil
 }
 
-func (c *FakeCollection) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
+func (c *FakeType) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
 	leave, err := c.enter("act", id)
 	if err != nil {
 		return resource.Output{ExitCode: 1}, err
@@ -167,7 +167,7 @@ func (c *FakeCollection) Act(_ context.Context, id string, a resource.Action) (r
 	return resource.Output{Stdout: "did " + id}, nil
 }
 
-func (c *FakeCollection) after(call, id string) error {
+func (c *FakeType) after(call, id string) error {
 	c.mu.Lock()
 	hook := c.hook
 	c.mu.Unlock()
@@ -178,7 +178,7 @@ func (c *FakeCollection) after(call, id string) error {
 	return hook(call, id)
 }
 
-func (c *FakeCollection) Done(_ context.Context, id string, a resource.Action, started int64) (bool, error) {
+func (c *FakeType) Done(_ context.Context, id string, a resource.Action, started int64) (bool, error) {
 	if c.done == nil {
 		return false, resource.ErrOutcomeUnknown
 	}
@@ -186,7 +186,7 @@ func (c *FakeCollection) Done(_ context.Context, id string, a resource.Action, s
 	return c.done(id, a, started)
 }
 
-func (c *FakeCollection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *FakeType) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	c.mu.Lock()
 	if err := c.watchErr; err != nil {
 		c.mu.Unlock()
@@ -201,7 +201,7 @@ func (c *FakeCollection) Watch(ctx context.Context, ids []string, changed func(i
 }
 
 // set changes a value, as a person would, and fires the event.
-func (c *FakeCollection) set(id, value string) {
+func (c *FakeType) set(id, value string) {
 	c.mu.Lock()
 	c.values[id] = value
 	changed := c.changed
@@ -212,7 +212,7 @@ func (c *FakeCollection) set(id, value string) {
 	}
 }
 
-func (c *FakeCollection) actCount(what string) int {
+func (c *FakeType) actCount(what string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -365,9 +365,9 @@ type testAgent struct {
 	org       ed25519.PrivateKey
 	key       ed25519.PrivateKey
 	id        Identity
-	files     *FakeCollection
-	services  *FakeCollection
-	others    []resource.Collection
+	files     *FakeType
+	services  *FakeType
+	others    []resource.Type
 	disk      journal.Disk
 	access    Access
 	patcher   Patcher
@@ -420,7 +420,7 @@ func (s *testAgent) tryStart() error {
 		State:         s.dir,
 		Identity:      s.id,
 		Key:           s.key,
-		Collections:   append([]resource.Collection{s.files, s.services}, s.others...),
+		Types:         append([]resource.Type{s.files, s.services}, s.others...),
 		Version:       "test",
 		Log:           s.log,
 		Disk:          s.disk,
@@ -543,23 +543,23 @@ func (s *testAgent) sequence(id string) uint64 {
 	return 0
 }
 
-func apply(collection, id, value string) wire.Step {
+func apply(resourceType, id, value string) wire.Step {
 	want, err := json.Marshal(map[string]string{"value": value})
 	if err != nil {
 		panic(err)
 	}
 
-	return wire.Step{Collection: collection, Resource: id, Verb: wire.VerbApply, Want: want}
+	return wire.Step{Type: resourceType, Resource: id, Verb: wire.VerbApply, Want: want}
 }
 
-func act(collection, id, action string) wire.Step {
-	return wire.Step{Collection: collection, Resource: id, Verb: wire.VerbAct, Action: action}
+func act(resourceType, id, action string) wire.Step {
+	return wire.Step{Type: resourceType, Resource: id, Verb: wire.VerbAct, Action: action}
 }
 
 func watched(s wire.Step) wire.Step {
 	yes := true
 	s.Monitor = &yes
-	s.Origin = wire.Origin{Application: "app", Type: s.Collection, Name: s.Resource}
+	s.Origin = wire.Origin{Application: "app", Type: s.Type, Name: s.Resource}
 	return s
 }
 

@@ -169,10 +169,10 @@ func TestDryRunRunsOnlyChecksThatTheMachineHas(t *testing.T) {
 		predict := func(old, new string) wire.Prediction {
 			want := strings.Replace(string(x.Want), old, new, 1)
 			out, err := r.agent.predict(r.w.T.Context(), []wire.Step{{
-				Collection: x.Collection,
-				Resource:   x.Resource,
-				Verb:       wire.VerbApply,
-				Want:       []byte(want),
+				Type:     x.Type,
+				Resource: x.Resource,
+				Verb:     wire.VerbApply,
+				Want:     []byte(want),
 			}})
 
 			r.w.Must(err)

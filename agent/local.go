@@ -37,7 +37,7 @@ type LocalOptions struct {
 	Log         *slog.Logger
 	Dir         string // of the journal; it must exist and belong to this process alone
 	Enrolled    string // state directory of the enrolled agent, if there is one; it is only read
-	Collections []resource.Collection
+	Types       []resource.Type
 	StepTimeout time.Duration
 	Guard       *risky.Guard // as in Options
 }
@@ -47,7 +47,7 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	a, err := Open(Options{
 		Log:         o.Log,
 		State:       o.Dir,
-		Collections: o.Collections,
+		Types:       o.Types,
 		StepTimeout: o.StepTimeout,
 		Guard:       o.Guard,
 		// Nothing is signed or verified without a bus.
@@ -79,7 +79,7 @@ func listWatched(state string) (map[string]string, error) {
 	body, err := decodeStored(data)
 	out := map[string]string{}
 	for _, x := range body.Expectations {
-		out[journal.Key(x.Collection, x.Resource)] = x.Origin.Application
+		out[journal.Key(x.Type, x.Resource)] = x.Origin.Application
 	}
 
 	return out, err
@@ -167,7 +167,7 @@ func markUnjournaled(steps []step) {
 	}
 
 	for i, s := range steps {
-		isFile := s.Collection == filesCollection && s.Verb == wire.VerbApply
+		isFile := s.Type == filesType && s.Verb == wire.VerbApply
 		steps[i].unjournaled = isFile && len(s.Notifies) == 0 && s.Handles == "" && len(s.Restart) == 0
 	}
 
@@ -196,9 +196,9 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 		}
 	}
 
-	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
+	if app, ok := managed[journal.Key(s.Type, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
 		// A resource that needs no change is allowed, so that a shared service can still be restarted.
-		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() {
+		if d, err := resource.Check(ctx, l.a.types.Get(s.Type), s.Resource, s.Want); err != nil || !d.Empty() {
 			s.Fail = fmt.Sprintf(
 				"the orchestrator manages it with application %q: change it there, or uninstall that application", app)
 		}

@@ -8,11 +8,11 @@ import (
 )
 
 func TestLocalJournalsEveryFileThatSomethingDependsOn(t *testing.T) {
-	plain := wire.Step{Collection: filesCollection, Verb: wire.VerbApply}
-	notifying := wire.Step{Collection: filesCollection, Verb: wire.VerbApply, Notifies: []string{"reload"}}
-	service := wire.Step{Collection: servicesCollection, Verb: wire.VerbApply, Restart: []int{1}}
-	risky := wire.Step{Collection: servicesCollection, Verb: wire.VerbApply, Risky: &wire.Risky{}}
-	action := wire.Step{Collection: filesCollection, Verb: wire.VerbAct}
+	plain := wire.Step{Type: filesType, Verb: wire.VerbApply}
+	notifying := wire.Step{Type: filesType, Verb: wire.VerbApply, Notifies: []string{"reload"}}
+	service := wire.Step{Type: servicesType, Verb: wire.VerbApply, Restart: []int{1}}
+	risky := wire.Step{Type: servicesType, Verb: wire.VerbApply, Risky: &wire.Risky{}}
+	action := wire.Step{Type: filesType, Verb: wire.VerbAct}
 	for name, c := range map[string]struct {
 		steps       []wire.Step
 		unjournaled []bool

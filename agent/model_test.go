@@ -39,8 +39,8 @@ type variant struct {
 	broken  string // attributes with which it fails
 }
 
-func entryOf(collection, name, attributes string) string {
-	return fmt.Sprintf(`{"collection": %q, "name": %q, "attributes": {%s BREAK}}`, collection, name, attributes)
+func entryOf(resourceType, name, attributes string) string {
+	return fmt.Sprintf(`{"collection": %q, "name": %q, "attributes": {%s BREAK}}`, resourceType, name, attributes)
 }
 
 func iniVariant(file, section, key, value string, removes ...string) variant {

@@ -10,10 +10,10 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-const executablesCollection = "executables"
+const executablesType = "executables"
 
 // notifiedBy returns the notifications that a step sends, given its result. A notification triggers the handler of the
 // same name. An interrupted step sends them too, because it may have changed something.
@@ -51,11 +51,11 @@ func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartD
 }
 
 // isServiceHandler reports whether a step reloads or restarts a service for a handler.
-func isServiceHandler(s step) bool { return s.Collection == servicesCollection && s.Handles != "" }
+func isServiceHandler(s step) bool { return s.Type == servicesType && s.Handles != "" }
 
 // hasServiceHandler reports whether a step is about a service that a later handler may reload or restart.
 func (ex *execution) hasServiceHandler(s step) bool {
-	return s.Collection == servicesCollection && slices.ContainsFunc(ex.steps[s.num+1:], func(later step) bool {
+	return s.Type == servicesType && slices.ContainsFunc(ex.steps[s.num+1:], func(later step) bool {
 		return isServiceHandler(later) && later.Resource == s.Resource
 	})
 }
@@ -79,7 +79,7 @@ func (ex *execution) followsStart(handler step) bool {
 
 	return !slices.ContainsFunc(ex.steps[start+1:handler.num], func(s step) bool {
 		// An action, or any step before an unconditional handler, may prepare the reload without notifying it.
-		mayPrepare := s.Collection != servicesCollection && (s.Verb == wire.VerbAct || !handler.IfNotified)
+		mayPrepare := s.Type != servicesType && (s.Verb == wire.VerbAct || !handler.IfNotified)
 		return ex.changed(s.num) && (mayPrepare || slices.Contains(s.Notifies, handler.Handles))
 	})
 }
@@ -90,13 +90,13 @@ func (ex *execution) addCommands() {
 	applied := map[string]json.RawMessage{}
 	for i := range ex.steps {
 		switch s := &ex.steps[i]; {
-		case s.Collection != collection.Commands:
+		case s.Type != resourcetype.Commands:
 		case s.Verb == wire.VerbApply:
 			applied[s.Resource] = s.Want
 		case s.Verb == wire.VerbAct:
 			s.Args = applied[s.Resource]
 			if s.Args == nil {
-				s.Args = ex.a.store.want(s.Collection, s.Resource)
+				s.Args = ex.a.store.want(s.Type, s.Resource)
 			}
 		}
 	}
@@ -105,24 +105,24 @@ func (ex *execution) addCommands() {
 // runsAbandonedCommand reports whether a step would run a command that the machine never received, and that this order
 // releases. That happens when an application is uninstalled after its installation failed or was undone.
 func (ex *execution) runsAbandonedCommand(s step) bool {
-	if s.Collection != collection.Commands || s.Verb != wire.VerbAct || s.Args != nil {
+	if s.Type != resourcetype.Commands || s.Verb != wire.VerbAct || s.Args != nil {
 		return false
 	}
 
 	return slices.ContainsFunc(ex.steps, func(other step) bool {
-		return other.Verb == wire.VerbRelease && other.Collection == s.Collection && other.Resource == s.Resource
+		return other.Verb == wire.VerbRelease && other.Type == s.Type && other.Resource == s.Resource
 	})
 }
 
 // actionOf returns the repair that runs the action of a group.
 func actionOf(g wire.RuleGroup) repair {
-	return repair{collection: g.Collection, id: g.Resources[0], action: g.Action, handles: g.Handles, risky: g.Risky}
+	return repair{resourceType: g.Type, id: g.Resources[0], action: g.Action, handles: g.Handles, risky: g.Risky}
 }
 
 // subject returns r with the collection under which its resource is watched. An executable is watched as a file.
 func (r repair) subject() repair {
-	if r.collection == executablesCollection {
-		r.collection = "files"
+	if r.resourceType == executablesType {
+		r.resourceType = "files"
 	}
 
 	return r
@@ -135,7 +135,7 @@ func (a *Agent) runHandlerIfDue(ctx context.Context, r repair) {
 		return
 	}
 
-	if x, watched := a.store.get(r.subject().collection, r.id); watched {
+	if x, watched := a.store.get(r.subject().resourceType, r.id); watched {
 		err := a.checkMounts(ctx, x, nil)
 		a.enforcer.postpone(r.key(), err)
 		if err != nil {
@@ -144,7 +144,7 @@ func (a *Agent) runHandlerIfDue(ctx context.Context, r repair) {
 	}
 
 	if err := a.runAction(ctx, r); err != nil {
-		a.log.Warn("a handler failed after a correction", "collection", r.collection,
+		a.log.Warn("a handler failed after a correction", "collection", r.resourceType,
 			"resource", r.id, "error", loggable(err))
 	}
 }
@@ -154,14 +154,14 @@ func (a *Agent) runHandlerIfDue(ctx context.Context, r repair) {
 // failure.
 func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 	action := resource.Action{Verb: r.action}
-	x, watched := a.store.get(r.subject().collection, r.id)
-	if r.collection == collection.Commands {
+	x, watched := a.store.get(r.subject().resourceType, r.id)
+	if r.resourceType == resourcetype.Commands {
 		action.Args = x.Want
-	} else if r.collection == executablesCollection {
+	} else if r.resourceType == executablesType {
 		action.Digest = x.Content
 	}
 
-	if watched && (r.collection != servicesCollection || wantsRunning(x.Want)) {
+	if watched && (r.resourceType != servicesType || wantsRunning(x.Want)) {
 		err = a.runRepair(ctx, r, action.Args, func(call caller) error {
 			_, err := call.act(ctx, r.id, action)
 			return err
@@ -176,7 +176,7 @@ func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 // repeatFailedActions retries the handlers on a resource that failed after an earlier correction. The caller holds the
 // resource's lock.
 func (a *Agent) repeatFailedActions(ctx context.Context, of repair) error {
-	for _, r := range a.enforcer.failedActions(of.collection, of.id) {
+	for _, r := range a.enforcer.failedActions(of.resourceType, of.id) {
 		r.trial = of.trial
 		if err := a.runAction(ctx, r); err != nil {
 			return err
@@ -202,7 +202,7 @@ func (e *enforcer) isActionDue(r repair) bool {
 }
 
 // failedActions returns the actions on a watched resource that have failed after a correction.
-func (e *enforcer) failedActions(collection, id string) (failed []repair) {
+func (e *enforcer) failedActions(resourceType, id string) (failed []repair) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -211,7 +211,7 @@ func (e *enforcer) failedActions(collection, id string) (failed []repair) {
 			continue
 		}
 
-		if r := e.findRepair(key); r.action != "" && r.subject().collection == collection && r.id == id {
+		if r := e.findRepair(key); r.action != "" && r.subject().resourceType == resourceType && r.id == id {
 			failed = append(failed, r)
 		}
 	}
@@ -224,7 +224,7 @@ func (e *enforcer) failedActions(collection, id string) (failed []repair) {
 // drift.
 func (e *enforcer) addFailedActions(name, id string, d *resource.Diff) {
 	if failed := e.failedActions(name, id); len(failed) > 0 && d.Empty() {
-		d.Add(collection.Differs, false,
+		d.Add(resourcetype.Differs, false,
 			fmt.Sprintf("its %s failed after a correction", strings.TrimPrefix(failed[0].action, "try-")))
 	}
 }
@@ -242,7 +242,7 @@ func (e *enforcer) findRepair(key string) repair {
 		return actionOf(slices.Concat(e.policy.Rules.Applications...)[at])
 	}
 
-	return repair{collection: servicesCollection, id: key}
+	return repair{resourceType: servicesType, id: key}
 }
 
 // actionIndex returns the position of a notification's action among all groups of the policy, or -1. The caller holds

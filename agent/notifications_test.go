@@ -94,10 +94,10 @@ func withReload(r *wire.Rules) {
 	groups[1].Notifies = []string{"n"}
 	groups[1].Restarts = false
 	r.Applications[0] = append(groups, wire.RuleGroup{
-		Collection: "services",
-		Resources:  []string{"s"},
-		Action:     "try-reload",
-		Handles:    "n",
+		Type:      "services",
+		Resources: []string{"s"},
+		Action:    "try-reload",
+		Handles:   "n",
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // In observe mode, the agent only compares the machine with its desired state. Everything that it does starts as a
@@ -64,14 +64,14 @@ func (a *Agent) permitExecution(e wire.Execution) error {
 
 // isOffLimits reports whether the agent must not even inspect a resource, because the host is observed and the
 // inspection could change it. want is nil if it is unknown.
-func (a *Agent) isOffLimits(c resource.Collection, want json.RawMessage) bool {
+func (a *Agent) isOffLimits(c resource.Type, want json.RawMessage) bool {
 	intrusive, ok := c.(resource.Intrusive)
 	return ok && a.store.isObserved() && intrusive.IsIntrusive(want)
 }
 
 // hasPassedGuard reports whether a resource is a guard that has let its application be installed. It doesn't run again.
 func (a *Agent) hasPassedGuard(name, id string) bool {
-	return collection.IsGuard(name, a.store.want(name, id)) && !a.store.isObserved()
+	return resourcetype.IsGuard(name, a.store.want(name, id)) && !a.store.isObserved()
 }
 
 // switchMode puts the agent into the mode that the order names. Any order can start observe mode. Only an order that is
@@ -104,14 +104,14 @@ func (ex *execution) passesGuards(ctx context.Context) bool {
 			return false
 		}
 
-		c := ex.a.collections.Get(s.Collection)
-		if c == nil || !collection.IsGuard(s.Collection, s.Want) {
+		c := ex.a.types.Get(s.Type)
+		if c == nil || !resourcetype.IsGuard(s.Type, s.Want) {
 			break
 		}
 
 		// A collection without scripts, as on a simulated machine, has no objection to report.
 		d, err := ex.caller(c, s).check(ctx, s.Resource, s.Want)
-		if objection := d.Observed[collection.Differs]; objection != nil {
+		if objection := d.Observed[resourcetype.Differs]; objection != nil {
 			err = fmt.Errorf("command %s: %v", s.Resource, objection)
 		}
 

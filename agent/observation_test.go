@@ -50,7 +50,7 @@ func TestObservedAgentCarriesOutNoStep(t *testing.T) {
 	}{
 		{wire.ModeObserved, watched(apply("files", "/a", "1")), ""},
 		{wire.ModeObserved, act("files", "/run", "run"), ""},
-		{wire.ModeObserved, wire.Step{Collection: "files", Resource: "/b", Verb: wire.VerbRelease}, ""},
+		{wire.ModeObserved, wire.Step{Type: "files", Resource: "/b", Verb: wire.VerbRelease}, ""},
 		{wire.ModeObserved, upgrade, "the host is observed"},
 		{"", apply("files", "/a", "1"), "the server doesn't know that"},
 	} {
@@ -91,10 +91,10 @@ func TestObservedAgentCorrectsNoDriftUntilItIsManaged(t *testing.T) {
 	})
 }
 
-// intrusiveCollection cannot inspect a resource without side effects.
-type intrusiveCollection struct{ *FakeCollection }
+// intrusiveType cannot inspect a resource without side effects.
+type intrusiveType struct{ *FakeType }
 
-func (intrusiveCollection) IsIntrusive(json.RawMessage) bool { return true }
+func (intrusiveType) IsIntrusive(json.RawMessage) bool { return true }
 
 func TestObservedAgentDoesNotInspectAnIntrusiveResource(t *testing.T) {
 	t.Parallel()
@@ -105,7 +105,7 @@ func TestObservedAgentDoesNotInspectAnIntrusiveResource(t *testing.T) {
 		return nil
 	}
 
-	s.others = []resource.Collection{intrusiveCollection{scripts}}
+	s.others = []resource.Type{intrusiveType{scripts}}
 	s.start()
 	step := watched(apply("scripts", "a", "1"))
 	s.runOrder(s.inMode(wire.ModeObserved, 1, step))
@@ -118,20 +118,20 @@ func TestObservedAgentDoesNotInspectAnIntrusiveResource(t *testing.T) {
 		t.Errorf("the prediction is %+v, %v", got, err)
 	}
 
-	q, key := s.newQuery("1", wire.Question{Subject: wire.SubjectSensor, Collection: "scripts", Name: "a"})
+	q, key := s.newQuery("1", wire.Question{Subject: wire.SubjectSensor, Type: "scripts", Name: "a"})
 	s.sendQuery(q)
 	if a := s.waitForAnswer(q, key); !strings.Contains(a.Text, errNotRun.Error()) {
 		t.Errorf("the sensor says %+v", a)
 	}
 }
 
-// busyCollection is an intrusive collection that counts its running calls of Watch.
-type busyCollection struct {
-	intrusiveCollection
+// busyType is an intrusive collection that counts its running calls of Watch.
+type busyType struct {
+	intrusiveType
 	watching *atomic.Int32
 }
 
-func (c busyCollection) Watch(ctx context.Context, _ []string, _ func(string)) error {
+func (c busyType) Watch(ctx context.Context, _ []string, _ func(string)) error {
 	c.watching.Add(1)
 	defer c.watching.Add(-1)
 	<-ctx.Done()
@@ -142,7 +142,7 @@ func TestIntrusiveWatchEndsBeforeTheHostCountsAsObserved(t *testing.T) {
 	t.Parallel()
 	s := newTestAgent(t)
 	watching := new(atomic.Int32)
-	s.others = []resource.Collection{busyCollection{intrusiveCollection{newFake("scripts")}, watching}}
+	s.others = []resource.Type{busyType{intrusiveType{newFake("scripts")}, watching}}
 	s.start()
 	isWatching := func() bool { return watching.Load() > 0 }
 	s.runOrder(s.order(1, watched(apply("scripts", "a", "1"))))
@@ -163,7 +163,7 @@ func TestAgentStaysObservedIfAGuardCannotBeRendered(t *testing.T) {
 	s.start()
 	s.runOrder(s.inMode(wire.ModeObserved, 1, watched(apply("files", "/a", "1"))))
 
-	guard := wire.Step{Collection: "commands", Resource: "guard", Verb: wire.VerbApply, Fail: "port is not set"}
+	guard := wire.Step{Type: "commands", Resource: "guard", Verb: wire.VerbApply, Fail: "port is not set"}
 	s.runOrder(s.inMode(wire.ModeManaged, 2, guard, watched(apply("files", "/a", "1"))))
 	if !s.agent.store.isObserved() || s.agent.store.want("files", "/a") == nil {
 		t.Error("the agent no longer observes /a")
@@ -175,7 +175,7 @@ func TestAgentRemembersWhatItAppliedBeforeItWasObserved(t *testing.T) {
 	s := newTestAgent(t)
 	s.start()
 	applied := watched(apply("files", "/a", "1"))
-	release := wire.Step{Collection: "files", Resource: "/a", Verb: wire.VerbRelease, Monitor: new(false)}
+	release := wire.Step{Type: "files", Resource: "/a", Verb: wire.VerbRelease, Monitor: new(false)}
 	s.runOrder(s.order(1, applied))
 	s.runOrder(s.inMode(wire.ModeObserved, 2, watched(apply("files", "/a", "2")), release))
 	s.runOrder(s.inMode(wire.ModeManaged, 3, watched(apply("files", "/b", "1"))))

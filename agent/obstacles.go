@@ -12,12 +12,12 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
-	mountsCollection = "mounts"
-	obstaclePollMax  = 30 * time.Second
+	mountsType      = "mounts"
+	obstaclePollMax = 30 * time.Second
 )
 
 // obstacle is a reason to postpone the correction of a resource, such as a missing mount. Waiting does not use up an
@@ -33,14 +33,14 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 		return err
 	}
 
-	c := a.collections.Get(x.Collection)
+	c := a.types.Get(x.Type)
 	corrector, ok := c.(resource.Corrector)
 	if !ok {
 		return nil
 	}
 
 	return caller{log: a.log, c: c, limit: checkTimeout}.guard(ctx, "check", func(ctx context.Context) error {
-		return corrector.CheckCorrection(ctx, x.Resource, a.ledger.Original(x.Collection, x.Resource), a.ledger)
+		return corrector.CheckCorrection(ctx, x.Resource, a.ledger.Original(x.Type, x.Resource), a.ledger)
 	})
 }
 
@@ -78,14 +78,14 @@ func (e *enforcer) forgetObstacle(key string) {
 // checkMounts returns an error if a step would write below a missing mount, or start a service that needs one. It
 // ignores mounts that have a step in this order.
 func (ex *execution) checkMounts(ctx context.Context, s step) error {
-	if s.Collection == servicesCollection && s.Verb == wire.VerbRelease {
+	if s.Type == servicesType && s.Verb == wire.VerbRelease {
 		return nil
 	}
 
 	err := ex.a.checkMounts(ctx,
-		expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want, Origin: s.Origin}, func(point string) bool {
+		expectation{Type: s.Type, Resource: s.Resource, Want: s.Want, Origin: s.Origin}, func(point string) bool {
 			return slices.ContainsFunc(ex.steps, func(other step) bool {
-				return other.Collection == mountsCollection && other.Resource == point
+				return other.Type == mountsType && other.Resource == point
 			})
 		})
 	if err != nil {
@@ -97,9 +97,9 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 
 // checkMounts returns an error if a resource needs a mount that is declared and missing. ignore may be nil.
 func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(point string) bool) error {
-	for _, point := range a.store.list(mountsCollection) {
-		mount, _ := a.store.get(mountsCollection, point)
-		isOwnMount := x.Collection == mountsCollection && x.Resource == point
+	for _, point := range a.store.list(mountsType) {
+		mount, _ := a.store.get(mountsType, point)
+		isOwnMount := x.Type == mountsType && x.Resource == point
 		if isOwnMount || !a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
 			continue
 		}
@@ -114,8 +114,8 @@ func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(poin
 
 // isMissing reports whether a mount should be mounted and is not.
 func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
-	var want collection.Mount
-	c := a.collections.Get(mountsCollection)
+	var want resourcetype.Mount
+	c := a.types.Get(mountsType)
 	if c == nil || json.Unmarshal(mount.Want, &want) != nil || want.Ensure == resource.Absent {
 		return false
 	}
@@ -129,7 +129,7 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 		return false
 	}
 
-	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsCollection, mount.Resource))
+	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsType, mount.Resource))
 	if err != nil {
 		return false
 	}
@@ -142,7 +142,7 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 // has a resource at or below the mount point. Any other resource does if it writes there itself.
 func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 	point := mount.Resource
-	if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {
+	if aliaser, ok := a.types.Get("directories").(resource.Aliaser); ok {
 		point = path.Dir(aliaser.Canonical(ctx, path.Join(point, "entry")))
 	}
 
@@ -152,7 +152,7 @@ func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 		})
 	}
 
-	if x.Collection != servicesCollection {
+	if x.Type != servicesType {
 		return below(x)
 	}
 
@@ -170,17 +170,17 @@ func (a *Agent) pathsOf(ctx context.Context, x expectation) (names []string) {
 			continue
 		}
 
-		if collection.Has(x.Collection) {
+		if resourcetype.Has(x.Type) {
 			name, _, _ = strings.Cut(name, "#")
 		}
 
 		names = append(names, name)
-		if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {
+		if aliaser, ok := a.types.Get("directories").(resource.Aliaser); ok {
 			names = append(names, aliaser.Canonical(ctx, name))
 		}
 	}
 
-	if locator, ok := a.collections.Get(x.Collection).(resource.Locator); ok {
+	if locator, ok := a.types.Get(x.Type).(resource.Locator); ok {
 		names = append(names, locator.Paths(ctx, x.Resource)...)
 	}
 

@@ -149,7 +149,7 @@ func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) 
 	for _, m := range unconfirmed {
 		// Send a resource's alerts one at a time, because the orchestrator ignores an alert that a later one has overtaken.
 		if m.Alert != nil {
-			key := journal.Key(m.Alert.Collection, m.Alert.Resource)
+			key := journal.Key(m.Alert.Type, m.Alert.Resource)
 			if alerted[key] {
 				o.withheld = true // makes the next receipt wake the sender
 				continue

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/allow"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // FakePatcher counts what it is asked to do.
@@ -49,7 +49,7 @@ func (p *FakePatcher) Reboot(context.Context) error {
 }
 
 func patchStep(verb wire.Verb, args string) wire.Step {
-	return wire.Step{Collection: patch.Collection, Resource: "updates", Verb: verb, Args: json.RawMessage(args)}
+	return wire.Step{Type: patch.ResourceType, Resource: "updates", Verb: verb, Args: json.RawMessage(args)}
 }
 
 // withFakePatcher runs f in virtual time, with an agent that allows only patching.
@@ -140,7 +140,7 @@ func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 		risky := patchStep(patch.VerbUpgrade, `[]`)
 		onFile := patchStep(patch.VerbUpgrade, `[]`)
 		risky.Risky = &wire.Risky{Timeout: 1, Check: []string{"id"}}
-		onFile.Collection = "files"
+		onFile.Type = "files"
 		steps := []wire.Step{risky, onFile, patchStep(patch.VerbReboot, `{"seconds":-1}`)}
 		for _, pair := range [][2]string{
 			{"-oDPkg::Pre-Invoke::=id", "2"},

@@ -10,19 +10,19 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxPathWarnings is the number of shared paths that are named for one resource.
 const maxPathWarnings = 10
 
-func isRunner(c resource.Collection) bool {
+func isRunner(c resource.Type) bool {
 	_, ok := c.(resource.Runner)
 	return ok
 }
 
 // applyLimit returns how long applying want may take.
-func (a *Agent) applyLimit(c resource.Collection, want json.RawMessage) time.Duration {
+func (a *Agent) applyLimit(c resource.Type, want json.RawMessage) time.Duration {
 	if runner, ok := c.(resource.Runner); ok {
 		return runner.TimeLimit(want)
 	}
@@ -33,8 +33,8 @@ func (a *Agent) applyLimit(c resource.Collection, want json.RawMessage) time.Dur
 // recheckDriftedRunner checks a playbook that had drifted before its step. The check takes long enough for the order's
 // result to overtake it, and a successful change would then end with a host that still looks drifted.
 func (a *Agent) recheckDriftedRunner(ctx context.Context, s step) {
-	w := a.watches.get(s.Collection)
-	if w != nil && isRunner(w.c) && a.journal.LastAlert(s.Collection, s.Resource) != "" {
+	w := a.watches.get(s.Type)
+	if w != nil && isRunner(w.c) && a.journal.LastAlert(s.Type, s.Resource) != "" {
 		w.check(ctx, s.Resource)
 	}
 }
@@ -42,22 +42,22 @@ func (a *Agent) recheckDriftedRunner(ctx context.Context, s step) {
 // treeContents returns the digests of the files in the tree of a playbook, whose content is the tree's manifest. It
 // returns nil for other kinds of resources. The playbook itself reports a manifest that cannot be read.
 func (a *Agent) treeContents(kind, content string) []string {
-	if kind != collection.Playbooks {
+	if kind != resourcetype.Playbooks {
 		return nil
 	}
 
 	manifest, _ := a.contents.get(content)
-	entries, _ := collection.ParseManifest(manifest)
-	return collection.PlaybookContents(entries)
+	entries, _ := resourcetype.ParseManifest(manifest)
+	return resourcetype.PlaybookContents(entries)
 }
 
 // neededContents returns the digests of all downloads to keep. They include the trees of playbooks, so that a
 // correction can restore a tree without a connection.
 func (a *Agent) neededContents() map[string]bool {
 	needed := a.store.references()
-	for _, id := range a.store.list(collection.Playbooks) {
-		playbook, _ := a.store.get(collection.Playbooks, id)
-		for _, digest := range a.treeContents(playbook.Collection, playbook.Content) {
+	for _, id := range a.store.list(resourcetype.Playbooks) {
+		playbook, _ := a.store.get(resourcetype.Playbooks, id)
+		for _, digest := range a.treeContents(playbook.Type, playbook.Content) {
 			needed[digest] = true
 		}
 	}
@@ -69,11 +69,11 @@ func (a *Agent) neededContents() map[string]bool {
 // playbook. The orchestrator finds all other conflicts, but only the machine knows the paths of a playbook.
 func (a *Agent) pathWarnings(ctx context.Context, x expectation) (warnings []string) {
 	var others []expectation
-	if x.Collection == collection.Playbooks {
+	if x.Type == resourcetype.Playbooks {
 		others = a.store.all()
 	} else {
-		for _, id := range a.store.list(collection.Playbooks) {
-			playbook, _ := a.store.get(collection.Playbooks, id)
+		for _, id := range a.store.list(resourcetype.Playbooks) {
+			playbook, _ := a.store.get(resourcetype.Playbooks, id)
 			others = append(others, playbook)
 		}
 	}
@@ -88,12 +88,12 @@ func (a *Agent) pathWarnings(ctx context.Context, x expectation) (warnings []str
 	}
 
 	for _, other := range others {
-		if other.Collection == x.Collection && other.Resource == x.Resource {
+		if other.Type == x.Type && other.Resource == x.Resource {
 			continue
 		}
 
 		manager := "application " + other.Origin.Application
-		if other.Collection == collection.Playbooks {
+		if other.Type == resourcetype.Playbooks {
 			manager = "playbook " + other.Origin.Name + " of " + manager
 		}
 
@@ -113,7 +113,7 @@ func (a *Agent) pathWarnings(ctx context.Context, x expectation) (warnings []str
 // rivalOf returns a warning if an application declares the file that has drifted for a playbook, and otherwise "". The
 // agent has then most likely caused that drift itself.
 func (a *Agent) rivalOf(ctx context.Context, subject resource.Ref) string {
-	rival, isDeclared := a.store.get(subject.Collection, subject.ID)
+	rival, isDeclared := a.store.get(subject.Type, subject.ID)
 	if !isDeclared || len(a.pathsOf(ctx, rival)) == 0 {
 		return ""
 	}
@@ -124,13 +124,13 @@ func (a *Agent) rivalOf(ctx context.Context, subject resource.Ref) string {
 // addApplyOutput sets the output of a step that has applied a resource: the summary of a run, and the warnings about
 // shared paths. Most steps have neither.
 func (ex *execution) addApplyOutput(ctx context.Context, s step, summary string, r *wire.StepResult) {
-	lines := ex.a.pathWarnings(ctx, expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want})
+	lines := ex.a.pathWarnings(ctx, expectation{Type: s.Type, Resource: s.Resource, Want: s.Want})
 	if summary != "" {
 		lines = slices.Insert(lines, 0, summary)
 	}
 
 	if len(lines) > 0 {
-		_, secrets := collection.CutSecrets(s.Want)
+		_, secrets := resourcetype.CutSecrets(s.Want)
 		r.Output = asJSON(resource.Output{Stdout: secrets.MaskText(strings.Join(lines, "\n"))}, r)
 	}
 }
@@ -139,11 +139,11 @@ func (ex *execution) addApplyOutput(ctx context.Context, s step, summary string,
 func (a *Agent) addPathWarnings(ctx context.Context, steps []wire.Step, predictions []wire.Prediction) {
 	for i, s := range steps {
 		// The paths of a playbook's next run are unknown.
-		if s.Verb != wire.VerbApply || s.Collection == collection.Playbooks {
+		if s.Verb != wire.VerbApply || s.Type == resourcetype.Playbooks {
 			continue
 		}
 
-		warnings := a.pathWarnings(ctx, expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want})
+		warnings := a.pathWarnings(ctx, expectation{Type: s.Type, Resource: s.Resource, Want: s.Want})
 		predictions[i].Warning = strings.Join(warnings, "; ")
 	}
 }
@@ -151,9 +151,9 @@ func (a *Agent) addPathWarnings(ctx context.Context, steps []wire.Step, predicti
 // describeRunner returns the state of a playbook with its warnings. The state describes tasks instead of attributes, so
 // only the secrets within its strings are masked.
 func (a *Agent) describeRunner(
-	ctx context.Context, ref resource.Ref, found resource.State, secrets collection.Secrets,
+	ctx context.Context, ref resource.Ref, found resource.State, secrets resourcetype.Secrets,
 ) (any, error) {
-	if warnings := a.pathWarnings(ctx, expectation{Collection: ref.Collection, Resource: ref.ID}); len(warnings) > 0 {
+	if warnings := a.pathWarnings(ctx, expectation{Type: ref.Type, Resource: ref.ID}); len(warnings) > 0 {
 		found["warnings"] = warnings
 	}
 
@@ -162,6 +162,6 @@ func (a *Agent) describeRunner(
 		return nil, fmt.Errorf("encode the state: %w", err)
 	}
 
-	state, err := collection.ParseObject(data)
-	return collection.MapTexts(state, func(text string) any { return secrets.MaskText(text) }), err
+	state, err := resourcetype.ParseObject(data)
+	return resourcetype.MapTexts(state, func(text string) any { return secrets.MaskText(text) }), err
 }

@@ -30,8 +30,8 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 
 	a.clock.advance(p.Epoch, p.Issued)
 	for _, key := range a.enforcer.accept(p) { // their alerts must no longer say that the agent gave up
-		collection, id, _ := strings.Cut(key, "/")
-		if w := a.watches.get(collection); w != nil {
+		resourceType, id, _ := strings.Cut(key, "/")
+		if w := a.watches.get(resourceType); w != nil {
 			w.scheduleCheck(id, 0)
 		}
 	}
@@ -91,7 +91,7 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 
 	for service := range e.stored.Restarts {
 		_, handled := rules[service]
-		if _, ok := rules[journal.Key(servicesCollection, service)]; !ok && !handled {
+		if _, ok := rules[journal.Key(servicesType, service)]; !ok && !handled {
 			delete(e.stored.Restarts, service)
 		}
 	}
@@ -124,7 +124,7 @@ func indexRules(rules *wire.Rules) map[string]wire.Rule {
 	out := map[string]wire.Rule{}
 	for _, g := range slices.Concat(rules.Applications...) {
 		for _, id := range g.Resources {
-			key := cmp.Or(g.Handles, journal.Key(g.Collection, id))
+			key := cmp.Or(g.Handles, journal.Key(g.Type, id))
 			if other, shared := out[key]; !shared || g.Attempts < other.Attempts {
 				out[key] = g.Rule
 			}
@@ -160,7 +160,7 @@ func (e *enforcer) isPaused() bool {
 // isSuspended reports whether the policy exempts a resource for now. The caller holds mu.
 func (e *enforcer) isSuspended(r repair) bool {
 	return slices.ContainsFunc(e.policy.Rules.Suspended, func(s wire.Suspension) bool {
-		return s.Collection == r.collection && s.Resource == r.id && (s.Until.IsZero() || e.a.clock.now().Before(s.Until))
+		return s.Type == r.resourceType && s.Resource == r.id && (s.Until.IsZero() || e.a.clock.now().Before(s.Until))
 	})
 }
 

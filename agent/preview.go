@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The effects of applying a resource, as in wire.Prediction.
@@ -35,25 +35,25 @@ const previewLockTimeout = 3 * time.Second
 // If the check fails, the effect is unknown instead of a failure, because an earlier step may provide what is missing.
 // The prediction is empty for a resource that currently has secret attributes.
 func (a *Agent) predictApply(
-	ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool,
+	ctx context.Context, c resource.Type, s wire.Step, written map[string]bool,
 ) wire.Prediction {
 	waiting, cancel := context.WithTimeout(ctx, previewLockTimeout)
 	defer cancel()
-	unlock, err := a.locks.lock(waiting, journal.Key(s.Collection, s.Resource))
+	unlock, err := a.locks.lock(waiting, journal.Key(s.Type, s.Resource))
 	if err != nil {
 		return wire.Prediction{Effect: effectUnknown, Detail: "the agent is working on it"}
 	}
 
 	defer unlock()
 
-	_, currentSecrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
+	_, currentSecrets := resourcetype.CutSecrets(a.store.want(s.Type, s.Resource))
 	if len(currentSecrets.Attributes) > 0 { // the response would reveal whether a guessed secret is right
 		return wire.Prediction{}
 	}
 
 	var p wire.Prediction
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
-	inputs := collection.InputFiles(s.Collection, s.Want)
+	inputs := resourcetype.InputFiles(s.Type, s.Want)
 	inputs = slices.DeleteFunc(inputs, func(file string) bool { return !written[file] })
 	switch {
 	case err != nil:
@@ -64,21 +64,21 @@ func (a *Agent) predictApply(
 		p = describeDiff(s, d)
 	}
 
-	isFile := s.Collection == filesCollection && p.Effect != effectCreated && p.Effect != string(resource.Removed)
-	if isFile || (err != nil && !collection.Has(s.Collection)) {
+	isFile := s.Type == filesType && p.Effect != effectCreated && p.Effect != string(resource.Removed)
+	if isFile || (err != nil && !resourcetype.Has(s.Type)) {
 		addState(ctx, c, s, &p)
 	}
 
-	p.Foreign = p.Foreign && !a.hasManaged(s.Collection, s.Resource)
+	p.Foreign = p.Foreign && !a.hasManaged(s.Type, s.Resource)
 	return p
 }
 
 // describeDiff converts the result of a check to a prediction. It sets Foreign if something that exists is altered.
 func describeDiff(s wire.Step, d resource.Diff) wire.Prediction {
-	switch objection := d.Observed[collection.Differs]; {
+	switch objection := d.Observed[resourcetype.Differs]; {
 	case d.Empty():
 		return wire.Prediction{Effect: effectUnchanged}
-	case objection != nil && collection.IsGuard(s.Collection, s.Want):
+	case objection != nil && resourcetype.IsGuard(s.Type, s.Want):
 		return wire.Prediction{Error: fmt.Sprint(objection)}
 	case objection != nil: // the check has described the difference in words
 		return wire.Prediction{Effect: effectChanged, Detail: fmt.Sprint(objection)}
@@ -98,16 +98,16 @@ func describeDiff(s wire.Step, d resource.Diff) wire.Prediction {
 		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
 	}
 
-	return wire.Prediction{Effect: effectChanged, Detail: strings.Join(changes, ", "), Foreign: isLoss(s.Collection, d)}
+	return wire.Prediction{Effect: effectChanged, Detail: strings.Join(changes, ", "), Foreign: isLoss(s.Type, d)}
 }
 
 // isLoss reports whether removing a difference takes something away. Starting or enabling a service doesn't, and
 // neither does marking a package as installed on purpose.
 func isLoss(name string, d resource.Diff) bool {
 	switch name {
-	case servicesCollection:
+	case servicesType:
 		return d.Expected["running"] == false || d.Expected["enabled"] == false
-	case packagesCollection:
+	case packagesType:
 		return len(d.Expected) > 1 || d.Expected["automatic"] == nil
 	}
 
@@ -116,13 +116,13 @@ func isLoss(name string, d resource.Diff) bool {
 
 // addState completes a prediction from the resource's current state: whether it exists, and the digest of a file. That
 // also works if the check has failed, for example because an earlier step creates the file's owner.
-func addState(ctx context.Context, c resource.Collection, s wire.Step, p *wire.Prediction) {
+func addState(ctx context.Context, c resource.Type, s wire.Step, p *wire.Prediction) {
 	found, err := c.Read(ctx, s.Resource)
 	switch {
 	case err != nil:
 	case found["present"] == false && p.Effect == effectUnknown:
 		*p = wire.Prediction{Effect: effectCreated}
-	case found["present"] == true && s.Collection == filesCollection:
+	case found["present"] == true && s.Type == filesType:
 		digest, _ := found["digest"].(string)
 		p.Digest = cmp.Or(digest, "other")
 		p.Foreign = true
@@ -137,18 +137,18 @@ func (a *Agent) hasManaged(name, id string) bool {
 // hasNewCheck reports whether a step applies a command whose check is new, has changed, or involves secrets. A dry run
 // is not audited, so it must not run such a check.
 func (a *Agent) hasNewCheck(s wire.Step) bool {
-	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
+	if s.Type != resourcetype.Commands || s.Verb != wire.VerbApply {
 		return false
 	}
 
-	var old, is collection.Command
+	var old, is resourcetype.Command
 	if json.Unmarshal(s.Want, &is) != nil { // it has secrets
 		return true
 	}
 
-	applied := a.store.want(s.Collection, s.Resource)
+	applied := a.store.want(s.Type, s.Resource)
 	_ = json.Unmarshal(applied, &old) // nil if it is new
-	_, secrets := collection.CutSecrets(applied)
+	_, secrets := resourcetype.CutSecrets(applied)
 	old.Undo = is.Undo
 	old.Interval = is.Interval
 	return (is.Check != "" || is.Guard) && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(old, is))
@@ -167,8 +167,8 @@ func briefValue(value []byte) string {
 // withoutValidator returns a step's attributes without the program that validates an edited file. A dry run must not
 // run programs that it names, because it is not audited and web forms send one while the user types.
 func withoutValidator(s wire.Step) json.RawMessage {
-	want, err := collection.ParseObject(s.Want)
-	if err != nil || strings.HasPrefix(s.Collection, collection.PluginPrefix) {
+	want, err := resourcetype.ParseObject(s.Want)
+	if err != nil || strings.HasPrefix(s.Type, resourcetype.PluginPrefix) {
 		return s.Want
 	}
 

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Limits on queries. A worker waits until its response is sent, so these also bound the memory that answers take.
@@ -216,7 +216,7 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 // answerFile responds to the orchestrator's request to read part of a file on this machine: at most q.Limit bytes of
 // the file q.Name, starting at q.Offset. Errors, including the end of the timeout, become refusals in the response.
 func (a *Agent) answerFile(ctx context.Context, q wire.Question, timeout time.Duration) wire.Answer {
-	c, err := a.collection("files")
+	c, err := a.resourceType("files")
 	if err != nil {
 		return errorAnswer(err)
 	}
@@ -248,7 +248,7 @@ func (a *Agent) answerFile(ctx context.Context, q wire.Question, timeout time.Du
 }
 
 func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
-	value, err := a.readSensor(ctx, q.Collection, q.Name, limit)
+	value, err := a.readSensor(ctx, q.Type, q.Name, limit)
 	if err != nil {
 		return errorAnswer(err)
 	}
@@ -274,11 +274,11 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	want := a.store.want(kind, name)
 
 	// "hosts" is also the resource type for entries of /etc/hosts. A sensor with the same name takes precedence.
-	if kind == hostCollection && (want == nil || sensors()[name] != nil) {
+	if kind == hostType && (want == nil || sensors()[name] != nil) {
 		return a.hostSensor(ctx, name)
 	}
 
-	c, err := a.collection(kind)
+	c, err := a.resourceType(kind)
 	if err != nil {
 		return nil, err
 	}
@@ -296,19 +296,19 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
-	declared, secrets := collection.CutSecrets(want)
+	declared, secrets := resourcetype.CutSecrets(want)
 	if err != nil {
 		return secrets.MaskState(found), secrets.MaskError(err)
 	}
 
 	if isRunner(c) {
-		return a.describeRunner(ctx, resource.Ref{Collection: kind, ID: name}, found, secrets)
+		return a.describeRunner(ctx, resource.Ref{Type: kind, ID: name}, found, secrets)
 	}
 
 	// Resource types that can edit any file do not reveal its lines in Read. For a managed resource, a check can still
 	// show the values of the declared attributes.
 	showsOnlyPresence := len(found) == 1 && found["present"] == true
-	if want != nil && collection.Has(kind) && showsOnlyPresence {
+	if want != nil && resourcetype.Has(kind) && showsOnlyPresence {
 		found, err = call.readByCheck(ctx, name, declared)
 	}
 
@@ -319,7 +319,7 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 // whose Read does not reveal the file's lines.
 func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage) (resource.State, error) {
 	d, err := k.check(ctx, id, want)
-	found, _ := collection.ParseObject(want) // the check has decoded it
+	found, _ := resourcetype.ParseObject(want) // the check has decoded it
 	if _, differs := d.Observed["present"]; differs {
 		clear(found)
 	}
@@ -337,7 +337,7 @@ var errResourceBusy = errors.New("an order is working on it: try again later")
 func errorAnswer(err error) wire.Answer {
 	code := wire.RefusedFailed
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errUnknownCollection), errors.Is(err, errUnknownSensor):
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errUnknownType), errors.Is(err, errUnknownSensor):
 		code = wire.RefusedNotFound
 	case errors.Is(err, resource.ErrPrivate):
 		code = wire.RefusedForbidden

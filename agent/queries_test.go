@@ -18,7 +18,7 @@ import (
 )
 
 // ReadContent implements resource.ContentReader.
-func (c *FakeCollection) ReadContent(_ context.Context, id string, offset int64, limit int) (resource.Part, error) {
+func (c *FakeType) ReadContent(_ context.Context, id string, offset int64, limit int) (resource.Part, error) {
 	leave, err := c.enter("content", id)
 	if err != nil {
 		return resource.Part{}, err
@@ -38,7 +38,7 @@ func (c *FakeCollection) ReadContent(_ context.Context, id string, offset int64,
 	return resource.Part{Data: []byte(part), Size: int64(len(text)), End: len(part) == len(text), Tag: "t"}, nil
 }
 
-// newQuery returns a query and the key that opens its response.
+// newMatcher returns a query and the key that opens its response.
 func (s *testAgent) newQuery(id string, q wire.Question) (wire.Query, *ecdh.PrivateKey) {
 	s.t.Helper()
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
@@ -87,8 +87,8 @@ func TestQueriesAreAnswered(t *testing.T) {
 	file := func(name string, offset int64, limit int) wire.Question {
 		return wire.Question{Subject: wire.SubjectFile, Name: name, Offset: offset, Limit: limit}
 	}
-	sensor := func(collection, name string) wire.Question {
-		return wire.Question{Subject: wire.SubjectSensor, Collection: collection, Name: name}
+	sensor := func(resourceType, name string) wire.Question {
+		return wire.Question{Subject: wire.SubjectSensor, Type: resourceType, Name: name}
 	}
 	for i, c := range []struct {
 		q    wire.Question
@@ -125,12 +125,12 @@ func TestHostSensors(t *testing.T) {
 	s := newTestAgent(t)
 	s.start()
 	for name := range sensors() {
-		if v, err := s.agent.readSensor(t.Context(), hostCollection, name, time.Minute); err != nil || v == nil {
+		if v, err := s.agent.readSensor(t.Context(), hostType, name, time.Minute); err != nil || v == nil {
 			t.Errorf("%s: %v, %v", name, v, err)
 		}
 	}
 
-	v, err := s.agent.readSensor(t.Context(), hostCollection, "cpu", time.Minute)
+	v, err := s.agent.readSensor(t.Context(), hostType, "cpu", time.Minute)
 	if load, ok := v.(float64); err != nil || !ok || load < 0 || load > 100 {
 		t.Errorf("cpu: %v, %v", v, err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxReleaseTexts limits how many releases of an order may fail before the rest is skipped, and how many may explain
@@ -35,7 +35,7 @@ func (ex *execution) newChange() *ownership.Change {
 		steps[i] = &ex.steps[i].Step
 	}
 
-	return ex.a.ledger.Change(ex.a.collections, ex.a.store.lastApplied, ex.order.ID, steps)
+	return ex.a.ledger.Change(ex.a.types, ex.a.store.lastApplied, ex.order.ID, steps)
 }
 
 // recordOriginals records the current state of the resources that this order is the first to manage, so that an
@@ -129,7 +129,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		err = ex.repairSuccessors(ctx, call, s)
 	}
 
-	_, secrets := collection.CutSecrets(ex.a.store.lastApplied(s.Collection, s.Resource))
+	_, secrets := resourcetype.CutSecrets(ex.a.store.lastApplied(s.Type, s.Resource))
 	if err != nil {
 		fail(r, secrets.MaskError(err))
 		return nil
@@ -143,7 +143,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 
 	// plan.Running means a service that keeps running. It needs a restart if this order changed its files, or if a restart
 	// is still pending from an earlier order.
-	if !plan.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
+	if !plan.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Type, s.Resource))) {
 		return nil
 	}
 
@@ -186,7 +186,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 
 	p := &predictor{
 		agent:   a,
-		change:  a.ledger.Change(a.collections, a.store.lastApplied, "", pointers), // a dry run has no order id
+		change:  a.ledger.Change(a.types, a.store.lastApplied, "", pointers), // a dry run has no order id
 		changes: map[int]bool{},
 		written: map[string]bool{},
 		vacated: map[string]bool{},
@@ -224,7 +224,7 @@ type predictor struct {
 // predictWithoutCheck handles the steps that must not or cannot be compared with the machine. ok is false for all other
 // steps.
 func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction, ok bool) {
-	c := p.agent.collections.Get(s.Collection)
+	c := p.agent.types.Get(s.Type)
 	switch {
 	case s.Verb == wire.VerbRelease && p.agent.store.isObserved():
 		return wire.Prediction{Effect: string(resource.Stays)}, true
@@ -234,7 +234,7 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 		return wire.Prediction{}, false
 	case p.agent.isOffLimits(c, s.Want):
 		return wire.Prediction{Effect: effectNotRun}, true
-	case collection.IsGuard(s.Collection, s.Want) && p.agent.hasPassedGuard(s.Collection, s.Resource):
+	case resourcetype.IsGuard(s.Type, s.Want) && p.agent.hasPassedGuard(s.Type, s.Resource):
 		return wire.Prediction{Effect: effectUnchanged}, true
 	case isRunner(c):
 		return wire.Prediction{Effect: effectUnknown, Detail: "a dry run runs no playbook, not even with --check"}, true
@@ -245,7 +245,7 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 		}, true
 	case len(s.Want) == 0: // the desired state is withheld, or could not be rendered
 		return wire.Prediction{}, true
-	case p.vacated[s.Resource] && p.change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent:
+	case p.vacated[s.Resource] && p.change.Wanted(s.Type, s.Resource, "ensure") != resource.Absent:
 		return wire.Prediction{Effect: effectCreated}, true
 	}
 
@@ -255,7 +255,7 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 // predictStep predicts step num of a dry run by asking the code for its resource type (its collection) what it would
 // do. An error means that the step would fail. The prediction is empty for an action.
 func (p *predictor) predictStep(ctx context.Context, num int, s wire.Step) (wire.Prediction, error) {
-	c, err := p.agent.collection(s.Collection)
+	c, err := p.agent.resourceType(s.Type)
 	if err != nil || s.Verb == wire.VerbAct {
 		return wire.Prediction{}, err
 	}
@@ -267,7 +267,7 @@ func (p *predictor) predictStep(ctx context.Context, num int, s wire.Step) (wire
 	// A Previewer can tell, without changing anything, that applying would fail.
 	s.Want = withoutValidator(s)
 	if previewer, ok := c.(resource.Previewer); ok {
-		if err := resource.Preview(p.change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want); err != nil {
+		if err := resource.Preview(p.change.WithPeers(ctx, s.Type), previewer, s.Resource, s.Want); err != nil {
 			return wire.Prediction{}, err
 		}
 	}
@@ -293,12 +293,12 @@ func (p *predictor) predictRelease(ctx context.Context, num int, s wire.Step) (w
 // record notes the effect of a step for the later ones, and returns its prediction or planning error with the secrets
 // masked.
 func (p *predictor) record(s wire.Step, prediction wire.Prediction, err error) wire.Prediction {
-	if path.IsAbs(s.Resource) && s.Collection != collection.PermissionsName {
+	if path.IsAbs(s.Resource) && s.Type != resourcetype.PermissionsName {
 		p.written[s.Resource] = s.Verb == wire.VerbApply
 		p.vacated[s.Resource] = resource.Effect(prediction.Effect).Gone()
 	}
 
-	_, secrets := collection.CutSecrets(p.agent.store.lastApplied(s.Collection, s.Resource))
+	_, secrets := resourcetype.CutSecrets(p.agent.store.lastApplied(s.Type, s.Resource))
 	if err != nil {
 		return wire.Prediction{Error: fmt.Sprintf("%.1000s", secrets.MaskError(err))}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // awaitsSuccessor reports whether a step releases a resource to make room for a replacement, its successor. If the
@@ -44,7 +44,7 @@ func (ex *execution) markFailedReplacements() (changed []step) {
 	for i, s := range slices.Backward(ex.steps) {
 		r := &ex.results[i]
 		if s.Verb == wire.VerbApply && r.Status != wire.StatusOK {
-			unfinished[s.Collection+"/"+s.Resource] = true
+			unfinished[s.Type+"/"+s.Resource] = true
 			if r.Status != wire.StatusSkipped {
 				cause = s.Description + ": " + r.Error
 			}
@@ -52,7 +52,7 @@ func (ex *execution) markFailedReplacements() (changed []step) {
 
 		// A release can be reverted only if the resource's previous desired state is still stored.
 		if !s.awaitsSuccessor() || r.Status != wire.StatusOK || !unfinished[s.Successor] ||
-			ex.a.store.want(s.Collection, s.Resource) == nil {
+			ex.a.store.want(s.Type, s.Resource) == nil {
 			continue
 		}
 
@@ -99,7 +99,7 @@ func (ex *execution) restoreReplaced(ctx context.Context, releases []step) {
 
 // revertRelease applies the previous desired state of a released resource.
 func (ex *execution) revertRelease(ctx context.Context, s step) error {
-	want := ex.a.store.want(s.Collection, s.Resource)
+	want := ex.a.store.want(s.Type, s.Resource)
 	return ex.callLocked(ctx, s, func(call caller) error {
 		if _, err := call.apply(ctx, s.Resource, want); err != nil {
 			return err
@@ -134,12 +134,12 @@ func (ex *execution) hasDrifted(ctx context.Context, s step) bool {
 func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
 	// A rename is an edit that drops the old name (Dropped). Only the resource types of plugins and of the Go package
 	// "collection" are examined, and only if the id is a name and not a path.
-	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
+	if !release.Dropped || !resourcetype.Has(release.Type) || path.IsAbs(release.Resource) {
 		return nil
 	}
 
 	for _, s := range ex.steps[:release.num] {
-		if s.Collection != release.Collection || s.Verb != wire.VerbApply {
+		if s.Type != release.Type || s.Verb != wire.VerbApply {
 			continue
 		}
 
@@ -170,12 +170,12 @@ func (ex *execution) applyAgain(ctx context.Context, call caller, s step) error 
 
 // callLocked calls f with the collection of a step, while no check reads its resource.
 func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller) error) error {
-	c, err := ex.a.collection(s.Collection)
+	c, err := ex.a.resourceType(s.Type)
 	if err != nil {
 		return err
 	}
 
-	unlock, err := ex.a.locks.lock(context.WithoutCancel(ctx), journal.Key(s.Collection, s.Resource))
+	unlock, err := ex.a.locks.lock(context.WithoutCancel(ctx), journal.Key(s.Type, s.Resource))
 	if err != nil {
 		return err
 	}

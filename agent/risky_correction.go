@@ -52,7 +52,7 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 
 	a.enforcer.trialEnded(c.Record, !c.mayRepeat)
 	for _, r := range repairs {
-		a.checkNow(ctx, r.subject().collection, r.id)
+		a.checkNow(ctx, r.subject().resourceType, r.id)
 	}
 }
 
@@ -97,9 +97,9 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, change func(call caller) error) error {
 	call := caller{
 		log:           a.log,
-		c:             a.collections.Get(r.collection),
-		limit:         a.applyLimit(a.collections.Get(r.collection), want),
-		interruptible: risky.IsAgent(r.collection, r.id), // restarting the agent's own service waits for it to exit
+		c:             a.types.Get(r.resourceType),
+		limit:         a.applyLimit(a.types.Get(r.resourceType), want),
+		interruptible: risky.IsAgent(r.resourceType, r.id), // restarting the agent's own service waits for it to exit
 	}
 
 	trial := r.trial
@@ -108,7 +108,7 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	}
 
 	// A trial records steps of orders, so describe the repair as one.
-	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
+	s := wire.Step{Type: r.resourceType, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
 	if r.action != "" {
 		s.Verb = wire.VerbAct
 		s.Action = r.action
@@ -124,7 +124,7 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 		trial.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
 
 		// A failed service or handler may have cut the machine off, so only other repairs may be tried again.
-		trial.mayRepeat = r.collection != servicesCollection && r.action == ""
+		trial.mayRepeat = r.resourceType != servicesType && r.action == ""
 	}
 
 	return err

@@ -14,12 +14,12 @@ import (
 	"time"
 )
 
-// hostCollection is the collection whose sensors are values of the machine itself.
-const hostCollection = "hosts"
+// hostType is the collection whose sensors are values of the machine itself.
+const hostType = "hosts"
 
 var (
-	errUnknownCollection = errors.New("this agent has no collection")
-	errUnknownSensor     = errors.New("no such sensor")
+	errUnknownType   = errors.New("this agent has no collection")
+	errUnknownSensor = errors.New("no such sensor")
 )
 
 // sensors returns the sensors of the machine by name. Sizes are in bytes, times in seconds.
@@ -54,7 +54,7 @@ func (a *Agent) hostSensor(ctx context.Context, name string) (any, error) {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all)), maps.Keys(a.fixedSensors))
 	slices.Sort(names)
 	return nil, fmt.Errorf("%w %q; the sensors of %s are: %s",
-		errUnknownSensor, name, hostCollection, strings.Join(slices.Compact(names), ", "))
+		errUnknownSensor, name, hostType, strings.Join(slices.Compact(names), ", "))
 }
 
 // firstNumber returns the first number in a file of /proc.

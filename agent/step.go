@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // stepNote is journaled before a resource is changed. It holds what a repetition after a crash needs to know but can no
@@ -39,9 +39,9 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 	}
 
 	// A restart may also be left over from a drift correction or an earlier order that failed.
-	_, restartFailed := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
+	_, restartFailed := ex.a.enforcer.failedRestart(s.Type, s.Resource)
 	needsRestart := restartFailed || ex.dependencyChanged(s) ||
-		ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
+		ex.a.journal.RestartDue(journal.Key(s.Type, s.Resource))
 
 	// The note says how the resource was before the first attempt, which cannot be observed after a crash.
 	var note stepNote
@@ -60,14 +60,14 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 	}
 
 	// ex.owned keeps the records from which an uninstall restores the original state.
-	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Type), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
 
 	// The interrupted attempt may have done all the work, and left no difference for this one.
 	r.Changed = !diff.Empty() || (begun != nil && note.Changes)
 	if err != nil {
 		// The machine still has the previous secrets, so the error may quote them.
-		_, oldSecrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
+		_, oldSecrets := resourcetype.CutSecrets(ex.a.store.want(s.Type, s.Resource))
 		fail(r, oldSecrets.MaskError(err))
 		return nil
 	}
@@ -204,7 +204,7 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 	}
 
 	if _, ok := call.c.(resource.Actor); !ok {
-		fail(r, fmt.Errorf("%s have no actions", s.Collection))
+		fail(r, fmt.Errorf("%s have no actions", s.Type))
 		return nil
 	}
 
@@ -234,7 +234,7 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 func (ex *execution) desiredDigest(s step) string {
 	want := ex.a.store.want("files", s.Resource)
 	for _, earlier := range ex.steps[:s.num] { // a standalone run watches nothing
-		if earlier.Resource == s.Resource && earlier.Collection == "files" && earlier.Verb == wire.VerbApply {
+		if earlier.Resource == s.Resource && earlier.Type == "files" && earlier.Verb == wire.VerbApply {
 			want = earlier.Want
 		}
 	}
@@ -295,7 +295,7 @@ func loggable(err error) string {
 // caller calls a collection with a timeout, and turns a panic into an error.
 type caller struct {
 	log   *slog.Logger
-	c     resource.Collection
+	c     resource.Type
 	limit time.Duration
 	// interruptible makes calls end when their context is canceled. Otherwise only limit ends them.
 	interruptible bool

@@ -19,11 +19,11 @@ import (
 
 // expectation is the desired state of a resource that the agent has applied and now watches for drift.
 type expectation struct {
-	Collection string          `json:"collection"`
-	Resource   string          `json:"resource"`
-	Want       json.RawMessage `json:"want"`
-	Content    string          `json:"content,omitempty"` // digest of a file's content, which Want also has
-	Origin     wire.Origin     `json:"origin"`
+	Type     string          `json:"collection"`
+	Resource string          `json:"resource"`
+	Want     json.RawMessage `json:"want"`
+	Content  string          `json:"content,omitempty"` // digest of a file's content, which Want also has
+	Origin   wire.Origin     `json:"origin"`
 }
 
 // maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
@@ -113,10 +113,10 @@ func decodeStored(data []byte) (storedBody, error) {
 }
 
 // list returns the sorted ids of a collection's watched resources.
-func (s *store) list(collection string) []string {
+func (s *store) list(resourceType string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Sorted(maps.Keys(s.expected[collection]))
+	return slices.Sorted(maps.Keys(s.expected[resourceType]))
 }
 
 // all returns the expectations in any order.
@@ -131,36 +131,36 @@ func (s *store) all() (out []expectation) {
 }
 
 // get returns an expectation, or false if the resource is not watched.
-func (s *store) get(collection, id string) (expectation, bool) {
+func (s *store) get(resourceType, id string) (expectation, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x, ok := s.expected[collection][id]
+	x, ok := s.expected[resourceType][id]
 	return x, ok
 }
 
 // want returns the desired state of a watched resource, or nil if it is not watched.
-func (s *store) want(collection, id string) json.RawMessage {
-	x, _ := s.get(collection, id)
+func (s *store) want(resourceType, id string) json.RawMessage {
+	x, _ := s.get(resourceType, id)
 	return x.Want
 }
 
 // lastApplied is like want, but also finds a resource that was last applied before the host was observed. A release
 // depends on that state, for example to keep a file whose content the agent never managed.
-func (s *store) lastApplied(collection, id string) json.RawMessage {
+func (s *store) lastApplied(resourceType, id string) json.RawMessage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if x, ok := s.expected[collection][id]; ok {
+	if x, ok := s.expected[resourceType][id]; ok {
 		return x.Want
 	}
 
-	return s.earlier[journal.Key(collection, id)]
+	return s.earlier[journal.Key(resourceType, id)]
 }
 
 // forgetEarlier deletes a resource from earlier, unless the order only observes. The caller holds mu.
-func (s *store) forgetEarlier(collection, id string) {
+func (s *store) forgetEarlier(resourceType, id string) {
 	if len(s.earlier) > 0 && !s.observed {
-		delete(s.earlier, journal.Key(collection, id))
+		delete(s.earlier, journal.Key(resourceType, id))
 		s.unsaved = true
 	}
 }
@@ -170,29 +170,29 @@ func (s *store) put(x expectation) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.forgetEarlier(x.Collection, x.Resource)
-	if s.expected[x.Collection] == nil {
-		s.expected[x.Collection] = map[string]expectation{}
+	s.forgetEarlier(x.Type, x.Resource)
+	if s.expected[x.Type] == nil {
+		s.expected[x.Type] = map[string]expectation{}
 	}
 
-	old, ok := s.expected[x.Collection][x.Resource]
+	old, ok := s.expected[x.Type][x.Resource]
 	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin {
 		return false
 	}
 
-	s.expected[x.Collection][x.Resource] = x
+	s.expected[x.Type][x.Resource] = x
 	s.unsaved = true
 	return !ok
 }
 
 // remove deletes an expectation. It returns false if there is none.
-func (s *store) remove(collection, id string) bool {
+func (s *store) remove(resourceType, id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.forgetEarlier(collection, id)
-	_, ok := s.expected[collection][id]
-	delete(s.expected[collection], id)
+	s.forgetEarlier(resourceType, id)
+	_, ok := s.expected[resourceType][id]
+	delete(s.expected[resourceType], id)
 	s.unsaved = s.unsaved || ok
 	return ok
 }
@@ -227,7 +227,7 @@ func (s *store) setObserved(observed bool) {
 
 	for _, ids := range s.expected {
 		for _, x := range ids {
-			s.earlier[journal.Key(x.Collection, x.Resource)] = x.Want
+			s.earlier[journal.Key(x.Type, x.Resource)] = x.Want
 		}
 	}
 }
@@ -284,7 +284,7 @@ func (s *store) save() error {
 	}
 
 	slices.SortFunc(body.Expectations, func(a, b expectation) int {
-		return cmp.Or(cmp.Compare(a.Collection, b.Collection), cmp.Compare(a.Resource, b.Resource))
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Resource, b.Resource))
 	})
 
 	// The checksum covers the encoded body, so the body is encoded first and then wrapped.

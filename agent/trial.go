@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // recoverTrial deals with a risky change that was still unconfirmed when the agent stopped. If its order can continue,
@@ -51,7 +51,7 @@ func (ex *execution) openTrial(title string) {
 
 	var services []string
 	for _, s := range ex.steps {
-		if s.Collection == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) &&
+		if s.Type == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) &&
 			!slices.Contains(services, s.Resource) {
 			services = append(services, s.Resource)
 		}
@@ -91,11 +91,11 @@ func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal
 // stopsAgent reports whether a step concerns the agent's own service. Such a step may wait for the agent to exit, so
 // the agent must not wait for the step.
 func (ex *execution) stopsAgent(s step) bool {
-	return !ex.a.local && risky.IsAgent(s.Collection, s.Resource)
+	return !ex.a.local && risky.IsAgent(s.Type, s.Resource)
 }
 
 // caller returns the caller for a step.
-func (ex *execution) caller(c resource.Collection, s step) caller {
+func (ex *execution) caller(c resource.Type, s step) caller {
 	call := caller{log: ex.a.log, c: c, limit: ex.a.applyLimit(c, s.Want), interruptible: ex.stopsAgent(s)}
 	if ex.trial != nil {
 		call.limit = min(call.limit, cmp.Or(ex.trial.Limit(s.Step), call.limit))
@@ -112,7 +112,7 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 
 	err := risky.ErrNotBegun // remains after a panic
 	ex.guard(ctx, func(ctx context.Context) {
-		err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Collection, s.Resource))
+		err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Type, s.Resource))
 	})
 	return err
 }
@@ -143,7 +143,7 @@ func (ex *execution) canWaitForRetry(num int) bool {
 	}
 
 	failed := ex.steps[num]
-	if failed.Risky != nil || collection.RetryInterval(failed.Collection, failed.Want) == 0 {
+	if failed.Risky != nil || resourcetype.RetryInterval(failed.Type, failed.Want) == 0 {
 		return false
 	}
 

@@ -26,7 +26,7 @@ func TestOnlyARetriedCommandAtTheEndOfItsApplicationSparesARiskyOrder(t *testing
 		"without retry":              {`{"run": "false"}`, nil, of("shop", wire.VerbApply), false},
 	} {
 		command := of("acme", wire.VerbApply)
-		command.Collection = "commands"
+		command.Type = "commands"
 		command.Want = json.RawMessage(c.want)
 		command.Risky = c.risky
 		ex := &execution{

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Intervals of watching.
@@ -44,7 +44,7 @@ const (
 // collections are checked concurrently, so that a slow package manager does not delay the checks of files.
 type watch struct {
 	a        *Agent
-	c        resource.Collection
+	c        resource.Type
 	wake     chan struct{} // an earlier check was scheduled
 	ids      chan struct{} // the watched ids changed
 	mu       sync.Mutex
@@ -64,7 +64,7 @@ type failure struct {
 	since time.Time // no check has succeeded since then
 }
 
-func newWatch(a *Agent, c resource.Collection) *watch {
+func newWatch(a *Agent, c resource.Type) *watch {
 	return &watch{
 		a:        a,
 		c:        c,
@@ -322,7 +322,7 @@ func (w *watch) compare(ctx context.Context, call caller, x expectation) (d reso
 	case w.a.isOffLimits(w.c, x.Want):
 		d.Add("error", "", errNotRun.Error())
 		return d, nil
-	case w.a.hasPassedGuard(x.Collection, x.Resource):
+	case w.a.hasPassedGuard(x.Type, x.Resource):
 		return d, nil
 	}
 
@@ -333,8 +333,8 @@ func (w *watch) compare(ctx context.Context, call caller, x expectation) (d reso
 // That concerns commands and plugins, whose programs may need any service.
 func (w *watch) waitsForBoot(ctx context.Context) bool {
 	name := w.c.Name()
-	observer, ok := w.a.collections.Get(servicesCollection).(resource.BootObserver)
-	if !ok || (name != collection.Commands && !strings.HasPrefix(name, collection.PluginPrefix)) {
+	observer, ok := w.a.types.Get(servicesType).(resource.BootObserver)
+	if !ok || (name != resourcetype.Commands && !strings.HasPrefix(name, resourcetype.PluginPrefix)) {
 		return false
 	}
 
@@ -408,14 +408,14 @@ func (w *watch) forget(id string) {
 // If the resource has exceeded its rate limit, report schedules another check instead, so that the final state is still
 // reported.
 func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) error {
-	lastDigest := w.a.journal.LastAlert(x.Collection, x.Resource)
+	lastDigest := w.a.journal.LastAlert(x.Type, x.Resource)
 	alert := wire.Alert{
-		Agent:      w.a.identity.Agent,
-		Collection: x.Collection,
-		Resource:   x.Resource,
-		Origin:     x.Origin,
-		Compliant:  d.Empty(),
-		At:         time.Now().UTC(),
+		Agent:     w.a.identity.Agent,
+		Type:      x.Type,
+		Resource:  x.Resource,
+		Origin:    x.Origin,
+		Compliant: d.Empty(),
+		At:        time.Now().UTC(),
 	}
 
 	w.a.enforcer.annotate(&alert)
@@ -467,7 +467,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 	w.mu.Unlock()
 	w.updateTimes(x.Resource, (*changeTimes).reported)
 	wakeUp(w.a.outbox.wake)
-	w.a.log.Info("a watched resource changed", "collection", x.Collection,
+	w.a.log.Info("a watched resource changed", "collection", x.Type,
 		"resource", x.Resource, "compliant", alert.Compliant)
 	return nil
 }

@@ -283,7 +283,7 @@ func TestUnwatchedResourceRaisesNoAlert(t *testing.T) {
 	unwatch := apply("files", "/a", "1")
 	unwatch.Monitor = &no
 	for name, st := range map[string]wire.Step{
-		"forget":        {Collection: "files", Resource: "/a", Verb: wire.VerbForget},
+		"forget":        {Type: "files", Resource: "/a", Verb: wire.VerbForget},
 		"monitor false": unwatch,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -477,7 +477,7 @@ func TestStoreReload(t *testing.T) {
 
 	want := json.RawMessage(`{"content":"<&> \u00e9","mode":"0644"}`)
 	for _, id := range []string{"/a", "/b"} {
-		st.put(expectation{Collection: "files", Resource: id, Want: want})
+		st.put(expectation{Type: "files", Resource: id, Want: want})
 	}
 
 	if err := st.save(); err != nil {
@@ -535,4 +535,4 @@ func FuzzExpectation(f *testing.F) {
 	})
 }
 
-var _ resource.Watcher = (*FakeCollection)(nil)
+var _ resource.Watcher = (*FakeType)(nil)

@@ -22,7 +22,7 @@ type watches struct {
 
 func newWatches(a *Agent) *watches {
 	ws := &watches{a: a, byName: map[string]*watch{}, added: make(chan struct{}, 1)}
-	for name := range a.collections {
+	for name := range a.types {
 		ws.get(name)
 	}
 
@@ -37,7 +37,7 @@ func newWatches(a *Agent) *watches {
 func (ws *watches) get(name string) *watch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if c := ws.a.collections.Get(name); c != nil && ws.byName[name] == nil {
+	if c := ws.a.types.Get(name); c != nil && ws.byName[name] == nil {
 		ws.byName[name] = newWatch(ws.a, c)
 		wakeUp(ws.added)
 	}
@@ -57,8 +57,8 @@ func (ws *watches) all() map[string]*watch {
 func (ws *watches) checkAfterPreview(steps []wire.Step) {
 	all := ws.all()
 	for _, s := range steps {
-		if w := all[s.Collection]; w != nil && len(s.Want) > 0 &&
-			!bytes.Equal(s.Want, ws.a.store.want(s.Collection, s.Resource)) {
+		if w := all[s.Type]; w != nil && len(s.Want) > 0 &&
+			!bytes.Equal(s.Want, ws.a.store.want(s.Type, s.Resource)) {
 			w.scheduleCheck(s.Resource, 0)
 		}
 	}
@@ -89,7 +89,7 @@ func (ws *watches) run(ctx context.Context) {
 
 // watchAccounts checks the resources that name a user or group whenever the machine's accounts change, until ctx ends.
 func (ws *watches) watchAccounts(ctx context.Context) {
-	watcher, ok := ws.a.collections.Get("files").(resource.AccountWatcher)
+	watcher, ok := ws.a.types.Get("files").(resource.AccountWatcher)
 	if !ok {
 		return
 	}
@@ -97,7 +97,7 @@ func (ws *watches) watchAccounts(ctx context.Context) {
 	for wait := watchRetryMin; ; wait = min(2*wait, watchRetryMax) {
 		err := watcher.WatchAccounts(ctx, func() {
 			for _, x := range ws.a.store.all() {
-				if w := ws.get(x.Collection); w != nil && namesAccount(x) {
+				if w := ws.get(x.Type); w != nil && namesAccount(x) {
 					w.scheduleCheck(x.Resource, accountsDelay)
 				}
 			}

@@ -135,9 +135,9 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 		c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 		return doc, nil
 	case "provision":
-		return instanceResponse(tx, at, nil)
+		return machineResponse(tx, at, nil)
 	case "destroy":
-		if _, remains := state.Get[model.InstanceRow](tx, at.host.ID); remains {
+		if _, remains := state.Get[model.MachineRow](tx, at.host.ID); remains {
 			c.summary = "Ask the platform to destroy the machine"
 		}
 	case "pause":

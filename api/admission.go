@@ -180,8 +180,8 @@ func (a admittedPlatforms) DeleteOrphan(
 // Orphan implements Platforms.
 func (a admittedPlatforms) Orphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,
-) (model.InstanceRow, error) {
-	return fromPlatform(ctx, func() (model.InstanceRow, error) { return a.platforms.Orphan(ctx, r, p, hostID, id) })
+) (model.MachineRow, error) {
+	return fromPlatform(ctx, func() (model.MachineRow, error) { return a.platforms.Orphan(ctx, r, p, hostID, id) })
 }
 
 // admittedMachines takes a slot before it asks a platform. It embeds Machines, whose methods without a context reach no
@@ -190,7 +190,7 @@ type admittedMachines struct{ Machines }
 
 // Console implements Machines.
 func (a admittedMachines) Console(
-	ctx context.Context, r state.Reader, i *model.InstanceRow,
+	ctx context.Context, r state.Reader, i *model.MachineRow,
 ) (host, port string, err error) {
 	err = onPlatform(ctx, func() (err error) {
 		host, port, err = a.Machines.Console(ctx, r, i)
@@ -215,12 +215,12 @@ func (a admittedConsoles) Output(ctx context.Context, hostID, after string) (tex
 }
 
 // Screen implements Consoles.
-func (a admittedConsoles) Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error) {
+func (a admittedConsoles) Screen(ctx context.Context, r state.Reader, i *model.MachineRow) ([]byte, error) {
 	return fromPlatform(ctx, func() ([]byte, error) { return a.consoles.Screen(ctx, r, i) })
 }
 
 // Dial implements Consoles. The slot is released once the stream is open.
-func (a admittedConsoles) Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error) {
+func (a admittedConsoles) Dial(ctx context.Context, r state.Reader, i *model.MachineRow) (io.ReadWriteCloser, error) {
 	return fromPlatform(ctx, func() (io.ReadWriteCloser, error) { return a.consoles.Dial(ctx, r, i) })
 }
 

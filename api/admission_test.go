@@ -187,7 +187,7 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 func TestInstallersAndPlatformsNeedASlot(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "rootpw ${pw}")
-	s.machine("up", model.InstanceRunning)
+	s.machine("up", model.MachineRunning)
 	admin := []string{"Authorization", basicAuth("admin", adminPassword)}
 	up := inAcme + "/environments/Dev/hosts/up"
 	a, _ := newTrappedNode(t, s.site, func(l *limits.Limits) { l.Renderings = 0 }).send("GET", s.link+"/files/ks", "", 0)

@@ -23,7 +23,7 @@ func bootEndpoints() map[string]endpoint {
 	forInstaller := func(
 		secrets secrecy,
 		body bodyKind,
-		run func(c *call, r state.Reader, instance *model.InstanceRow) (any, error),
+		run func(c *call, r state.Reader, machine *model.MachineRow) (any, error),
 	) endpoint {
 		return endpoint{
 			secrets:        secrets,
@@ -33,12 +33,12 @@ func bootEndpoints() map[string]endpoint {
 			owner:          ownerOfBootLink,
 			run: func(c *call, view *state.View, _ scope) (any, error) {
 				// The secret in the URL identifies the machine that is being installed.
-				instance, err := machines.InstanceOfBootLink(view, c.params["link"])
+				machine, err := machines.MachineOfBootLink(view, c.params["link"])
 				if err != nil {
 					return nil, err
 				}
 
-				return run(c, view, instance)
+				return run(c, view, machine)
 			},
 		}
 	}
@@ -51,7 +51,7 @@ func bootEndpoints() map[string]endpoint {
 }
 
 func ownerOfBootLink(c *call, r state.Reader) (string, error) {
-	i, err := machines.InstanceOfBootLink(r, c.params["link"])
+	i, err := machines.MachineOfBootLink(r, c.params["link"])
 	if err != nil {
 		return "", err
 	}
@@ -69,7 +69,7 @@ func previewBoot(c *call, r state.Reader, at scope) plan.Boot {
 	return boot
 }
 
-func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+func showBootFile(c *call, r state.Reader, i *model.MachineRow) (any, error) {
 	boot, err := c.srv.cfg.Machines.Boot(r, i.OrgID, i.HostID)
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	return raw(content), failure
 }
 
-func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+func showBootToken(c *call, r state.Reader, i *model.MachineRow) (any, error) {
 	token, err := c.srv.cfg.Machines.Token(r, i)
 	if err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func recordDownload(c *call, what string, failure error) error {
 	}
 
 	e.Text = model.PlainText(e.Text)
-	return asInstaller(c, e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
-		e.Instance = i.ID
+	return asInstaller(c, e.Text, func(tx *state.Tx, i *model.MachineRow) error {
+		e.MachineID = i.ID
 		if failure == nil {
 			if err := machines.RecordInstallerDownload(tx, i.ID); err != nil {
 				return err
@@ -121,10 +121,10 @@ func recordDownload(c *call, what string, failure error) error {
 // asInstaller commits write together with an audit record that names a machine's operating system installer as the
 // actor. write receives the machine that the secret URL belongs to. asInstaller fails if that URL is no longer valid or
 // the host was deleted.
-func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
+func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.MachineRow) error) error {
 	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("installer")
-		i, err := machines.InstanceOfBootLink(tx, c.params["link"])
+		i, err := machines.MachineOfBootLink(tx, c.params["link"])
 		if err != nil {
 			return err
 		}
@@ -149,7 +149,7 @@ func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.Inst
 // reportInstallation records the progress that an installer reports. The path has the status, and the body has the
 // installer's log. For a step or a question, the first line of the body names it. Only the end of a long log is kept,
 // and the host's secrets are masked in it.
-func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+func reportInstallation(c *call, r state.Reader, i *model.MachineRow) (any, error) {
 	status := c.params["status"]
 	log := string(c.body)
 	subject := ""
@@ -181,7 +181,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	}
 
 	log = plan.MaskMachineOutput(r, i.HostID, log)
-	return text("recorded\n"), asInstaller(c, status, func(tx *state.Tx, i *model.InstanceRow) error {
+	return text("recorded\n"), asInstaller(c, status, func(tx *state.Tx, i *model.MachineRow) error {
 		switch status {
 		case "step":
 			return machines.RecordInstallerStep(tx, i.ID, subject)

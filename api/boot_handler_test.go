@@ -17,7 +17,7 @@ const installed = inAcme + "/environments/Dev/hosts/vm"
 // installation is a site with the host vm, which is being installed from the distribution linux.
 type installation struct {
 	*site
-	instance *model.InstanceRow
+	instance *model.MachineRow
 	link     string // path of the addresses for its installer
 }
 
@@ -53,7 +53,7 @@ func newInstallation(t *testing.T, settings, template string) *installation {
 		t.Fatal(err)
 	}
 
-	s.instance, _ = state.Get[model.InstanceRow](s.db.Local(), host.UUID)
+	s.instance, _ = state.Get[model.MachineRow](s.db.Local(), host.UUID)
 	link, err := machines.BootLink(s.db.Local(), s.instance)
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestInstallerAddressesWorkUntilEnrollment(t *testing.T) {
 	}
 
 	s.update(func(tx *state.Tx) error {
-		i, _ := state.Edit[model.InstanceRow](tx, s.instance.HostID)
+		i, _ := state.Edit[model.MachineRow](tx, s.instance.HostID)
 		i.Provisioning = false
 		return state.Put(tx, i)
 	})

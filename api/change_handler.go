@@ -148,14 +148,14 @@ func complianceEndpoints() map[string]endpoint {
 				resourceType = c.params["type"]
 			}
 
-			return agents.GetComplianceError(r, at.org.ID, at.host.ID, c.params["app"],
+			return agents.GetDrift(r, at.org.ID, at.host.ID, c.params["app"],
 				resourceType, c.params[param], c.sees(r, at))
 		})
 	}
 
 	return map[string]endpoint{
 		"host.compliance.list": reading(model.PermView, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			drifts, err := agents.ComplianceErrors(r, at.org.ID, at.host.ID, c.sees(r, at))
+			drifts, err := agents.ListDrift(r, at.org.ID, at.host.ID, c.sees(r, at))
 			return list(drifts), err
 		}),
 		"host.compliance.services.show": show("services", "svc"),
@@ -163,11 +163,11 @@ func complianceEndpoints() map[string]endpoint {
 		"host.compliance.packages.show": show("packages", "pkg"),
 		"host.compliance.show":          show("", "id"),
 		"host.compliance.delete": acting(model.PermOperate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, agents.DeleteComplianceError(tx, at.org.ID, at.host.ID,
+			return nil, agents.DeleteDrift(tx, at.org.ID, at.host.ID,
 				c.params["app"], c.params["type"], c.params["id"])
 		}),
 		"host.compliance.clear": acting(model.PermOperate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return nil, agents.DeleteComplianceErrors(tx, at.org.ID, at.host.ID)
+			return nil, agents.DeleteAllDrift(tx, at.org.ID, at.host.ID)
 		}),
 	}
 }

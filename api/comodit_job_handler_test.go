@@ -71,7 +71,7 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 func TestJobRunWaits(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().remembered()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	s.play([]exchange{{
 		"POST", inAcme + "/jobs/",
 		`{"name": "j", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/vm"}`, 201, "",
@@ -103,7 +103,7 @@ func TestJobRunWaits(t *testing.T) {
 	}
 
 	s.update(func(tx *state.Tx) error {
-		state.Delete[model.MachineWork](tx, work.InstanceID)
+		state.Delete[model.MachineWork](tx, work.MachineID)
 		return nil
 	})
 

@@ -221,7 +221,7 @@ func (at scope) checkOrchestration(tx *state.Tx, o *model.OrchestrationRow) erro
 		return err
 	}
 
-	if _, err := selector.Parse(o.Query); err != nil {
+	if _, err := selector.Parse(o.Selector); err != nil {
 		return model.Errorf(model.Invalid, "the selector is invalid: %s", err.Error())
 	}
 
@@ -232,7 +232,7 @@ func (at scope) checkOrchestration(tx *state.Tx, o *model.OrchestrationRow) erro
 func (at scope) checkPipeline(tx *state.Tx, p *model.PipelineRow) error {
 	for _, stage := range p.Stages {
 		for _, step := range stage.Steps {
-			if _, err := selector.Parse(step.Query); err != nil {
+			if _, err := selector.Parse(step.Selector); err != nil {
 				return model.Errorf(model.Invalid, "the selector of stage %q is invalid: %s", step.Name, err.Error())
 			}
 

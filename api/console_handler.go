@@ -25,9 +25,9 @@ type Consoles interface {
 	// Output returns the serial output after a cursor, or all that is kept, and the cursor after it. It does not wait.
 	Output(ctx context.Context, hostID, after string) (text, cursor string, err error)
 	// Screen returns a screenshot as PNG.
-	Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error)
+	Screen(ctx context.Context, r state.Reader, i *model.MachineRow) ([]byte, error)
 	// Dial connects to the VNC server. The stream lasts until it is closed or ctx ends.
-	Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error)
+	Dial(ctx context.Context, r state.Reader, i *model.MachineRow) (io.ReadWriteCloser, error)
 }
 
 const (
@@ -45,10 +45,10 @@ func consoleEndpoints() map[string]endpoint {
 
 // machineWithConsole returns the machine of the host in the path. It returns a NotFound error if there is none, and a
 // Conflict error if the server has no drivers.
-func machineWithConsole(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
-	i, ok := state.Get[model.InstanceRow](r, at.host.ID)
+func machineWithConsole(c *call, r state.Reader, at scope) (*model.MachineRow, error) {
+	i, ok := state.Get[model.MachineRow](r, at.host.ID)
 	if !ok {
-		return nil, document.NoInstance(model.NotFound, at.host)
+		return nil, document.NoMachine(model.NotFound, at.host)
 	}
 
 	if c.srv.cfg.Consoles == nil {
@@ -60,7 +60,7 @@ func machineWithConsole(c *call, r state.Reader, at scope) (*model.InstanceRow, 
 
 // machineWithScreen is machineWithConsole for the graphical console. A picture cannot be masked, so the caller must be
 // allowed to see the machine's secrets.
-func machineWithScreen(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
+func machineWithScreen(c *call, r state.Reader, at scope) (*model.MachineRow, error) {
 	if !at.permissions.Has(model.PermShell) {
 		return nil, model.Errorf(model.Forbidden,
 			"the screen may show secrets, which you may not see: use muster machine console, which masks them")
@@ -305,7 +305,7 @@ func keepOpen(ctx context.Context, socket *websocket.Conn) {
 }
 
 // waitForRevocation returns true once the caller may no longer see the screen of a machine, and false when ctx ends.
-func waitForRevocation(ctx context.Context, c *call, first *state.View, instanceID string) bool {
+func waitForRevocation(ctx context.Context, c *call, first *state.View, machineID string) bool {
 	for start := time.Now(); ctx.Err() == nil; {
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))).Watched(ws)
@@ -315,7 +315,7 @@ func waitForRevocation(ctx context.Context, c *call, first *state.View, instance
 			return true
 		}
 
-		if i, err := machineWithScreen(c, view, at); err != nil || i.ID != instanceID {
+		if i, err := machineWithScreen(c, view, at); err != nil || i.ID != machineID {
 			return true
 		}
 

@@ -33,11 +33,11 @@ func (fakeConsoles) Output(_ context.Context, _, after string) (text, cursor str
 	return "login: ", "2", nil
 }
 
-func (fakeConsoles) Screen(context.Context, state.Reader, *model.InstanceRow) ([]byte, error) {
+func (fakeConsoles) Screen(context.Context, state.Reader, *model.MachineRow) ([]byte, error) {
 	return []byte("PNG"), nil
 }
 
-func (fakeConsoles) Dial(context.Context, state.Reader, *model.InstanceRow) (io.ReadWriteCloser, error) {
+func (fakeConsoles) Dial(context.Context, state.Reader, *model.MachineRow) (io.ReadWriteCloser, error) {
 	near, far := net.Pipe()
 	go func() { _, _ = io.Copy(far, far) }()
 	return near, nil
@@ -48,7 +48,7 @@ func withConsoles(c *api.Config) { c.Consoles = fakeConsoles{} }
 func TestConsoleOutputNeedsOperateAndScreenNeedsShell(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines, withConsoles).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
 		{"GET", installed + "/machine/console", "", 200, `{"text":"","cursor":"1"}`},
@@ -81,7 +81,7 @@ func TestConsoleOutputNeedsOperateAndScreenNeedsShell(t *testing.T) {
 func TestVNCRefusesOtherSitesAndEndsWithTheRight(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines, withConsoles).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	s.play([]exchange{{"POST", "/users/", `{"username": "uwe", "password": "a long password"}`, 201, ""}})
 	s.join("uwe", "users", "acme")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -71,8 +71,8 @@ func orchestrationEndpoints() map[string]endpoint {
 			grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
 			for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
 				includesHost := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
-				if row.Query != "" {
-					selected, err := c.selectHosts(r, at, row.Query) // a query that has become invalid has no hosts
+				if row.Selector != "" {
+					selected, err := c.selectHosts(r, at, row.Selector) // a query that has become invalid has no hosts
 					includesHost = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool {
 						return h.Row.ID == at.host.ID
 					})

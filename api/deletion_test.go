@@ -143,7 +143,7 @@ func TestDeletingManyHosts(t *testing.T) {
 		}
 
 		hostID = h.ID
-		return state.Put(tx, &model.InstanceRow{ID: "I", OrgID: o.ID, HostID: h.ID, State: model.InstanceRunning})
+		return state.Put(tx, &model.MachineRow{ID: "I", OrgID: o.ID, HostID: h.ID, State: model.MachineRunning})
 	})
 
 	s.play([]exchange{
@@ -156,7 +156,7 @@ func TestDeletingManyHosts(t *testing.T) {
 	}
 
 	s.update(func(tx *state.Tx) error {
-		state.Delete[model.InstanceRow](tx, hostID)
+		state.Delete[model.MachineRow](tx, hostID)
 		return nil
 	})
 

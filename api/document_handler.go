@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection/patch"
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // Limits of one response about the inventory.

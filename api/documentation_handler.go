@@ -23,14 +23,14 @@ func documentationEndpoints() map[string]endpoint {
 		"collections.list": {
 			secrets: noSecrets,
 			run: func(*call, *state.View, scope) (any, error) {
-				all, err := spec.ListCollections()
+				all, err := spec.ListResourceTypes()
 				return list(all), err
 			},
 		},
 		"collections.show": {
 			secrets: noSecrets,
 			run: func(c *call, _ *state.View, _ scope) (any, error) {
-				return spec.GetCollection(c.params["name"])
+				return spec.GetResourceType(c.params["name"])
 			},
 		},
 		"openapi.show": {

@@ -178,7 +178,7 @@ func noteUnread(task *model.PlanTask, reason string) {
 func auditQuotes(c *call, at scope, h model.PlanHost) {
 	quoting := tasksOf(h, func(task *model.PlanTask) bool {
 		isUnmanaged := task.Foreign || task.Effect == model.EffectDiffers
-		return isUnmanaged && task.Detail != "" && model.IsEntryType(task.Collection)
+		return isUnmanaged && task.Detail != "" && model.IsEntryType(task.Type)
 	})
 	if len(quoting) == 0 || auditFileRead(c, at, "") == nil {
 		return

@@ -65,7 +65,7 @@ func TestDryRunOfProvisioning(t *testing.T) {
 	}
 
 	if change.OrderNum != 0 || change.Description != "Install application web" || len(change.Tasks) != 3 ||
-		change.Tasks[0].Collection != "packages" || change.Tasks[2].Resource != "nginx" {
+		change.Tasks[0].Type != "packages" || change.Tasks[2].Resource != "nginx" {
 		t.Errorf("the application: %+v", change)
 	}
 
@@ -119,7 +119,7 @@ func TestDryRunOfProvisioningWithProperties(t *testing.T) {
 	p := s.plan("POST", at+"/instance/?dry_run=true", "{}")
 	var file model.PlanTask
 	for _, task := range p.Hosts[0].Changes[0].Tasks {
-		if task.Collection == model.TypeFiles {
+		if task.Type == model.TypeFiles {
 			file = task
 		}
 	}

@@ -91,7 +91,7 @@ func (p *planTester) step() int {
 		for _, c := range h.Changes {
 			line := fmt.Sprintf("%s/%s %d %s:", h.Environment, h.Host, c.OrderNum, c.Description)
 			for _, t := range c.Tasks {
-				line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Collection, t.Resource, t.Error)
+				line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Type, t.Resource, t.Error)
 			}
 
 			planned = append(planned, line)
@@ -130,7 +130,7 @@ func (p *planTester) changes() map[string]string {
 			for _, c := range state.List[model.Change](view, model.ChangesOf(h.ID)) {
 				line := fmt.Sprintf("%s/%s %d %s:", e.Name, h.Name, c.OrderNum, c.Description)
 				for _, t := range lookup.WithTasks(view, c).Tasks {
-					line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Collection, t.Resource, t.Fail)
+					line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Type, t.Resource, t.Fail)
 				}
 
 				out[c.ID] = line

@@ -208,7 +208,7 @@ func endpoints() map[string]endpoint {
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
 		revisionEndpoints(), promotionEndpoints(),
 		documentEndpoints(), inventoryRunEndpoints(), designEndpoints(),
-		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
+		hostEndpoints(), contextEndpoints(), machineEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
 		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
 		quotaEndpoints(), documentationEndpoints(), reportEndpoints(), vulnerabilityEndpoints(),

@@ -255,7 +255,7 @@ func waitingOf(r state.Reader, e *state.Event) string {
 			return agents.ChangeWaitReason(r, agents.FirstOpen(r, c.HostID), c)
 		}
 	case (*model.Presence)(nil).Table():
-		if _, ok := state.Get[model.InstanceRow](r, e.Object); ok {
+		if _, ok := state.Get[model.MachineRow](r, e.Object); ok {
 			return agents.HostWaitReason(r, e.Object)
 		}
 	}

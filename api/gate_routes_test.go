@@ -62,7 +62,7 @@ func (p *probe) note(tx *state.Tx) bool {
 			slices.Contains([]string{"change", "deferredplan", "execution", "rollout", "rollouthost"}, c.Table)
 		retried := c.Table == "rollout" && c.Old != nil && !strings.Contains(string(c.Old), `"attempt"`) &&
 			strings.Contains(string(c.New), `"attempt"`)
-		if p.on && (work || queued || retried || (c.Table == (*model.InstanceRow)(nil).Table() && c.New == nil)) {
+		if p.on && (work || queued || retried || (c.Table == (*model.MachineRow)(nil).Table() && c.New == nil)) {
 			p.reached = append(p.reached, c.Table)
 		}
 	}
@@ -112,7 +112,7 @@ func notProbed() []string {
 func (s *site) seedForGates() map[string]exchange {
 	s.t.Helper()
 	const running, web = waveEnv + "/hosts/running", inAcme + "/applications/web"
-	s.machine("stuck", model.InstanceRunning)
+	s.machine("stuck", model.MachineRunning)
 	s.play([]exchange{
 		{"POST", running + "/applications/", `{"application": "web"}`, 201, ""},
 		{"PUT", web, `{"trees": [{"name": "pages", "path": "/srv/pages"}]}`, 200, ""},
@@ -126,7 +126,7 @@ func (s *site) seedForGates() map[string]exchange {
 
 	var stuck string
 	s.update(func(tx *state.Tx) error {
-		i, _ := state.Get[model.InstanceRow](tx, acmeHost(tx, "stuck").ID)
+		i, _ := state.Get[model.MachineRow](tx, acmeHost(tx, "stuck").ID)
 		work, _ := state.Edit[model.MachineWork](tx, i.ID)
 		stuck = i.ID
 		work.Failed = true
@@ -171,7 +171,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 	})
 
 	hosts := []string{"web1", "running", "stopped", "paused", "blank"}
-	for i, power := range []model.InstanceState{model.InstanceRunning, model.InstanceStopped, model.InstancePaused, ""} {
+	for i, power := range []model.MachineState{model.MachineRunning, model.MachineStopped, model.MachinePaused, ""} {
 		s.machine(hosts[i+1], power)
 	}
 

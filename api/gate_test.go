@@ -345,8 +345,8 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 
 func TestFakeMachineIsStoppedOnlyInTheWindowAndWithinTheCap(t *testing.T) {
 	g := newGatedSite(t, 0, strings.Replace(closedWindow(time.Now()), "{", `{"maxHosts": "1", `, 1), withMachines)
-	g.machine("vm1", model.InstanceRunning)
-	g.machine("vm2", model.InstanceRunning)
+	g.machine("vm1", model.MachineRunning)
+	g.machine("vm2", model.MachineRunning)
 	g.play([]exchange{{"PUT", waveEnv + "/hosts/vm1/instance/_stop", "", 409, "the next window opens at"}})
 	g.store("ann", "PUT", waveEnv+"/hosts/vm1/instance/_stop", "", `"state":"scheduled"`)
 	g.Advance(2 * time.Hour)

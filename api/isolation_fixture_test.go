@@ -229,7 +229,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 			return err
 		}
 
-		if err := agents.PutCompliance(tx, row.ID, origin, json.RawMessage(`{"present":true}`),
+		if err := agents.PutDrift(tx, row.ID, origin, json.RawMessage(`{"present":true}`),
 			json.RawMessage(`{"present":false}`)); err != nil {
 			return err
 		}
@@ -238,7 +238,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 			{Application: app, Type: "services", Name: "nginx"},
 			{Application: app, Type: "packages", Name: "nginx"},
 		} {
-			if err := agents.PutCompliance(tx, row.ID, other, json.RawMessage(`{"running":true}`),
+			if err := agents.PutDrift(tx, row.ID, other, json.RawMessage(`{"running":true}`),
 				json.RawMessage(`{"running":false}`)); err != nil {
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Agents asks the agents of machines, and changes nothing. Error codes: Conflict (the agent is disconnected, or the
@@ -48,7 +48,7 @@ func agentEndpoints() map[string]endpoint {
 
 // checkHasMachine checks that the host has a machine, and that its agent can be asked.
 func checkHasMachine(c *call, r state.Reader, at scope) error {
-	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
+	if _, err := document.Machine(r, at.org.ID, at.host.ID); err != nil {
 		return err
 	}
 
@@ -203,7 +203,7 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 		value = plan.MaskState(view, at.host.ID, value)
 	}
 
-	if c.params["coll"] == collection.Playbooks {
+	if c.params["coll"] == resourcetype.Playbooks {
 		if value, err = guardPlaybookDiffs(c, at, value); err != nil {
 			return nil, err
 		}
@@ -219,7 +219,7 @@ func guardPlaybookDiffs(c *call, at scope, value json.RawMessage) (json.RawMessa
 		return value, auditFileRead(c, at, " of playbook "+c.params["sensor"])
 	}
 
-	fields, _ := collection.ParseObject(value) // anything but an object has nothing to show
+	fields, _ := resourcetype.ParseObject(value) // anything but an object has nothing to show
 	delete(fields, "diffs")
 	return model.ToJSON(fields), nil
 }

@@ -31,13 +31,13 @@ func (fakeMachines) Driver(class string) (machines.DriverInfo, bool) {
 	return machines.DriverInfo{}, false
 }
 
-func (fakeMachines) Token(_ state.Reader, i *model.InstanceRow) (string, error) {
+func (fakeMachines) Token(_ state.Reader, i *model.MachineRow) (string, error) {
 	return "muster-enroll-1.of-" + i.ID, nil
 }
 
 func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, err error) {
 	boot = plan.Boot{Node: "http://node", Bus: []string{"amqps://node:5671"}}
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Provisioning {
+	if i, ok := state.Get[model.MachineRow](r, hostID); ok && i.Provisioning {
 		boot.Token, _ = f.Token(r, i)
 		boot.Link, err = machines.BootLink(r, i)
 	}
@@ -45,7 +45,7 @@ func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, er
 	return boot, err
 }
 
-func (fakeMachines) Console(_ context.Context, _ state.Reader, i *model.InstanceRow) (host, port string, err error) {
+func (fakeMachines) Console(_ context.Context, _ state.Reader, i *model.MachineRow) (host, port string, err error) {
 	if i.PlatformID == "" {
 		return "", "", errors.New("no console")
 	}
@@ -96,14 +96,14 @@ func (fakeMachines) IsOn(context.Context, state.Reader, string, string) (bool, e
 
 func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
 	all := []model.PlatformObject{{ID: "lost", Kind: "machine", Name: "lost", Status: model.OwnedOrphan}}
-	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
+	for _, i := range state.List[model.MachineRow](r, model.MachinesOf(p.OrgID)) {
 		h, _ := state.Get[model.HostRow](r, i.HostID)
 		all = append(all, model.PlatformObject{
-			ID:       i.ID,
-			Kind:     "machine",
-			Name:     h.Name,
-			Status:   model.OwnedInUse,
-			Instance: i.ID,
+			ID:        i.ID,
+			Kind:      "machine",
+			Name:      h.Name,
+			Status:    model.OwnedInUse,
+			MachineID: i.ID,
 		})
 	}
 
@@ -123,8 +123,8 @@ func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformR
 
 func (fakeMachines) Orphan(
 	_ context.Context, _ state.Reader, p *model.PlatformRow, _, id string,
-) (model.InstanceRow, error) {
-	return model.InstanceRow{ID: id, PlatformID: p.ID, Handle: id, State: model.InstanceRunning}, nil
+) (model.MachineRow, error) {
+	return model.MachineRow{ID: id, PlatformID: p.ID, Handle: id, State: model.MachineRunning}, nil
 }
 
 func withMachines(c *api.Config) {
@@ -133,7 +133,7 @@ func withMachines(c *api.Config) {
 }
 
 // machine creates a host on platform "vms" of class "sim", whose machine is in a state.
-func (s *site) machine(name string, st model.InstanceState) {
+func (s *site) machine(name string, st model.MachineState) {
 	s.t.Helper()
 	if s.raw("GET", inAcme+"/platforms/vms", "").status == 404 {
 		s.play([]exchange{{
@@ -164,7 +164,7 @@ func (s *site) machine(name string, st model.InstanceState) {
 			return err
 		}
 
-		i, _ := state.Edit[model.InstanceRow](tx, h.ID)
+		i, _ := state.Edit[model.MachineRow](tx, h.ID)
 		i.Provisioning = false
 		i.State = st
 		state.Delete[model.MachineWork](tx, i.ID)
@@ -175,15 +175,15 @@ func (s *site) machine(name string, st model.InstanceState) {
 // seedMachines creates a host for each operation on a machine.
 func (s *site) seedMachines() *site {
 	s.t.Helper()
-	for name, st := range map[string]model.InstanceState{
+	for name, st := range map[string]model.MachineState{
 		"new":     "",
 		"old":     "",
-		"off":     model.InstanceRunning,
-		"stopped": model.InstanceStopped,
-		"busy":    model.InstanceRunning,
-		"paused":  model.InstancePaused,
-		"idle":    model.InstanceRunning,
-		"gold":    model.InstanceRunning,
+		"off":     model.MachineRunning,
+		"stopped": model.MachineStopped,
+		"busy":    model.MachineRunning,
+		"paused":  model.MachinePaused,
+		"idle":    model.MachineRunning,
+		"gold":    model.MachineRunning,
 	} {
 		s.machine(name, st)
 	}
@@ -303,7 +303,7 @@ func TestMachineToken(t *testing.T) {
 func TestMachinesToBeDestroyed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	s.play([]exchange{
 		{"DELETE", inAcme + "/environments/Dev/hosts/vm/instance/", "", 204, ""},
 		{"DELETE", inAcme + "/environments/Dev/hosts/vm", "", 204, ""},
@@ -312,7 +312,7 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 		{"DELETE", inAcme, "", 409, "to destroy: see"},
 	})
 
-	var list struct{ Items []model.Machine }
+	var list struct{ Items []model.MachineOperation }
 	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil ||
 		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)
@@ -340,7 +340,7 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 func TestHiddenMachines(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	s.user("hana", "users", "acme")
 	s.join("hana", "no access", "acme/Dev/vm")
 	s.user("rita", "users", "acme")
@@ -348,7 +348,7 @@ func TestHiddenMachines(t *testing.T) {
 	s.user("nora", "users", "acme")
 	s.join("nora", "no access", "acme/Dev")
 	s.play([]exchange{{"DELETE", inAcme + "/environments/Dev/hosts/vm/instance/", "", 204, ""}})
-	var list struct{ Items []model.Machine }
+	var list struct{ Items []model.MachineOperation }
 	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil ||
 		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)

@@ -40,7 +40,7 @@ type Platforms interface {
 	// DeleteOrphan deletes an object that nothing uses from a platform.
 	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error
 	// Orphan returns a machine that a host can adopt.
-	Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error)
+	Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.MachineRow, error)
 }
 
 // consoleLines is how many lines of a failed machine's console its timeline shows.
@@ -61,8 +61,8 @@ func platformObjectEndpoints() map[string]endpoint {
 		"host.machine.adopt": {
 			need:    model.PermDeploy,
 			secrets: noSecrets,
-			newSteps: prepared(findOrphan, func(_ *call, tx *state.Tx, at scope, orphan model.InstanceRow) (any, error) {
-				return instanceResponse(tx, at, machines.AdoptMachine(tx, at.org.ID, at.host.ID, orphan))
+			newSteps: prepared(findOrphan, func(_ *call, tx *state.Tx, at scope, orphan model.MachineRow) (any, error) {
+				return machineResponse(tx, at, machines.AdoptMachine(tx, at.org.ID, at.host.ID, orphan))
 			}),
 		},
 		"host.machine.timeline.show": {
@@ -159,7 +159,7 @@ func checkMachineAction(c *call, action string) error {
 }
 
 // findOrphan looks for the machine that a host is to adopt.
-func findOrphan(c *call) (orphan model.InstanceRow, err error) {
+func findOrphan(c *call) (orphan model.MachineRow, err error) {
 	err = askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		_, p, err := lookup.PlatformOf(view, at.org.ID, at.host.ID)
 		switch {
@@ -188,14 +188,14 @@ func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 
 	all, err := c.srv.cfg.Platforms.Objects(c.req.Context(), r, p)
 	return list(slices.DeleteFunc(all, func(o model.PlatformObject) bool {
-		for _, hostID := range state.Keys[model.InstanceRow](r, model.InstanceWithID(o.Instance)) {
+		for _, hostID := range state.Keys[model.MachineRow](r, model.MachineWithID(o.MachineID)) {
 			h, ok := state.Get[model.HostRow](r, hostID)
 			if ok && !at.mayRead(h) {
 				return true
 			}
 		}
 
-		return !at.machinePermissions(r, o.Instance).Has(model.PermView)
+		return !at.machinePermissions(r, o.MachineID).Has(model.PermView)
 	})), err
 }
 
@@ -245,7 +245,7 @@ func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
 			continue
 		}
 
-		if work, ok := state.Get[model.MachineWork](r, entry.Instance); ok && work.HostID == at.host.ID &&
+		if work, ok := state.Get[model.MachineWork](r, entry.MachineID); ok && work.HostID == at.host.ID &&
 			work.Console != "" && at.permissions.Has(model.PermOperate) {
 			lines := strings.Split(strings.TrimSpace(work.Console), "\n")
 			entries[i].Text += "\nThe machine's output ends with:\n" +

@@ -39,11 +39,11 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 	reader := s.user("reader", model.GroupReadonly, "acme")
 	neighbor := s.user("neighbor", model.GroupUsers, "acme/Dev/idle")
 	s.join("reader", model.GroupNoAccess, "acme/Dev/gold")
-	var instance model.Instance
+	var machine model.Machine
 	params := map[string]string{"org": "acme", "env": "Dev", "host": "new", "plat": "vms"}
-	s.call(s.admin, client.Op{Name: "host.instance.set", Params: params, Body: struct{}{}}, &instance)
+	s.call(s.admin, client.Op{Name: "host.instance.set", Params: params, Body: struct{}{}}, &machine)
 	s.update(func(tx *state.Tx) error {
-		return machines.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
+		return machines.RecordInstallerReport(tx, machine.UUID, "failed", "no disk")
 	})
 	for name, c := range map[string]struct{ shown, hidden string }{
 		"host.machine.timeline.show": {"the installer has failed", "no disk"},

@@ -77,7 +77,7 @@ func TestPublishedCompliance(t *testing.T) {
 			expected := strings.Replace(diff, "%", "true", 1)
 			observed := strings.Replace(diff, "%", "false", 1)
 			origin := model.Origin{Application: "web", Type: typ, Name: name}
-			if err := agents.PutCompliance(tx, host.ID, origin, json.RawMessage(expected),
+			if err := agents.PutDrift(tx, host.ID, origin, json.RawMessage(expected),
 				json.RawMessage(observed)); err != nil {
 				return err
 			}
@@ -88,7 +88,7 @@ func TestPublishedCompliance(t *testing.T) {
 
 	var list struct {
 		Count int
-		Items []model.ComplianceError
+		Items []model.Drift
 	}
 
 	if err := json.Unmarshal([]byte(s.raw("GET", web1+"/compliance/", "").body), &list); err != nil || list.Count != 4 {

@@ -482,6 +482,6 @@ func (s *site) hostID(r state.Reader) string {
 
 // putDrift records a compliance error of the file site.conf.
 func putDrift(tx *state.Tx, hostID, expected, observed string) error {
-	return agents.PutCompliance(tx, hostID, model.Origin{Application: "web", Type: "files", Name: "site.conf"},
+	return agents.PutDrift(tx, hostID, model.Origin{Application: "web", Type: "files", Name: "site.conf"},
 		json.RawMessage(expected), json.RawMessage(observed))
 }

@@ -27,7 +27,7 @@ func TestSeparateReturnsTokenOfHost(t *testing.T) {
 	}
 
 	token, ok := state.Get[model.EnrollToken](s.db.Local(), second.ID)
-	if !ok || second.Token == "" || token.Uses != 1 || token.InstanceID == "" {
+	if !ok || second.Token == "" || token.Uses != 1 || token.MachineID == "" {
 		t.Errorf("answer %+v, token %+v", second, token)
 	}
 

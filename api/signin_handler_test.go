@@ -178,7 +178,7 @@ func TestAnswersCannotBeFramed(t *testing.T) {
 func TestVNCWithTLSRefusesItsOwnHostWithout(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines, withConsoles, func(cfg *api.Config) { cfg.Login.TLS = true }).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	for scheme, refused := range map[string]bool{"http": true, "https": false} {
 		a := s.raw("GET", installed+"/machine/vnc/ws", "", "Origin", scheme+"://"+s.server.Listener.Addr().String())
 		if strings.Contains(a.body, "other sites") != refused {

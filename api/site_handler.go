@@ -164,8 +164,8 @@ func provisionSite(c *call, tx *state.Tx, calls []*call, writes []model.SiteWrit
 			}
 		}
 
-		instance, _ := state.Get[model.InstanceRow](tx, at.host.ID)
-		ids = append(ids, instance.ID)
+		machine, _ := state.Get[model.MachineRow](tx, at.host.ID)
+		ids = append(ids, machine.ID)
 		c.machineWarnings = model.Union(c.machineWarnings, sub.machineWarnings)
 	}
 

@@ -16,7 +16,7 @@ import (
 func (s *site) answerDriver(result machines.DriverResult) {
 	s.t.Helper()
 	for _, w := range state.List[model.MachineWork](s.db.Local(), model.OpenMachineWork) {
-		s.update(func(tx *state.Tx) error { return machines.RecordDriverResult(tx, w.InstanceID, w.Mark, result) })
+		s.update(func(tx *state.Tx) error { return machines.RecordDriverResult(tx, w.MachineID, w.Mark, result) })
 	}
 }
 
@@ -25,12 +25,12 @@ func (s *site) confirmMachines() {
 	s.t.Helper()
 	for _, w := range state.List[model.MachineWork](s.db.Local(), model.OpenMachineWork) {
 		s.update(func(tx *state.Tx) error {
-			instance, _ := state.Edit[model.InstanceRow](tx, w.HostID)
-			instance.Handle = "handle"
-			instance.Provisioning = false
-			instance.State = model.InstanceRunning
-			state.Delete[model.MachineWork](tx, instance.ID)
-			return state.Put(tx, instance)
+			machine, _ := state.Edit[model.MachineRow](tx, w.HostID)
+			machine.Handle = "handle"
+			machine.Provisioning = false
+			machine.State = model.MachineRunning
+			state.Delete[model.MachineWork](tx, machine.ID)
+			return state.Put(tx, machine)
 		})
 	}
 }
@@ -143,8 +143,8 @@ func TestComodITsClientLearnsWhetherTheMachineWasDestroyed(t *testing.T) {
 	g.ask("ann", "POST", siteApply, siteWrites(createVM, provisionVM), 200, "")
 	g.confirmMachines()
 	for _, c := range []struct {
-		result           machines.DriverResult
-		status, instance int
+		result          machines.DriverResult
+		status, machine int
 	}{{machines.DriverResult{Error: "it is protected", Final: true}, 409, 200}, {machines.DriverResult{}, 204, 404}} {
 		response := make(chan answer)
 		go func() { response <- g.raw("DELETE", siteVM+"/instance/", "") }()
@@ -154,17 +154,17 @@ func TestComodITsClientLearnsWhetherTheMachineWasDestroyed(t *testing.T) {
 			t.Errorf("got %d %s, want status %d", a.status, a.body, c.status)
 		}
 
-		g.ask("ann", "GET", siteVM+"/instance/", "", c.instance, "")
+		g.ask("ann", "GET", siteVM+"/instance/", "", c.machine, "")
 	}
 }
 
 // newSiteWithMachine returns a site in which the host vm has a running machine, and the ID of that machine.
-func newSiteWithMachine(t *testing.T) (g gatedSite, instanceID string) {
+func newSiteWithMachine(t *testing.T) (g gatedSite, machineID string) {
 	g = newMachineSite(t, 1, `{}`)
 	g.ask("ann", "POST", siteApply, siteWrites(createVM, provisionVM), 200, "")
 	work, _ := state.Find[model.MachineWork](g.db.Local(), model.OpenMachineWork)
 	g.confirmMachines()
-	return g, work.InstanceID
+	return g, work.MachineID
 }
 
 func TestRolloutDoesNotTakeAForgottenMachineForDestroyed(t *testing.T) {
@@ -173,13 +173,13 @@ func TestRolloutDoesNotTakeAForgottenMachineForDestroyed(t *testing.T) {
 		"retire":  `"retire", "destroy": true, "skipCleanup": true`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			g, instanceID := newSiteWithMachine(t)
+			g, machineID := newSiteWithMachine(t)
 			id := g.write("POST", runOnHosts, `{"q": "name:vm", "action": `+action+`}`)
 			g.Lead()
-			g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 409, "muster machine forget --operation "+instanceID)
+			g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 409, "muster machine forget --operation "+machineID)
 
 			// This is the way out if the platform no longer exists. The leader sees only the result of both requests.
-			g.ask("ann", "DELETE", inAcme+"/machines/"+instanceID, "", 204, "")
+			g.ask("ann", "DELETE", inAcme+"/machines/"+machineID, "", 204, "")
 			g.ask("ann", "PUT", siteVM+"/instance/_forget", "", 202, "")
 			g.Lead()
 			g.ask("ann", "GET", id+"/hosts/", "", 200, "it may still exist")
@@ -192,11 +192,11 @@ func TestRolloutDoesNotTakeAForgottenMachineForDestroyed(t *testing.T) {
 }
 
 func TestComodITsClientLearnsThatTheDestructionWasCalledOff(t *testing.T) {
-	g, instanceID := newSiteWithMachine(t)
+	g, machineID := newSiteWithMachine(t)
 	response := make(chan answer)
 	go func() { response <- g.raw("DELETE", siteVM+"/instance/", "") }()
 	poll.Until(t, "the work", func() bool { return state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork) })
-	g.ask("ann", "DELETE", inAcme+"/machines/"+instanceID, "", 204, "")
+	g.ask("ann", "DELETE", inAcme+"/machines/"+machineID, "", 204, "")
 	if a := <-response; a.status != 409 || !strings.Contains(a.body, "may still exist") {
 		t.Errorf("got %d %s", a.status, a.body)
 	}
@@ -213,7 +213,7 @@ func TestRolloutSaysWhatAPlatformHasNotDone(t *testing.T) {
 		return state.Any[model.MachineWork](g.db.Local(), model.OpenMachineWork)
 	})
 
-	g.answerDriver(machines.DriverResult{MachineStatus: machines.MachineStatus{State: model.InstanceRunning}})
+	g.answerDriver(machines.DriverResult{MachineStatus: machines.MachineStatus{State: model.MachineRunning}})
 	g.Lead()
 	g.ask("ann", "GET", id+"/hosts/", "", 200, "its services were not checked")
 

@@ -168,7 +168,7 @@ func TestSuspensionEndsStreamsWaitsAndFakeConsoles(t *testing.T) {
 	t.Parallel()
 	consoles := silentFakeConsoles{asked: make(chan struct{}, 1)}
 	s := newSite(t, withMachines, func(c *api.Config) { c.Consoles = consoles }).seed()
-	s.machine("vm", model.InstanceRunning)
+	s.machine("vm", model.MachineRunning)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 

@@ -163,7 +163,7 @@ func runWorkflow(c *call, tx *state.Tx, at scope, w workflow.Rows) (_ any, err e
 	var id string
 	switch {
 	case w.Orchestration != nil:
-		err = startOrchestration(c, tx, at, rollout.RunRequest{Orchestration: w.Orchestration, Query: query})
+		err = startOrchestration(c, tx, at, rollout.RunRequest{Orchestration: w.Orchestration, Selector: query})
 		id = rolloutID(c)
 	case w.Pipeline != nil:
 		var run *model.PipelineRunRow

@@ -379,7 +379,7 @@ func TestNamesakeDoesNotTakeOverAStepForAnotherEnvironment(t *testing.T) {
 func TestPowerStepsNeedNoAgentAndWaitForTheDriver(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1, withMachines)
-	w.machine("vm", model.InstanceStopped)
+	w.machine("vm", model.MachineStopped)
 	w.write("POST", workflows,
 		`{"name": "cycle", "hosts": "name:vm", "schedule": "daily", "steps": [{"power": "start"}, {"power": "stop"}]}`)
 	w.play([]exchange{{"PUT", workflows + "cycle/_run?dry_run=true", "", 200, `"title":"Power: stop","status":"WAITING"`}})
@@ -403,10 +403,10 @@ func TestPowerStepsNeedNoAgentAndWaitForTheDriver(t *testing.T) {
 			t.Fatalf("the driver has the work %s, want %s", model.ToJSON(open), action)
 		}
 
-		result := machines.DriverResult{Handle: open[0].InstanceID}
+		result := machines.DriverResult{Handle: open[0].MachineID}
 		result.State = machines.StateAfter(action)
 		w.Do(func(tx *state.Tx) error {
-			return machines.RecordDriverResult(tx, open[0].InstanceID, open[0].Mark, result)
+			return machines.RecordDriverResult(tx, open[0].MachineID, open[0].Mark, result)
 		})
 	}
 

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // digestsOf returns the digests of all contents that a change needs: its catalogs, then the files in them.
@@ -38,7 +38,7 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 // treeContents returns the digests of the files that a playbook's task needs, or nil for other tasks. Its content is
 // the manifest of its tree. The files of Ansible Vault are not included, so no agent can request them.
 func treeContents(r state.Reader, orgID string, t *model.Task) []string {
-	if t.Collection != collection.Playbooks || t.Content == "" {
+	if t.Type != resourcetype.Playbooks || t.Content == "" {
 		return nil
 	}
 
@@ -47,7 +47,7 @@ func treeContents(r state.Reader, orgID string, t *model.Task) []string {
 		return nil // the caller notices that the manifest is missing
 	}
 
-	return collection.PlaybookContents(*entries)
+	return resourcetype.PlaybookContents(*entries)
 }
 
 // smallContents returns the catalogs and files of a change, without duplicates, so that they can be sent along with its

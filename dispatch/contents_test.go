@@ -29,7 +29,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 		d.Tasks = []model.Task{{
 			Description: "write",
 			Status:      model.TaskPending,
-			Collection:  "files",
+			Type:        "files",
 			Resource:    "/x",
 			Verb:        plan.VerbApply,
 		}}

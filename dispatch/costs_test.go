@@ -78,7 +78,7 @@ func (m *meter) take() counts {
 }
 
 // silentPrograms runs commands that succeed without output.
-type silentPrograms struct{ resource.Collection }
+type silentPrograms struct{ resource.Type }
 
 func (silentPrograms) Name() string { return "executables" }
 
@@ -124,7 +124,7 @@ func TestOperationsKeepTheirMessages(t *testing.T) {
 		meter := attachMeter(r)
 		m := r.newMachine()
 		m.stop()
-		m.others = []resource.Collection{silentPrograms{m}}
+		m.others = []resource.Type{silentPrograms{m}}
 		m.start()
 		advance(2 * time.Minute)
 

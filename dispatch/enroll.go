@@ -246,7 +246,7 @@ func outputText(raw json.RawMessage) string {
 func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
 		Origin:     model.Origin(a.Origin),
-		Collection: a.Collection,
+		Type:       a.Type,
 		Resource:   a.Resource,
 		Compliant:  a.Compliant,
 		Correction: model.Correction(a.Correction),

@@ -154,7 +154,7 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 				OrderNum:    i,
 				Description: strings.Repeat("x", 150),
 				Status:      model.TaskPending,
-				Collection:  "files",
+				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",
 			})
@@ -277,7 +277,7 @@ func TestTooLargeReplyIsRecordedCut(t *testing.T) {
 		t.Errorf("done %v, output %d bytes, error %d bytes", c.Done, len(c.Tasks[0].Output), len(c.Tasks[1].Error))
 	}
 
-	bad := wire.Alert{Agent: a.id, Sequence: 3, Collection: "files", Resource: "a\x00b", At: time.Now()}
+	bad := wire.Alert{Agent: a.id, Sequence: 3, Type: "files", Resource: "a\x00b", At: time.Now()}
 	a.send(s, wire.KindAlert, bus.TopicAlert, bad)
 	a.waitForReceipt(ds, 3)
 }
@@ -303,7 +303,7 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 	defer s.Close()
 
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, row.HostID) })
+	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, row.HostID) })
 	index := r.db.Local().Index()
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	deadline := time.After(within)

@@ -145,11 +145,11 @@ func testFlood(t *testing.T, r *rig) {
 	alerts := other.flood(bus.TopicAlert, func() []byte {
 		n := sequence.Add(1)
 		return other.sign(wire.KindAlert, wire.Alert{
-			Origin:     wire.Origin{Application: "web", Type: "files", Name: "conf"},
-			Sequence:   n,
-			Collection: "files",
-			Resource:   fmt.Sprint("/", n),
-			At:         time.Now(),
+			Origin:   wire.Origin{Application: "web", Type: "files", Name: "conf"},
+			Sequence: n,
+			Type:     "files",
+			Resource: fmt.Sprint("/", n),
+			At:       time.Now(),
 		})
 	})
 

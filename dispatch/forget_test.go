@@ -41,7 +41,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 
 	kept, _ := connected("kept")
 	first, host := connected("first")
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, host) })
+	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, host) })
 	closed("the agent of a forgotten host", first)
 
 	second, host := connected("second")
@@ -50,7 +50,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 	r.stopDispatch()
 	r.update(func(tx *state.Tx) error {
 		state.Delete[model.EnrollToken](tx, token.ID)
-		return orchestrate.DeleteInstance(tx, r.org, host)
+		return orchestrate.DeleteMachine(tx, r.org, host)
 	})
 
 	closed("an agent that was deleted without a leader", second)
@@ -83,7 +83,7 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 		t.Errorf("an enrolled agent: %v", err)
 	}
 
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, m.host) })
+	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, m.host) })
 	used := o
 	used.Token.ID = st.Identity.Token
 	if err := agent.LeaveIfDeleted(r.ctx, st, used); err != nil {
@@ -91,11 +91,11 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 	}
 
 	a, err := agent.Open(agent.Options{
-		State:       m.dir,
-		Identity:    *st.Identity,
-		Key:         st.Key,
-		Collections: []resource.Collection{m},
-		Refused:     func(ctx context.Context) error { return agent.LeaveIfDeleted(ctx, st, o) },
+		State:    m.dir,
+		Identity: *st.Identity,
+		Key:      st.Key,
+		Types:    []resource.Type{m},
+		Refused:  func(ctx context.Context) error { return agent.LeaveIfDeleted(ctx, st, o) },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -531,7 +531,7 @@ func (d *Dispatcher) onAlert(ctx context.Context, l *link, data []byte) error {
 	d.noteActivity(l, agent.ID)
 	if !isRepeat {
 		record := func(tx *state.Tx) error {
-			return agents.RecordAlert(tx, agent.ID, observation(alert), d.complianceLimits())
+			return agents.RecordAlert(tx, agent.ID, observation(alert), d.driftLimits())
 		}
 
 		if err := d.commitMessage(ctx, "alert of agent "+agent.ID, record, nil); err != nil {
@@ -590,6 +590,6 @@ func (d *Dispatcher) commitMessage(
 	return nil
 }
 
-func (d *Dispatcher) complianceLimits() agents.ComplianceLimits {
-	return agents.ComplianceLimits{Errors: d.cfg.Limits.ComplianceErrors, Bytes: d.cfg.Limits.ComplianceBytes}
+func (d *Dispatcher) driftLimits() agents.DriftLimits {
+	return agents.DriftLimits{Errors: d.cfg.Limits.DriftedResources, Bytes: d.cfg.Limits.DriftBytes}
 }

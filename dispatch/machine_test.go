@@ -28,8 +28,8 @@ type machine struct {
 	host string
 	stop func()
 
-	heartbeat time.Duration         // interval; 0: the default
-	others    []resource.Collection // for the agent, besides the machine itself
+	heartbeat time.Duration   // interval; 0: the default
+	others    []resource.Type // for the agent, besides the machine itself
 
 	mu       sync.Mutex
 	runCount map[string]int
@@ -37,18 +37,18 @@ type machine struct {
 	started  map[string]bool
 }
 
-// Name implements resource.Collection.
+// Name implements resource.Type.
 func (m *machine) Name() string { return "scripts" }
 
-// Read implements resource.Collection.
+// Read implements resource.Type.
 func (m *machine) Read(context.Context, string) (resource.State, error) { return resource.State{}, nil }
 
-// Check implements resource.Collection.
+// Check implements resource.Type.
 func (m *machine) Check(context.Context, string, json.RawMessage) (resource.Diff, error) {
 	return resource.Diff{}, nil
 }
 
-// Apply implements resource.Collection.
+// Apply implements resource.Type.
 func (m *machine) Apply(context.Context, string, json.RawMessage) (resource.Diff, error) {
 	return resource.Diff{}, nil
 }
@@ -173,13 +173,13 @@ func (m *machine) start() {
 	}
 
 	a, err := agent.Open(agent.Options{
-		State:       m.dir,
-		Identity:    *st.Identity,
-		Key:         st.Key,
-		Collections: append([]resource.Collection{m}, m.others...),
-		Version:     "test",
-		Heartbeat:   m.heartbeat,
-		NetDial:     m.r.dial,
+		State:     m.dir,
+		Identity:  *st.Identity,
+		Key:       st.Key,
+		Types:     append([]resource.Type{m}, m.others...),
+		Version:   "test",
+		Heartbeat: m.heartbeat,
+		NetDial:   m.r.dial,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -210,7 +210,7 @@ func (m *machine) queue(scripts ...string) string {
 				OrderNum:    i,
 				Description: s,
 				Status:      model.TaskPending,
-				Collection:  "scripts",
+				Type:        "scripts",
 				Resource:    s,
 				Verb:        "act",
 				Action:      "run",

@@ -309,9 +309,9 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 	reactions := plan.ReactionsOf(&app.Document)
 	for _, res := range app.Document.Resources() {
 		group := wire.RuleGroup{
-			Collection: res.Ref().Type,
-			Restarts:   reactions.Restarts(res),
-			Notifies:   reactions.Notified(res.Ref()),
+			Type:     res.Ref().Type,
+			Restarts: reactions.Restarts(res),
+			Notifies: reactions.Notified(res.Ref()),
 		}
 
 		if service, ok := res.(*model.Service); ok {
@@ -336,11 +336,11 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 
 	for _, reaction := range reactions.All {
 		out.groups = append(out.groups, wire.RuleGroup{
-			Collection: reaction.Collection,
-			Resources:  []string{reaction.Resource},
-			Action:     reaction.Action,
-			Handles:    reaction.Handles,
-			Risky:      wireRisky(reaction.Risky),
+			Type:      reaction.Type,
+			Resources: []string{reaction.Resource},
+			Action:    reaction.Action,
+			Handles:   reaction.Handles,
+			Risky:     wireRisky(reaction.Risky),
 		})
 	}
 
@@ -351,7 +351,7 @@ func (b policyBuilder) application(app *model.ApplicationRow, inherited model.Ef
 
 // canShareGroup reports whether two groups differ only in their lists of resources.
 func canShareGroup(a, b *wire.RuleGroup) bool {
-	if a.Collection != b.Collection || a.Rule != b.Rule || a.Restarts != b.Restarts || a.HandlersOnly != b.HandlersOnly {
+	if a.Type != b.Type || a.Rule != b.Rule || a.Restarts != b.Restarts || a.HandlersOnly != b.HandlersOnly {
 		return false
 	}
 
@@ -372,7 +372,7 @@ func wireRisky(mark *model.Risky) *wire.Risky {
 // drift first. The resources of open changes therefore stay suspended until those changes have ended.
 func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []wire.Suspension) {
 	for _, s := range agents.Suspensions(r, h.ID) {
-		out = append(out, wire.Suspension{Collection: s.Collection, Resource: s.ID, Until: s.Until})
+		out = append(out, wire.Suspension{Type: s.Type, Resource: s.ID, Until: s.Until})
 	}
 
 	if h.Pause == nil && (previous == nil || (previous.PausedUntil.IsZero() && len(previous.Suspended) == 0)) {
@@ -382,7 +382,7 @@ func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []
 	seen := map[wire.Suspension]bool{}
 	for _, c := range state.List[model.Change](r, model.OpenChangesOf(h.ID)) {
 		for _, t := range lookup.WithTasks(r, c).Tasks {
-			if s := (wire.Suspension{Collection: t.Collection, Resource: t.Resource}); !seen[s] {
+			if s := (wire.Suspension{Type: t.Type, Resource: t.Resource}); !seen[s] {
 				seen[s] = true
 				out = append(out, s)
 			}

@@ -82,8 +82,8 @@ func changePolicies(t *testing.T, hosts int) {
 	}
 
 	want := [][]wire.RuleGroup{{
-		{Rule: wire.Rule{Attempts: 2, Wait: 5 * time.Second}, Collection: "packages", Resources: []string{"a", "b"}},
-		{Collection: "packages", Resources: []string{"c"}},
+		{Rule: wire.Rule{Attempts: 2, Wait: 5 * time.Second}, Type: "packages", Resources: []string{"a", "b"}},
+		{Type: "packages", Resources: []string{"c"}},
 	}}
 
 	if got := due["h1"].message.Rules.Applications; !reflect.DeepEqual(got, want) {

@@ -207,7 +207,7 @@ func (d *Dispatcher) awaitAnswer(
 func (d *Dispatcher) reachableAgent(r state.Reader, hostID string) (*model.Agent, error) {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
-		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
+		if i, ok := state.Get[model.MachineRow](r, hostID); ok && i.Agentless {
 			return nil, model.Errorf(model.Conflict, "this needs the agent of the host, but %s", model.NoAgent)
 		}
 

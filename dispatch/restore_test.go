@@ -351,12 +351,12 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 	// A reply to an unknown order is not confirmed, since the order may become known later.
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	a.send(s, wire.KindAlert, bus.TopicAlert, wire.Alert{
-		Agent:      a.id,
-		Sequence:   2,
-		Collection: "files",
-		Resource:   "/x",
-		Compliant:  true,
-		At:         time.Now(),
+		Agent:     a.id,
+		Sequence:  2,
+		Type:      "files",
+		Resource:  "/x",
+		Compliant: true,
+		At:        time.Now(),
 	})
 
 	for asked, confirmed := false, false; !asked || !confirmed; {

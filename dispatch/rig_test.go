@@ -521,7 +521,7 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 				OrderNum:    i,
 				Description: "step",
 				Status:      model.TaskPending,
-				Collection:  "files",
+				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",
 			})

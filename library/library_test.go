@@ -104,7 +104,7 @@ func plan(
 
 	for _, task := range open[len(open)-1].Tasks {
 		failures += task.Fail
-		text += fmt.Sprintf("%s %s %s %s\n", task.Collection, task.Resource, task.Want, model.ToJSON(task.Risky))
+		text += fmt.Sprintf("%s %s %s %s\n", task.Type, task.Resource, task.Want, model.ToJSON(task.Risky))
 	}
 
 	for _, file := range doc.Files {

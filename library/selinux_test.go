@@ -53,7 +53,7 @@ func TestSELinuxRulesFitThePolicyOfEachSystem(t *testing.T) {
 
 		var rules []string
 		for _, task := range w.Open(host)[0].Tasks {
-			if task.Collection == "selinux" {
+			if task.Type == "selinux" {
 				rules = append(rules, task.Resource+task.Fail)
 			}
 		}

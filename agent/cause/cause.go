@@ -26,9 +26,9 @@ const (
 
 // Drift is a change of a resource.
 type Drift struct {
-	Collection, ID string
-	Since          time.Time // the change happened after this
-	Event          time.Time // of the first event after Since; zero if there was none
+	Type, ID string
+	Since    time.Time // the change happened after this
+	Event    time.Time // of the first event after Since; zero if there was none
 }
 
 // Finder searches the logs of one machine. It is safe for concurrent use. A nil Finder finds nothing.

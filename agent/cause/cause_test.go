@@ -15,7 +15,7 @@ import (
 )
 
 // sample is a log with a change at 10:00:00 on the day DAY.
-type sample struct{ file, text, collection, id, want string }
+type sample struct{ file, text, resourceType, id, want string }
 
 const auditEvent = `type=SYSCALL msg=audit(UNIX.100:7): arch=c000003e syscall=257 success=yes a2=241 pid=99 auid=0 exe="/usr/bin/vim"
 type=CWD msg=audit(UNIX.100:7): cwd="/etc"
@@ -87,7 +87,7 @@ func TestCauseIsRelevantAndInTime(t *testing.T) {
 	moment := yesterday()
 	for _, s := range samples() {
 		f := s.finder(t, moment)
-		d := Drift{Collection: s.collection, ID: s.id, Since: moment.Add(-time.Hour)}
+		d := Drift{Type: s.resourceType, ID: s.id, Since: moment.Add(-time.Hour)}
 		if got := f.Find(t.Context(), d); got != s.want {
 			t.Errorf("%s: %q, want %q", s.file, got, s.want)
 		}
@@ -121,7 +121,7 @@ func TestUserCannotDisguiseCause(t *testing.T) {
 			"the process /tmp/muster-agent (99) in a login of 1001"},
 	} {
 		if got := s.finder(t, moment).Find(t.Context(),
-			Drift{Collection: s.collection, ID: s.id, Since: moment}); got != s.want {
+			Drift{Type: s.resourceType, ID: s.id, Since: moment}); got != s.want {
 			t.Errorf("%.100q, want %q", got, s.want)
 		}
 	}
@@ -162,7 +162,7 @@ func TestOwnWorkIsNoCause(t *testing.T) {
 	f := samples()[0].finder(t, moment)
 	f.Working()()
 	f.own[0].from = moment
-	if got := f.Find(t.Context(), Drift{Collection: "packages", ID: "a-b", Since: moment}); got != "" {
+	if got := f.Find(t.Context(), Drift{Type: "packages", ID: "a-b", Since: moment}); got != "" {
 		t.Errorf("cause = %q", got)
 	}
 }
@@ -174,7 +174,7 @@ func TestOnlyOneActivePersonIsNamed(t *testing.T) {
 		return session{period: period{from: now.Add(-age)}, user: user, as: "root", command: "su", tty: "pts/9"}
 	}
 	for age, want := range map[time.Duration]string{time.Second: "", time.Hour: "`su` by a on pts/9 ran at that time"} {
-		s := f.newSearch(Drift{Collection: "sysctl", ID: "vm.swappiness", Event: now})
+		s := f.newSearch(Drift{Type: "sysctl", ID: "vm.swappiness", Event: now})
 		s.logs = &logs{sessions: []session{shell("b", age), shell("a", time.Second)}}
 		if got := s.bySession(); got != want {
 			t.Errorf("with another session of %v: %q, want %q", age, got, want)
@@ -184,7 +184,7 @@ func TestOnlyOneActivePersonIsNamed(t *testing.T) {
 
 func TestTransactionOfAnotherPackageIsNoCause(t *testing.T) {
 	now := time.Now()
-	s := samples()[0].finder(t, now).newSearch(Drift{Collection: "packages", ID: "a", Event: now})
+	s := samples()[0].finder(t, now).newSearch(Drift{Type: "packages", ID: "a", Event: now})
 	s.logs = &logs{sessions: []session{{period: period{from: now}, user: "admin", as: "root", command: "dnf remove b"}}}
 	if got := s.bySession(); got != "" {
 		t.Errorf("cause = %q", got)
@@ -208,7 +208,7 @@ func FuzzLogs(f *testing.F) {
 
 		l.addAuthLog(text, now)
 		l.addEntries(parseJournal(text), nil)
-		s := finder.newSearch(Drift{Collection: "services", ID: "a"})
+		s := finder.newSearch(Drift{Type: "services", ID: "a"})
 		s.logs = l
 		t.Log(s.byRecord(), s.byTransaction(), s.byAudit(), s.byCommand(), s.bySession())
 		if got := quote("tool "+text+" hunter2", func(string) bool { return false }); strings.Contains(got, "hunter2") {

@@ -50,7 +50,7 @@ func TestCausesOnRealMachine(t *testing.T) {
 			`logger -t sudo --id=77 "pam_unix(sudo:session): session opened for user root(uid=0) by admin(uid=1000)"`
 		kill = `kill -$signal $(systemctl show -P MainPID $unit); until ! systemctl is-active $unit | grep -e ^active -e deact; do :; done`
 	)
-	for _, c := range []struct{ name, script, collection, id, want string }{
+	for _, c := range []struct{ name, script, resourceType, id, want string }{
 		{"sudo", `as admin 'cd /etc; sudo sed -i s/D/hunter2/ issue; sudo cat issue'`, "files",
 			"/etc/issue", "`sudo sed -i ... issue`" + admin},
 		{"busy journald",
@@ -75,7 +75,7 @@ func TestCausesOnRealMachine(t *testing.T) {
 			"`apt-get ... install tool`" + admin + " installed the package tool"},
 		{"dpkg", `dpkg -r tool`, "packages", "tool", "`dpkg` removed the package tool"},
 	} {
-		d := Drift{Collection: c.collection, ID: c.id, Since: time.Now()}
+		d := Drift{Type: c.resourceType, ID: c.id, Since: time.Now()}
 		if out, err := exec.Command("sh", "-ec", c.script+"; journalctl --sync").CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", c.name, err, out)
 		}

@@ -39,7 +39,7 @@ func (f *Finder) newSearch(d Drift) *search {
 		s.window.from = earliest
 	}
 
-	s.path, s.names = f.subject(d.Collection, d.ID)
+	s.path, s.names = f.subject(d.Type, d.ID)
 	if s.path == "" {
 		return s
 	}
@@ -58,9 +58,9 @@ func (f *Finder) newSearch(d Drift) *search {
 // subject returns what to look for in the logs to find who changed a resource of the given type (collection) and id:
 // the file that holds it, or else the names by which commands and log messages refer to it. Both are empty if there is
 // nothing to look for.
-func (f *Finder) subject(collection, id string) (file string, names []string) {
+func (f *Finder) subject(resourceType, id string) (file string, names []string) {
 	first, rest, _ := strings.Cut(id, "#")
-	switch collection {
+	switch resourceType {
 	case "files", "directories", "links":
 		return id, nil
 	case "permissions": // the id is a pattern
@@ -126,15 +126,15 @@ func (s *search) isNamedBy(dir, arg string) bool {
 
 // hasMember reports whether a file is inside the resource, if that is a checkout or an archive.
 func (s *search) hasMember(file string) bool {
-	return oneOf("git archives", s.Collection) && strings.HasPrefix(file, s.path+"/")
+	return oneOf("git archives", s.Type) && strings.HasPrefix(file, s.path+"/")
 }
 
 // byRecord returns the last thing that systemd or an account tool such as usermod logged about the resource, or "". It
 // sets s.moment to the time of that message.
 func (s *search) byRecord() string {
 	for _, r := range slices.Backward(s.records) {
-		unit := s.Collection == "services" && slices.Contains(s.names, r.unit)
-		account := oneOf("users groups", s.Collection) && slices.Contains(r.accounts, s.ID)
+		unit := s.Type == "services" && slices.Contains(s.names, r.unit)
+		account := oneOf("users groups", s.Type) && slices.Contains(r.accounts, s.ID)
 		if (unit || account) && s.window.overlaps(at(r.at)) {
 			if account && s.worked(at(r.at)) {
 				return ""
@@ -187,7 +187,7 @@ func (s *search) isOwn(c change) bool {
 		return true
 	case c.user != "":
 		return false
-	case s.Collection == "packages" && !s.moment.IsZero():
+	case s.Type == "packages" && !s.moment.IsZero():
 		return s.worked(at(s.moment))
 	}
 
@@ -206,7 +206,7 @@ func (s *search) belongsTo(pkg string) bool {
 
 		// With a merged /usr, the package may list the path without that prefix.
 		endings = []string{"\n" + s.path + "\n", "\n" + strings.TrimPrefix(s.path, "/usr") + "\n"}
-	case s.Collection == "services":
+	case s.Type == "services":
 		endings = []string{"/system/" + s.names[1] + "\n", "/init.d/" + s.names[0] + "\n"}
 	default:
 		return false
@@ -221,7 +221,7 @@ func (s *search) belongsTo(pkg string) bool {
 
 	// Many packages list the same directory, so the list proves nothing about a directory.
 	list := "\n" + s.tail(info+".list", maxLog)
-	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool {
+	return s.Type != "directories" && slices.ContainsFunc(endings, func(e string) bool {
 		return strings.Contains(list, e)
 	})
 }
@@ -360,16 +360,16 @@ func (s *search) wasActive(session session) bool {
 	program, args := split(session.command)
 	moment := period{s.moment, s.moment.Add(tick)}
 	switch {
-	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Collection)):
+	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Type)):
 		// An unverified session comes from a log line that may be forged. A file tool such as cp changes only the files that
 		// it names, and this command does not name the resource.
 		return false
-	case oneOf(managers, program) && s.Collection == "packages":
+	case oneOf(managers, program) && s.Type == "packages":
 		// Any run of apt or dnf counts as an event for every watched package, so the timing proves nothing about this one.
 		return false
 	case oneOf(killers, program):
 		// kill, pkill and killall can only affect a service, whose process may end up to eventDelay after the command.
-		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) &&
+		return s.Type == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) &&
 			session.overlaps(s.window)
 	case !session.overlaps(moment):
 		return false

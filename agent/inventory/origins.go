@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/apt"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // foreignOrigin returns the name of an apt repository with an origin and a codename, or "" if the repository has the

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/internal/systems"
 )
 

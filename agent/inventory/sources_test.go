@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 func TestSourcesOfDpkgHaveTheirNamesVersionsAndTheRunningKernel(t *testing.T) {

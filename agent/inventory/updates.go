@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // UpdateReader provides the "updates" document, which lists pending package updates and reasons for a reboot.

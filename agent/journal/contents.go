@@ -49,7 +49,7 @@ type Counts struct {
 }
 
 // Key returns the name of a resource that is unique across collections.
-func Key(collection, resource string) string { return collection + "/" + resource }
+func Key(resourceType, resource string) string { return resourceType + "/" + resource }
 
 func compare(a, b uint64) int { return cmp.Compare(a, b) }
 
@@ -313,7 +313,7 @@ func (c *contents) applyAlert(r record) error {
 		return fmt.Errorf("an alert record without contents")
 	}
 
-	k := Key(r.Alert.Collection, r.Alert.Resource)
+	k := Key(r.Alert.Type, r.Alert.Resource)
 	c.replaceAlerts(k)
 	if r.Alert.Compliant || r.Digest == "" { // an empty digest: Resync has reset the alert
 		delete(c.alerts, k)
@@ -339,7 +339,7 @@ func (c *contents) replaceAlerts(key string) {
 	var kept []uint64
 	for s, m := range c.outstanding {
 		switch {
-		case m.Alert == nil || Key(m.Alert.Collection, m.Alert.Resource) != key:
+		case m.Alert == nil || Key(m.Alert.Type, m.Alert.Resource) != key:
 		case m.Alert.Enforced:
 			kept = append(kept, s)
 		default:
@@ -354,7 +354,7 @@ func (c *contents) replaceAlerts(key string) {
 
 func (c *contents) dropAlerts(key string) {
 	for s, m := range c.outstanding {
-		if m.Alert != nil && Key(m.Alert.Collection, m.Alert.Resource) == key {
+		if m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key {
 			delete(c.outstanding, s)
 		}
 	}
@@ -362,7 +362,7 @@ func (c *contents) dropAlerts(key string) {
 
 func (c *contents) hasAlert(key string) bool {
 	for _, m := range c.outstanding {
-		if m.Alert != nil && Key(m.Alert.Collection, m.Alert.Resource) == key {
+		if m.Alert != nil && Key(m.Alert.Type, m.Alert.Resource) == key {
 			return true
 		}
 	}
@@ -467,7 +467,7 @@ func (c *contents) records() []record {
 		out = append(out, record{
 			Kind:   kindAlert,
 			Alert:  m.Alert,
-			Digest: c.alerts[Key(m.Alert.Collection, m.Alert.Resource)],
+			Digest: c.alerts[Key(m.Alert.Type, m.Alert.Resource)],
 		})
 	}
 

@@ -150,7 +150,7 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 	j := open(t, dir, Options{})
 	alert := func(resource string) wire.Alert {
 		t.Helper()
-		return must[wire.Alert](t)(j.Alert(wire.Alert{Collection: "files", Resource: resource}, "d"))
+		return must[wire.Alert](t)(j.Alert(wire.Alert{Type: "files", Resource: resource}, "d"))
 	}
 
 	confirmed := alert("/a")

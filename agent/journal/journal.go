@@ -424,18 +424,18 @@ func (j *Journal) Alert(a wire.Alert, digest string) (wire.Alert, error) {
 
 // LastAlert returns the digest of the last alert of a resource, or "" if the resource was compliant then or has
 // had no alert in this epoch.
-func (j *Journal) LastAlert(collection, resource string) string {
+func (j *Journal) LastAlert(resourceType, resource string) string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.contents.alerts[Key(collection, resource)]
+	return j.contents.alerts[Key(resourceType, resource)]
 }
 
 // Forget removes the alerts of a resource that is no longer watched.
-func (j *Journal) Forget(collection, resource string) error {
+func (j *Journal) Forget(resourceType, resource string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	k := Key(collection, resource)
+	k := Key(resourceType, resource)
 	if _, reported := j.contents.alerts[k]; !reported && !j.contents.hasAlert(k) {
 		return nil
 	}

@@ -18,18 +18,18 @@ type candidates struct {
 // family returns what all aliases of a resource have in common, so that few ids must be resolved.
 func (k key) family() key {
 	if path.IsAbs(k.ID) {
-		return key{k.Collection, path.Base(k.ID)}
+		return key{k.Type, path.Base(k.ID)}
 	}
 
-	return key{Collection: k.Collection}
+	return key{Type: k.Type}
 }
 
 // indexFamilies groups the resources of the ledger and of the steps.
 func (c *Change) indexFamilies() {
 	all := map[key]bool{}
-	for collection := range c.collections {
-		for _, id := range c.ledger.list(collection) {
-			all[key{collection, id}] = true
+	for resourceType := range c.types {
+		for _, id := range c.ledger.list(resourceType) {
+			all[key{resourceType, id}] = true
 		}
 	}
 
@@ -53,7 +53,7 @@ func (c *Change) indexFamilies() {
 // /lib/x for /usr/lib/x, or sshd for ssh. Resolving a name requires looking at the machine, so only names of the same
 // family (for paths, the same base name) are compared, and their canonical names are cached.
 func (c *Change) aliases(ctx context.Context, k key) []key {
-	aliaser, ok := c.collections.Get(k.Collection).(resource.Aliaser)
+	aliaser, ok := c.types.Get(k.Type).(resource.Aliaser)
 	if !ok {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (c *Change) remainingAlias(ctx context.Context, k key) (alias key, want jso
 		}
 
 		for _, id := range []string{alias.ID, alias.ID + ".service"} {
-			if want := c.watched(k.Collection, id); want != nil && keyOf(k.Collection, id) == alias {
+			if want := c.watched(k.Type, id); want != nil && keyOf(k.Type, id) == alias {
 				return alias, want, true
 			}
 		}
@@ -128,16 +128,16 @@ func (c *Change) planHandover(ctx context.Context, heir key, want json.RawMessag
 		return p, nil
 	}
 
-	collection := c.collections.Get(heir.Collection)
-	d, err := resource.Check(ctx, collection, heir.ID, want)
+	resourceType := c.types.Get(heir.Type)
+	d, err := resource.Check(ctx, resourceType, heir.ID, want)
 	if err != nil || !d.Empty() {
 		p.Do = func(ctx context.Context) error {
-			_, err := resource.Apply(ctx, collection, heir.ID, want)
+			_, err := resource.Apply(ctx, resourceType, heir.ID, want)
 			return err
 		}
 	}
 
-	state, err := collection.Read(ctx, heir.ID)
+	state, err := resourceType.Read(ctx, heir.ID)
 	p.Running = state["running"] == true && d.Expected["running"] != false
 	return p, err
 }

@@ -35,16 +35,16 @@ const (
 
 // key identifies a resource.
 type key struct {
-	Collection string `json:"collection"`
-	ID         string `json:"id"`
+	Type string `json:"collection"`
+	ID   string `json:"id"`
 }
 
-func keyOf(collection, id string) key {
-	if collection == "services" {
+func keyOf(resourceType, id string) key {
+	if resourceType == "services" {
 		id = strings.TrimSuffix(id, ".service")
 	}
 
-	return key{collection, id}
+	return key{resourceType, id}
 }
 
 // record is one line of the file. A later line for the same resource replaces it.
@@ -123,14 +123,14 @@ func (l *Ledger) get(k key) (record, bool) {
 }
 
 // Original returns a resource as the agent found it. It is zero without a record.
-func (l *Ledger) Original(collection, id string) resource.Original {
-	r, _ := l.get(keyOf(collection, id))
+func (l *Ledger) Original(resourceType, id string) resource.Original {
+	r, _ := l.get(keyOf(resourceType, id))
 	return r.Original
 }
 
 // Has reports whether the agent has recorded a resource in order to manage it.
-func (l *Ledger) Has(collection, id string) bool {
-	_, ok := l.get(keyOf(collection, id))
+func (l *Ledger) Has(resourceType, id string) bool {
+	_, ok := l.get(keyOf(resourceType, id))
 	return ok
 }
 
@@ -152,12 +152,12 @@ func (l *Ledger) delete(k key) {
 }
 
 // list returns the sorted ids of a collection's records.
-func (l *Ledger) list(collection string) (ids []string) {
+func (l *Ledger) list(resourceType string) (ids []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	for k := range l.records {
-		if k.Collection == collection {
+		if k.Type == resourceType {
 			ids = append(ids, k.ID)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 type machine struct {
 	*testing.T
 	root, state string
-	files       resource.Collection
+	files       resource.Type
 	operations  int
 }
 
@@ -63,7 +63,7 @@ func (m *machine) begin(order string, journaled int, verb wire.Verb, names ...st
 	var steps []*wire.Step
 	watch := verb == wire.VerbApply
 	for _, name := range names {
-		steps = append(steps, &wire.Step{Collection: "files", Resource: name, Verb: verb, Monitor: &watch})
+		steps = append(steps, &wire.Step{Type: "files", Resource: name, Verb: verb, Monitor: &watch})
 	}
 
 	c := l.Change(resource.Set{"files": m.files}, func(_, _ string) json.RawMessage { return nil }, order, steps)

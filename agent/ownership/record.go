@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Collections that need special care: directories are created implicitly, and packages bring other resources.
@@ -20,13 +20,13 @@ const (
 
 // Change records and releases the resources of one order or dry run. It is not safe for concurrent use.
 type Change struct {
-	ledger      *Ledger
-	collections resource.Set
-	order       string
-	steps       []*wire.Step
-	watched     Watched
-	undo        bool                // the ledger has snapshots
-	families    map[key]*candidates // by key.family; nil until it is needed
+	ledger   *Ledger
+	types    resource.Set
+	order    string
+	steps    []*wire.Step
+	watched  Watched
+	undo     bool                // the ledger has snapshots
+	families map[key]*candidates // by key.family; nil until it is needed
 
 	journaled int          // last step that had begun before the agent was started again, or -1
 	first     map[key]int  // first step of each resource that this order records
@@ -42,41 +42,41 @@ type Change struct {
 }
 
 // Watched returns the desired state of a resource that an application manages, or nil.
-type Watched func(collection, id string) json.RawMessage
+type Watched func(resourceType, id string) json.RawMessage
 
 // Change returns the Change for the steps of an order. The order of a dry run is "".
-func (l *Ledger) Change(collections resource.Set, watched Watched, order string, steps []*wire.Step) *Change {
+func (l *Ledger) Change(types resource.Set, watched Watched, order string, steps []*wire.Step) *Change {
 	c := &Change{
-		ledger:      l,
-		collections: collections,
-		watched:     watched,
-		order:       order,
-		steps:       steps,
-		first:       map[key]int{},
-		dirs:        map[key]bool{},
-		releases:    map[key]int{},
-		parents:     map[int][]key{},
-		effects:     map[key]resource.Effect{},
-		inUse:       map[key]bool{},
-		unwanted:    map[string][]string{},
-		once:        map[string]func() (any, error){},
+		ledger:   l,
+		types:    types,
+		watched:  watched,
+		order:    order,
+		steps:    steps,
+		first:    map[key]int{},
+		dirs:     map[key]bool{},
+		releases: map[key]int{},
+		parents:  map[int][]key{},
+		effects:  map[key]resource.Effect{},
+		inUse:    map[key]bool{},
+		unwanted: map[string][]string{},
+		once:     map[string]func() (any, error){},
 	}
 
 	c.indexReleases()
 	return c
 }
 
-func (c *Change) key(step int) key { return keyOf(c.steps[step].Collection, c.steps[step].Resource) }
+func (c *Change) key(step int) key { return keyOf(c.steps[step].Type, c.steps[step].Resource) }
 
 // manages reports whether a step applies a resource for an application, and its collection can restore it.
 func (c *Change) manages(s *wire.Step) bool {
-	_, ok := c.collections.Get(s.Collection).(resource.Restorer)
+	_, ok := c.types.Get(s.Type).(resource.Restorer)
 	return ok && s.Verb == wire.VerbApply && s.Monitor != nil && *s.Monitor && s.Fail == ""
 }
 
 // observe describes a resource as it is now.
 func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (resource.Original, error) {
-	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
+	restorer, ok := c.types.Get(k.Type).(resource.Restorer)
 	if !ok {
 		return resource.Original{}, resource.ErrUnavailable
 	}
@@ -172,7 +172,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 // link or an entry is renamed. In that case, the state at the start of the order is not the resource's original state.
 func (c *Change) mayReplace(k key) bool {
 	_, wasLink := c.releases[key{"links", k.ID}]
-	return wasLink || (len(c.releases) > 0 && collection.Has(k.Collection))
+	return wasLink || (len(c.releases) > 0 && resourcetype.Has(k.Type))
 }
 
 // recordParents records dir and its ancestors, as far up as they are missing. Applying a resource creates them, so they
@@ -217,7 +217,7 @@ func withAttributeNames(names []string, want json.RawMessage) []string {
 	var attributes map[string]json.RawMessage
 	_ = json.Unmarshal(want, &attributes) // the collection refuses an invalid want
 	for name := range attributes {
-		if name != "ensure" && name != collection.SecretsMember && !slices.Contains(names, name) {
+		if name != "ensure" && name != resourcetype.SecretsMember && !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
 		}
 	}
@@ -266,12 +266,12 @@ func (c *Change) AfterApply(ctx context.Context, step int) {
 // It is called before a package step with an empty pkg, and after it with the package's name, so that exactly the
 // resources that came with the package are attributed to it. It does nothing for other steps.
 func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
-	if c.steps[step].Collection != packages {
+	if c.steps[step].Type != packages {
 		return
 	}
 
 	for k, first := range c.first {
-		if r, _ := c.ledger.get(k); first > step && !r.Exists && k.Collection != packages {
+		if r, _ := c.ledger.get(k); first > step && !r.Exists && k.Type != packages {
 			_ = c.record(ctx, first, pkg) // Reach tries again
 		}
 	}
@@ -348,13 +348,13 @@ func (c *Change) endRelease(ctx context.Context, k key, step int, status wire.St
 	switch {
 	case k != c.key(step): // a parent directory, which End forgets if it is gone
 		c.dirs[k] = true
-	case r.Added && (c.inUse[k] || k.Collection == directories):
+	case r.Added && (c.inUse[k] || k.Type == directories):
 		// The resource is still in use, or a later step may have created the directory again. Keep an undeclared record, so
 		// that it is still known to be the agent's.
 		r.Undeclared = true
 		r.Stated = nil
 		c.ledger.put(r)
-		c.dirs[k] = k.Collection == directories
+		c.dirs[k] = k.Type == directories
 	default:
 		c.ledger.delete(k)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // indexReleases finds the steps that release resources, and assigns each parent directory that the agent created to the
@@ -26,7 +26,7 @@ func (c *Change) indexReleases() {
 		r, _ := c.ledger.get(c.key(i))
 		c.releases[r.key] = i
 		if r.Added || s.Purge {
-			c.unwanted[s.Collection] = append(c.unwanted[s.Collection], r.ID)
+			c.unwanted[s.Type] = append(c.unwanted[s.Type], r.ID)
 		}
 	}
 
@@ -86,7 +86,7 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 
 	p.Do = func(ctx context.Context) error {
 		for _, p := range plans {
-			if err := p.Do(c.WithPeers(ctx, k.Collection)); err != nil {
+			if err := p.Do(c.WithPeers(ctx, k.Type)); err != nil {
 				c.effects[k] = resource.Stays // later steps must not assume that it is gone
 				return err
 			}
@@ -107,7 +107,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	c.effects[k] = resource.Stays
 	s := c.steps[step]
 	r, known := c.ledger.get(k)
-	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
+	restorer, ok := c.types.Get(k.Type).(resource.Restorer)
 	if !ok || (!known && !s.Purge) {
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
@@ -122,7 +122,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		return c.planHandover(ctx, heir, want)
 	}
 
-	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
+	p, err := restorer.Restore(c.WithPeers(ctx, k.Type), k.ID, resource.Release{
 		History: r.History,
 		Purge:   s.Purge,
 		Stop:    s.Action == wire.ActionStop,
@@ -130,7 +130,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		Dropped: s.Dropped,
 		Copies:  c.ledger,
 		Change:  c,
-		Applied: c.watched(k.Collection, k.ID),
+		Applied: c.watched(k.Type, k.ID),
 	})
 	if err == nil {
 		c.effects[k] = p.Effect
@@ -142,7 +142,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		}
 
 		for _, id := range p.Also {
-			c.effects[keyOf(k.Collection, id)] = resource.Removed
+			c.effects[keyOf(k.Type, id)] = resource.Removed
 		}
 	}
 
@@ -150,34 +150,34 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 }
 
 // WithPeers returns a context that has the resource.Peers of a collection.
-func (c *Change) WithPeers(ctx context.Context, collection string) context.Context {
+func (c *Change) WithPeers(ctx context.Context, resourceType string) context.Context {
 	return resource.WithPeers(ctx, func() resource.Peers {
-		removed := slices.Clone(c.Unwanted(collection))
-		ids := slices.Clone(c.Recorded(collection))
+		removed := slices.Clone(c.Unwanted(resourceType))
+		ids := slices.Clone(c.Recorded(resourceType))
 		for _, s := range c.steps { // a dry run has recorded nothing
-			if s.Collection == collection {
+			if s.Type == resourceType {
 				ids = append(ids, s.Resource)
 			}
 		}
 
 		for _, id := range ids {
 			var want struct{ Ensure string }
-			_ = json.Unmarshal(c.watched(collection, id), &want) // nil if it is not watched
-			if cmp.Or(c.Wanted(collection, id, "ensure"), want.Ensure) == resource.Absent {
+			_ = json.Unmarshal(c.watched(resourceType, id), &want) // nil if it is not watched
+			if cmp.Or(c.Wanted(resourceType, id, "ensure"), want.Ensure) == resource.Absent {
 				removed = append(removed, id)
 			}
 		}
 
-		return resource.Peers{Removed: removed, Declared: c.Recorded(collection)}
+		return resource.Peers{Removed: removed, Declared: c.Recorded(resourceType)}
 	})
 }
 
 // Effect implements resource.Change. It returns what the whole change does to a resource, such as removing it or
 // leaving it in place. An uninstall uses it to decide, for example, whether a directory will be empty. If the change
 // releases the resource and that step is not planned yet, Effect plans it.
-func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
-	k := keyOf(collection, id)
-	if collection != "mounts" && c.isPathReused(id) {
+func (c *Change) Effect(ctx context.Context, resourceType, id string) resource.Effect {
+	k := keyOf(resourceType, id)
+	if resourceType != "mounts" && c.isPathReused(id) {
 		return resource.Stays
 	}
 
@@ -185,12 +185,12 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 	if !ok {
 		for _, alias := range c.aliases(ctx, k) {
 			if _, released := c.releases[alias]; released {
-				return c.Effect(ctx, collection, alias.ID)
+				return c.Effect(ctx, resourceType, alias.ID)
 			}
 		}
 	}
 
-	if !ok && collection == packages { // it may be removed together with another package
+	if !ok && resourceType == packages { // it may be removed together with another package
 		c.planUnwanted(ctx, packages)
 	}
 
@@ -211,12 +211,12 @@ func (c *Change) isPathReused(name string) bool {
 				continue
 			}
 
-			if s.Collection == collection.PermissionsName { // it creates nothing
+			if s.Type == resourcetype.PermissionsName { // it creates nothing
 				continue
 			}
 
 			at := s.Resource
-			if collection.Has(s.Collection) {
+			if resourcetype.Has(s.Type) {
 				at, _, _ = strings.Cut(at, "#")
 			}
 
@@ -229,18 +229,18 @@ func (c *Change) isPathReused(name string) bool {
 	return c.taken[name]
 }
 
-func (c *Change) planUnwanted(ctx context.Context, collection string) {
-	for _, id := range c.Unwanted(collection) {
-		c.Effect(ctx, collection, id)
+func (c *Change) planUnwanted(ctx context.Context, resourceType string) {
+	for _, id := range c.Unwanted(resourceType) {
+		c.Effect(ctx, resourceType, id)
 	}
 }
 
 // Removed implements resource.Change.
-func (c *Change) Removed(ctx context.Context, collection string) (ids []string) {
-	c.planUnwanted(ctx, collection)
+func (c *Change) Removed(ctx context.Context, resourceType string) (ids []string) {
+	c.planUnwanted(ctx, resourceType)
 	for k, effect := range c.effects {
-		if k.Collection == collection && effect == resource.Removed {
-			if aliaser, ok := c.collections.Get(collection).(resource.Aliaser); ok && collection == packages {
+		if k.Type == resourceType && effect == resource.Removed {
+			if aliaser, ok := c.types.Get(resourceType).(resource.Aliaser); ok && resourceType == packages {
 				k.ID = aliaser.Canonical(ctx, k.ID)
 			}
 
@@ -252,16 +252,16 @@ func (c *Change) Removed(ctx context.Context, collection string) (ids []string) 
 }
 
 // Unwanted implements resource.Change.
-func (c *Change) Unwanted(collection string) []string { return c.unwanted[collection] }
+func (c *Change) Unwanted(resourceType string) []string { return c.unwanted[resourceType] }
 
 // Recorded implements resource.Change.
-func (c *Change) Recorded(collection string) []string { return c.ledger.list(collection) }
+func (c *Change) Recorded(resourceType string) []string { return c.ledger.list(resourceType) }
 
 // Wanted implements resource.Change.
-func (c *Change) Wanted(collection, id, attribute string) string {
+func (c *Change) Wanted(resourceType, id, attribute string) string {
 	var want map[string]any
 	for _, s := range c.steps {
-		if s.Resource == id && s.Collection == collection && s.Verb == wire.VerbApply {
+		if s.Resource == id && s.Type == resourceType && s.Verb == wire.VerbApply {
 			_ = json.Unmarshal(s.Want, &want) // the collection refuses an invalid want
 		}
 	}

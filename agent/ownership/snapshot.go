@@ -12,10 +12,10 @@ import (
 // the resource, and reports whether the resource existed. It is meant for a separate ledger that serves to revert one
 // change. want has the attributes that may change. Call Sync before changing them.
 func (l *Ledger) Snapshot(
-	ctx context.Context, collections resource.Set, collection, id string, want json.RawMessage,
+	ctx context.Context, types resource.Set, resourceType, id string, want json.RawMessage,
 ) (exists bool, err error) {
-	c := l.Change(collections, nil, "", nil)
-	r, known := l.get(keyOf(collection, id))
+	c := l.Change(types, nil, "", nil)
+	r, known := l.get(keyOf(resourceType, id))
 	if !known {
 		if r.Original, err = c.observe(ctx, r.key, want); err != nil {
 			return false, err
@@ -32,8 +32,8 @@ func (l *Ledger) Snapshot(
 
 // Undo returns a Change whose steps restore resources to their snapshots. applied returns the desired state that the
 // change being reverted had applied to a resource.
-func (l *Ledger) Undo(collections resource.Set, applied Watched, steps []*wire.Step) *Change {
-	c := l.Change(collections, applied, "", steps)
+func (l *Ledger) Undo(types resource.Set, applied Watched, steps []*wire.Step) *Change {
+	c := l.Change(types, applied, "", steps)
 	c.undo = true
 	return c
 }

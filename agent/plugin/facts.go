@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/jsonschema"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // These limits stay below the orchestrator's, which would otherwise reject all facts of the machine together.
@@ -56,7 +56,7 @@ func (p *Program) readFacts(ctx context.Context) (resource.State, time.Duration,
 	return facts, interval, nil
 }
 
-func (p *Program) factPrefix() string { return collection.PluginPrefix + p.Name() + "." }
+func (p *Program) factPrefix() string { return resourcetype.PluginPrefix + p.Name() + "." }
 
 // parseFacts decodes and validates a fact plugin's response to "read", and returns the facts with prefix added to their
 // names. Secrets are masked, and booleans become strings. Each fact must be a scalar that fits on one line, and their

@@ -20,17 +20,17 @@ var errNoMember = errors.New("name the plugin, as in plugin.NAME")
 type Family struct {
 	machine *sys.Machine
 	mu      sync.Mutex
-	members map[string]*Collection
+	members map[string]*Type
 }
 
 // New returns the collections of a machine's plugins.
-func New(m *sys.Machine) *Family { return &Family{machine: m, members: map[string]*Collection{}} }
+func New(m *sys.Machine) *Family { return &Family{machine: m, members: map[string]*Type{}} }
 
 // Name returns "plugin".
 func (f *Family) Name() string { return "plugin" }
 
 // Member implements resource.Family.
-func (f *Family) Member(name string) resource.Collection {
+func (f *Family) Member(name string) resource.Type {
 	if !pluginName().MatchString(name) {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (f *Family) Member(name string) resource.Collection {
 
 	c := f.members[name]
 	if c == nil {
-		c = newCollection(&Program{Machine: f.machine, Path: path.Join(CollectionDir, name)})
+		c = newType(&Program{Machine: f.machine, Path: path.Join(ResourceTypeDir, name)})
 	}
 
 	if len(f.members) < maxMembers {

@@ -16,14 +16,14 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The directories of plugins. The name of a file is the name of its plugin.
 const (
-	CollectionDir = collection.PluginDir
-	FactDir       = "/etc/muster-agent/facts"
+	ResourceTypeDir = resourcetype.PluginDir
+	FactDir         = "/etc/muster-agent/facts"
 )
 
 var (

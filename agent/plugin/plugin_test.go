@@ -46,12 +46,12 @@ const (
 func start(t *testing.T) *resourcetest.Directory {
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "a")
-	d.Sh("mkdir -p data ." + CollectionDir + " ." + FactDir)
+	d.Sh("mkdir -p data ." + ResourceTypeDir + " ." + FactDir)
 	var err error
 	d.Machine, err = sys.New(sys.Options{Root: d.Path})
 	d.Must(err)
 	t.Cleanup(func() { d.Machine.Close() })
-	d.Collection = New(d.Machine).Member("p")
+	d.Type = New(d.Machine).Member("p")
 	return d
 }
 
@@ -66,8 +66,8 @@ func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 
 func suite(t *testing.T, run resourcetest.Runner) {
 	d := start(t)
-	write(d, CollectionDir, `,"watch":["/data"]`, readSize, applySize)
-	run(t, d.Collection, resourcetest.Case{
+	write(d, ResourceTypeDir, `,"watch":["/data"]`, readSize, applySize)
+	run(t, d.Type, resourcetest.Case{
 		ID:       "a",
 		Want:     `{"size":"1.0"}`,
 		Other:    `{"size":9007199254740993}`,
@@ -107,7 +107,7 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := start(t)
 			d.Sh("touch pids")
-			write(d, CollectionDir, `,"limits":{`+c.limits+`}`, "(setsid sleep 600 >&- 2>&- & echo $! >> pids); "+c.read, "true")
+			write(d, ResourceTypeDir, `,"limits":{`+c.limits+`}`, "(setsid sleep 600 >&- 2>&- & echo $! >> pids); "+c.read, "true")
 			text := d.Refuses(`{"size":1,"token":"sesame"}`, c.want)
 			if strings.Contains(text, "sesame") || strings.ContainsFunc(text, unicode.IsControl) {
 				t.Errorf("the error is %q", text)
@@ -121,7 +121,7 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 func TestPluginThatKillsItsSupervisorLeavesNoProcess(t *testing.T) {
 	d := start(t)
 	d.Sh("mkfifo ready never")
-	write(d, CollectionDir, `,"limits":{"readSeconds":45}`, `exec 3<> ready 4> lock; flock 4
+	write(d, ResourceTypeDir, `,"limits":{"readSeconds":45}`, `exec 3<> ready 4> lock; flock 4
 		for escape in setsid 'env -i'; do $escape /bin/sh -c 'echo >&3; read line < never' & read line <&3; done; kill -KILL $PPID`, "")
 	d.Refuses(`{}`, "supervisor failed")
 	d.Sh("flock -w 60 lock true")
@@ -129,13 +129,13 @@ func TestPluginThatKillsItsSupervisorLeavesNoProcess(t *testing.T) {
 
 func TestReservedMemoryDoesNotCount(t *testing.T) {
 	d := start(t)
-	write(d, CollectionDir, "", "/proc/$PPID/exe reserve", "false")
+	write(d, ResourceTypeDir, "", "/proc/$PPID/exe reserve", "false")
 	d.Observes(`{"size":1}`, "null")
 }
 
 func TestDryRunDoesNotChangeWhatIsUninstalled(t *testing.T) {
 	d := start(t)
-	write(d, CollectionDir, "", readSize, applySize+"; echo $MUSTER_ATTR_size > given")
+	write(d, ResourceTypeDir, "", readSize, applySize+"; echo $MUSTER_ATTR_size > given")
 	uninstall := d.Install(`{"size":1}`)
 	d.Observes(`{"size":2}`, `{"size":1}`)
 	uninstall(resource.Removed)
@@ -144,7 +144,7 @@ func TestDryRunDoesNotChangeWhatIsUninstalled(t *testing.T) {
 
 func TestUninstallLeavesResourcesOfAPluginThatKeepsThem(t *testing.T) {
 	d := start(t)
-	write(d, CollectionDir, `,"keep":true`, readSize, applySize)
+	write(d, ResourceTypeDir, `,"keep":true`, readSize, applySize)
 	d.Install(`{"size":1}`)(resource.Stays)
 	d.Expect("cat data/a", "1")
 }
@@ -152,9 +152,9 @@ func TestUninstallLeavesResourcesOfAPluginThatKeepsThem(t *testing.T) {
 func TestPluginRunsOnlyIfProtected(t *testing.T) {
 	d := start(t)
 	d.Refuses(`{}`, "is not installed")
-	write(d, CollectionDir, "", readSize, applySize)
+	write(d, ResourceTypeDir, "", readSize, applySize)
 	uninstall := d.Install(`{"size":1}`)
-	for _, name := range []string{"etc", "." + CollectionDir + "/p"} {
+	for _, name := range []string{"etc", "." + ResourceTypeDir + "/p"} {
 		d.Sh("chmod g+w " + name)
 		d.Refuses(`{}`, "others than root")
 		d.Sh("chmod g-w " + name)
@@ -166,14 +166,14 @@ func TestPluginRunsOnlyIfProtected(t *testing.T) {
 
 func TestSecretsAreMaskedAndChangingStateIsOneError(t *testing.T) {
 	d := start(t)
-	write(d, CollectionDir, "", `echo "{\"present\":true,\"size\":$$,\"token\":\"sesame\"}"`, "true")
+	write(d, ResourceTypeDir, "", `echo "{\"present\":true,\"size\":$$,\"token\":\"sesame\"}"`, "true")
 	d.Observes(`{"token":"other"}`, `{"token":"***"}`)
-	if state, err := d.Collection.Read(t.Context(), "a"); err != nil || state["token"] != "***" {
+	if state, err := d.Type.Read(t.Context(), "a"); err != nil || state["token"] != "***" {
 		t.Errorf("Read = %v, %v", state, err)
 	}
 
-	_, checkErr := d.Collection.Check(t.Context(), "a", []byte(`{"size":0}`))
-	trialErr := Trial{Program: d.Collection.(*Collection).program, Name: "a", Out: t.Output()}.Run(t.Context())
+	_, checkErr := d.Type.Check(t.Context(), "a", []byte(`{"size":0}`))
+	trialErr := Trial{Program: d.Type.(*Type).program, Name: "a", Out: t.Output()}.Run(t.Context())
 	if text := fmt.Sprint(checkErr, trialErr); strings.Count(text, "size changes each time") != 2 {
 		t.Error(text)
 	}
@@ -263,15 +263,15 @@ func FuzzAnswers(f *testing.F) {
 
 func TestReadMaySayInWordsWhatDiffers(t *testing.T) {
 	d := start(t)
-	write(d, CollectionDir, "", `test -e data/a || printf '{"differs":"not %s",' $MUSTER_ATTR_token; test ! -e data/a || printf '{'
+	write(d, ResourceTypeDir, "", `test -e data/a || printf '{"differs":"not %s",' $MUSTER_ATTR_token; test ! -e data/a || printf '{'
 		echo '"present":true,"token":"sesame"}'`, "touch data/a")
 	const want = `{"token":"sesame"}`
-	diff, err := d.Collection.Apply(t.Context(), "a", []byte(want))
+	diff, err := d.Type.Apply(t.Context(), "a", []byte(want))
 	if err != nil || diff.Observed["differs"] != "not ***" {
 		t.Fatalf("got %v, %v", diff, err)
 	}
 
-	if diff, err = d.Collection.Check(t.Context(), "a", []byte(want)); err != nil || !diff.Empty() {
+	if diff, err = d.Type.Check(t.Context(), "a", []byte(want)); err != nil || !diff.Empty() {
 		t.Errorf("after apply: %v, %v", diff, err)
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/jsonschema"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // request is the standard input of a plugin. It is empty for "describe" and for facts.
@@ -99,8 +99,8 @@ func (d *Description) compare(r request, state resource.State) (diff resource.Di
 	if wanted := r.Ensure == resource.Present; state["present"] != wanted {
 		diff.Add("present", wanted, !wanted)
 	} else if wanted {
-		if differs := state[collection.Differs]; differs != nil {
-			diff.Add(collection.Differs, false, differs)
+		if differs := state[resourcetype.Differs]; differs != nil {
+			diff.Add(resourcetype.Differs, false, differs)
 		}
 
 		for name, value := range r.Attributes {
@@ -131,7 +131,7 @@ func (d *Description) watched(r request) (names []string) {
 
 // mask removes the secret attributes of a request from a message of the plugin.
 func (d *Description) mask(r request, message string) string {
-	var secrets collection.Secrets
+	var secrets resourcetype.Secrets
 	for name, value := range r.Attributes {
 		if p := d.properties[name]; p != nil && p.Secret {
 			secrets.Texts = append(secrets.Texts, text(value))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // original is the record of a resource.
@@ -31,7 +31,7 @@ const hangMemory = 5 * time.Second
 //
 // A timeout is remembered for hangMemory and returned without calling the plugin, so that a hanging plugin delays a
 // change only once.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, want json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	version, _ := c.program.version() // prepare returns the error
@@ -52,7 +52,7 @@ func (c *Collection) Record(
 	return found, err
 }
 
-func (c *Collection) readOriginal(ctx context.Context, id string, want json.RawMessage) (resource.Original, error) {
+func (c *Type) readOriginal(ctx context.Context, id string, want json.RawMessage) (resource.Original, error) {
 	d, r, err := c.prepare(ctx, id, want)
 	if err != nil {
 		return resource.Original{}, err
@@ -72,7 +72,7 @@ func (c *Collection) readOriginal(ctx context.Context, id string, want json.RawM
 // Restore implements resource.Restorer. It plans what happens to a plugin's resource when the agent stops managing it.
 // The plan removes a resource that did not exist before or is purged, and otherwise applies the original values that
 // Record read. The resource stays if its plugin is missing or has declared "keep".
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	d, err := c.program.Describe(ctx)
 	if errors.Is(err, errNotInstalled) {
 		return resource.InUse("its plugin is not installed"), nil
@@ -97,7 +97,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 
 	// Prefer the attributes that were applied last, because a password may have changed after the record was made. The
 	// rollback of a risky change (Undo) keeps the recorded attributes.
-	applied, _ := collection.CutSecrets(release.Applied)
+	applied, _ := resourcetype.CutSecrets(release.Applied)
 	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo {
 		old.Stated = last.Attributes
 	}
@@ -151,7 +151,7 @@ func (d *Description) resetAttributes(attributes, found, current resource.State,
 // restoreDiff returns how the current state differs from the request r, which restores the original values in found. It
 // removes the plugin's "differs" from current, because that refers to the attributes being released.
 func (d *Description) restoreDiff(r request, found, current resource.State, release resource.Release) resource.Diff {
-	delete(current, collection.Differs)
+	delete(current, resourcetype.Differs)
 	diff := d.compare(r, current)
 
 	// An attribute that originally had no value is missing from the request, but the plugin may unset it for that very

@@ -50,7 +50,7 @@ func (t Trial) Run(ctx context.Context) error {
 		t.print("note", "describe", "without watch or interval, only the agent's slow timer finds drift")
 	}
 
-	c := newCollection(t.Program)
+	c := newType(t.Program)
 	read := func() (resource.State, error) { return c.Read(ctx, t.Name) }
 	if len(t.Attributes) == 0 && !t.Apply {
 		t.print("note", "read", "the plugin gets no attributes: pass them with --set KEY=VALUE")
@@ -108,7 +108,7 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 }
 
 // applyAndRestore records the resource, applies it, and then restores what it found, even if applying failed.
-func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
+func (t Trial) applyAndRestore(ctx context.Context, c *Type) error {
 	found, err := c.Record(ctx, t.Name, encode(t.Attributes), nil)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
 }
 
 // restore plans the release of the resource and carries it out.
-func (t Trial) restore(ctx context.Context, c *Collection, history resource.History) (resource.Plan, error) {
+func (t Trial) restore(ctx context.Context, c *Type, history resource.History) (resource.Plan, error) {
 	plan, err := c.Restore(ctx, t.Name, resource.Release{History: history})
 	if err != nil || plan.Do == nil {
 		return plan, err

@@ -17,7 +17,7 @@ const (
 // Watch implements resource.Watcher. It calls changed for a resource when the plugin's file or one of the paths that
 // the plugin asked to watch changes, with a rate limit. If the plugin has declared an interval, it also reports all ids
 // at that interval.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // ErrUnavailable is returned by a collection that cannot work where the agent runs, for example packages if the
@@ -38,8 +38,8 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("exited with status %d: %s", e.Code, text)
 }
 
-// Decode strictly decodes want into the struct that into points to, as collection.Unmarshal does.
-func Decode(want json.RawMessage, into any) error { return collection.Unmarshal(want, into) }
+// Decode strictly decodes want into the struct that into points to, as resourcetype.Unmarshal does.
+func Decode(want json.RawMessage, into any) error { return resourcetype.Unmarshal(want, into) }
 
 // Ensure validates the value of the attribute "ensure" and returns it. The empty string means Present. It returns an
 // error for a value that is not in known.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // FileOwner is a collection whose resources keep files on the machine. The functions Check and Apply compare and
@@ -20,7 +20,7 @@ type FileOwner interface {
 }
 
 // findWrongLabels returns the files of a resource whose SELinux type differs from the policy's.
-func findWrongLabels(ctx context.Context, c Collection, id string, want json.RawMessage) ([]sys.WrongLabel, error) {
+func findWrongLabels(ctx context.Context, c Type, id string, want json.RawMessage) ([]sys.WrongLabel, error) {
 	owner, ok := c.(FileOwner)
 	if !ok || owner.SELinux() == nil {
 		return nil, nil
@@ -40,7 +40,7 @@ func findWrongLabels(ctx context.Context, c Collection, id string, want json.Raw
 }
 
 // correctLabels relabels the files of a resource that have the wrong SELinux type, and returns them.
-func correctLabels(ctx context.Context, c Collection, id string, want json.RawMessage) ([]sys.WrongLabel, error) {
+func correctLabels(ctx context.Context, c Type, id string, want json.RawMessage) ([]sys.WrongLabel, error) {
 	wrong, err := findWrongLabels(ctx, c, id, want)
 	for _, file := range wrong {
 		if err := c.(FileOwner).SELinux().Relabel(file.Path); err != nil {
@@ -55,9 +55,9 @@ func correctLabels(ctx context.Context, c Collection, id string, want json.RawMe
 func LabelDiff(wrong []sys.WrongLabel) (d Diff) {
 	switch {
 	case len(wrong) == 1:
-		d.Add(collection.Differs, false, wrong[0].String())
+		d.Add(resourcetype.Differs, false, wrong[0].String())
 	case len(wrong) > 1:
-		d.Add(collection.Differs, false, fmt.Sprintf("%s (%d wrong labels in total)", wrong[0], len(wrong)))
+		d.Add(resourcetype.Differs, false, fmt.Sprintf("%s (%d wrong labels in total)", wrong[0], len(wrong)))
 	}
 
 	return d

@@ -1,6 +1,6 @@
 // Package resource defines the interface between the agent and the code that manages each resource type.
 //
-// A Collection manages one resource type, such as files, packages or services. Read returns a resource's current state,
+// A Type manages one resource type, such as files, packages or services. Read returns a resource's current state,
 // Check compares it with the desired state without changing anything, and Apply removes the difference. Dry runs, drift
 // detection and real changes therefore share their code. Optional features are separate interfaces, which the agent
 // finds by type assertion.
@@ -13,12 +13,12 @@ import (
 	"time"
 )
 
-// Collection manages one resource type. Its methods may be called concurrently for different ids, but the agent makes
+// Type manages one resource type. Its methods may be called concurrently for different ids, but the agent makes
 // only one call at a time for an id.
 //
 // want is a JSON object with the attributes that an application declares. Other attributes are neither compared nor
 // changed, and an unknown attribute is an error. The attribute "ensure" is "present" (the default) or "absent".
-type Collection interface {
+type Type interface {
 	// Name returns the collection's path segment: "files", "packages".
 	Name() string
 	// Read returns the current state. A resource that does not exist has the state "present": false; it is not
@@ -52,7 +52,7 @@ type Diff struct {
 }
 
 // Ref names a resource.
-type Ref struct{ Collection, ID string }
+type Ref struct{ Type, ID string }
 
 // Empty reports whether nothing differs.
 func (d Diff) Empty() bool { return len(d.Expected) == 0 }

@@ -89,7 +89,7 @@ type Release struct {
 	Copies  Copies
 	Change  Change
 	// Applied holds the attributes that were last applied, or nil if the resource is no longer watched. They may contain
-	// collection.SecretsMember.
+	// resourcetype.SecretsMember.
 	Applied json.RawMessage
 }
 
@@ -107,15 +107,15 @@ func (r Release) ShouldRecreate() bool { return r.WasAbsent() && r.Exists && !r.
 // a dry run.
 type Change interface {
 	// Effect returns what the change does to a resource, or Stays if it does not release it.
-	Effect(ctx context.Context, collection, id string) Effect
+	Effect(ctx context.Context, resourceType, id string) Effect
 	// Unwanted lists the resources that the change removes unless they are still needed.
-	Unwanted(collection string) []string
+	Unwanted(resourceType string) []string
 	// Removed lists the resources that the change removes, including those that go with others.
-	Removed(ctx context.Context, collection string) []string
+	Removed(ctx context.Context, resourceType string) []string
 	// Recorded lists the resources that applications declare or have left behind.
-	Recorded(collection string) []string
+	Recorded(resourceType string) []string
 	// Wanted returns the value that a step of the change applies to an attribute, or "".
-	Wanted(collection, id, attribute string) string
+	Wanted(resourceType, id, attribute string) string
 	// Once calls compute the first time that a key is used in the change, and afterwards returns the same result.
 	Once(key string, compute func() (any, error)) (any, error)
 }
@@ -164,7 +164,7 @@ func Foreign() Plan { return Plan{Effect: Stays, Detail: "the agent did not make
 func InUse(why string) Plan { return Plan{Effect: Stays, Detail: why, InUse: true} }
 
 // Applying returns a Plan.Do that applies attributes.
-func Applying(c Collection, id string, want State) func(context.Context) error {
+func Applying(c Type, id string, want State) func(context.Context) error {
 	return func(ctx context.Context) error {
 		raw, err := json.Marshal(want)
 		if err != nil {

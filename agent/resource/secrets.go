@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the
@@ -14,7 +14,7 @@ import (
 
 type secretsKey struct{}
 
-func withSecrets(ctx context.Context, s collection.Secrets) context.Context {
+func withSecrets(ctx context.Context, s resourcetype.Secrets) context.Context {
 	return context.WithValue(ctx, secretsKey{}, s)
 }
 
@@ -25,14 +25,14 @@ func IsSecret(ctx context.Context, attribute string) bool {
 
 // SecretsOf returns the secrets of the attributes passed to Check, Apply or Preview. A collection needs them only to
 // mask what it stores.
-func SecretsOf(ctx context.Context) collection.Secrets {
-	secrets, _ := ctx.Value(secretsKey{}).(collection.Secrets)
+func SecretsOf(ctx context.Context) resourcetype.Secrets {
+	secrets, _ := ctx.Value(secretsKey{}).(resourcetype.Secrets)
 	return secrets
 }
 
 // Check calls c.Check and masks secrets. If nothing else differs, it also compares the SELinux labels of a FileOwner.
-func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
-	want, secrets := collection.CutSecrets(want)
+func Check(ctx context.Context, c Type, id string, want json.RawMessage) (Diff, error) {
+	want, secrets := resourcetype.CutSecrets(want)
 	d, err := c.Check(withSecrets(ctx, secrets), id, want)
 	if err != nil || !d.Empty() {
 		return d.masked(secrets), secrets.MaskError(err)
@@ -47,8 +47,8 @@ func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (
 }
 
 // Apply calls c.Apply and masks secrets. It also corrects the SELinux labels of a FileOwner.
-func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
-	want, secrets := collection.CutSecrets(want)
+func Apply(ctx context.Context, c Type, id string, want json.RawMessage) (Diff, error) {
+	want, secrets := resourcetype.CutSecrets(want)
 	d, err := c.Apply(withSecrets(ctx, secrets), id, want)
 	if err != nil {
 		return d.masked(secrets), secrets.MaskError(err)
@@ -64,31 +64,31 @@ func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (
 
 // Claim calls c.Claim and masks secrets in its error.
 func Claim(ctx context.Context, c Claimer, id string, want json.RawMessage) error {
-	want, secrets := collection.CutSecrets(want)
+	want, secrets := resourcetype.CutSecrets(want)
 	return secrets.MaskError(c.Claim(ctx, id, want))
 }
 
 // Record calls c.Record and masks secrets in its error.
 func Record(ctx context.Context, c Restorer, id string, want json.RawMessage, copies Copies) (Original, error) {
-	want, secrets := collection.CutSecrets(want)
+	want, secrets := resourcetype.CutSecrets(want)
 	original, err := c.Record(ctx, id, want, copies)
 	return original, secrets.MaskError(err)
 }
 
 // Preview calls c.Preview and masks secrets.
 func Preview(ctx context.Context, c Previewer, id string, want json.RawMessage) error {
-	want, secrets := collection.CutSecrets(want)
+	want, secrets := resourcetype.CutSecrets(want)
 	return secrets.MaskError(c.Preview(withSecrets(ctx, secrets), id, want))
 }
 
 // Explain calls c.Explain unless the resource has secrets.
 func Explain(ctx context.Context, c Explainer, id string, want json.RawMessage, observed State) {
-	if _, secrets := collection.CutSecrets(want); len(secrets.Attributes) == 0 {
+	if _, secrets := resourcetype.CutSecrets(want); len(secrets.Attributes) == 0 {
 		c.Explain(ctx, id, want, observed)
 	}
 }
 
-func (d Diff) masked(s collection.Secrets) Diff {
+func (d Diff) masked(s resourcetype.Secrets) Diff {
 	d.Expected = s.MaskState(d.Expected)
 	d.Observed = s.MaskState(d.Observed)
 	d.Context = s.MaskState(d.Context)

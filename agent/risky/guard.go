@@ -32,8 +32,8 @@ type Guard struct {
 }
 
 // IsAgent reports whether a resource is the agent's own service.
-func IsAgent(collection, id string) bool {
-	return collection == services && strings.TrimSuffix(id, ".service") == agentService
+func IsAgent(resourceType, id string) bool {
+	return resourceType == services && strings.TrimSuffix(id, ".service") == agentService
 }
 
 func (m *Machine) bootJob() sys.BootJob {

@@ -33,11 +33,11 @@ const (
 
 // Machine is where risky changes are tried, one at a time.
 type Machine struct {
-	Log         *slog.Logger
-	State       string // the state directory
-	Collections resource.Set
-	Guard       *Guard // nil: only the agent undoes
-	Standalone  bool   // there is no agent to restart
+	Log        *slog.Logger
+	State      string // the state directory
+	Types      resource.Set
+	Guard      *Guard // nil: only the agent undoes
+	Standalone bool   // there is no agent to restart
 }
 
 // Record is the state of the last trial.

@@ -32,9 +32,9 @@ func newFixture(t *testing.T) *fixture {
 	f.must(err)
 	t.Cleanup(func() { system.Close() })
 	m := &Machine{
-		Log:         slog.New(slog.DiscardHandler),
-		State:       t.TempDir(),
-		Collections: resource.Set{"files": files.New(system, files.Options{})},
+		Log:   slog.New(slog.DiscardHandler),
+		State: t.TempDir(),
+		Types: resource.Set{"files": files.New(system, files.Options{})},
 	}
 
 	f.Trial = m.Open("order", "change 1", nil)
@@ -51,7 +51,7 @@ func (f *fixture) must(err error) {
 
 // change runs a step that writes "new".
 func (f *fixture) change(num int, name string, risky bool) error {
-	s := wire.Step{Collection: "files", Resource: name, Verb: wire.VerbApply, Want: json.RawMessage(`{"content":"new"}`)}
+	s := wire.Step{Type: "files", Resource: name, Verb: wire.VerbApply, Want: json.RawMessage(`{"content":"new"}`)}
 	if risky {
 		s.Risky = &wire.Risky{Timeout: 3600}
 	}
@@ -60,7 +60,7 @@ func (f *fixture) change(num int, name string, risky bool) error {
 		return err
 	}
 
-	_, err := f.m.Collections.Get("files").Apply(f.t.Context(), name, s.Want)
+	_, err := f.m.Types.Get("files").Apply(f.t.Context(), name, s.Want)
 	return err
 }
 
@@ -128,7 +128,7 @@ func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 
 func TestUndoReportsEditsThatAreLost(t *testing.T) {
 	const archive, checkout = `{"path":"$D/app","source":"$D/`, `{"path":"$D/app","force":true,"url":"$D/origin","revision":"`
-	for name, c := range map[string]struct{ collection, id, first, second, content, report string }{
+	for name, c := range map[string]struct{ resourceType, id, first, second, content, report string }{
 		"archive": {
 			"archives", "$D/app#a", archive + `1"}`, archive + `2"}`, "one", "(edits by hand are lost: page (content))",
 		},
@@ -148,17 +148,17 @@ func TestUndoReportsEditsThatAreLost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
 			d := resourcetest.NewDirectory(t, c.id)
-			f.m.Collections = resource.Set{"archives": archives.New(d.Machine, d.Path+"/state"), "git": git.New(d.Machine)}
-			d.Collection = f.m.Collections.Get(c.collection)
+			f.m.Types = resource.Set{"archives": archives.New(d.Machine, d.Path+"/state"), "git": git.New(d.Machine)}
+			d.Type = f.m.Types.Get(c.resourceType)
 			d.Sh(`git init -qb main origin; cd origin; git config user.name t; git config user.email t@example.org
 				echo one > page; tar cf ../1 page; git add page; git commit -qm 1; git tag v1
 				echo two > page; tar cf ../2 page; git commit -qam 2`)
 			d.Apply(c.first)
 			d.Sh("echo edited > app/page")
-			s := wire.Step{Collection: c.collection, Resource: d.ID, Verb: wire.VerbApply, Want: []byte(d.Expand(c.second))}
+			s := wire.Step{Type: c.resourceType, Resource: d.ID, Verb: wire.VerbApply, Want: []byte(d.Expand(c.second))}
 			s.Risky = &wire.Risky{Timeout: 3600}
 			f.must(f.Before(t.Context(), 0, s, []byte(d.Expand(c.first))))
-			_, _ = d.Collection.Apply(t.Context(), d.ID, s.Want) // some cases fail
+			_, _ = d.Type.Apply(t.Context(), d.ID, s.Want) // some cases fail
 			f.must(f.End(t.Context(), "why", nil))
 			f.expect("old old", d.Expand(c.report))
 			d.Expect("cat app/page", c.content)

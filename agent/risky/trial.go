@@ -47,14 +47,14 @@ var ErrNotBegun = errors.New("not begun, since it could not be undone")
 
 // entry describes a step that has begun.
 type entry struct {
-	Num        int
-	Collection string
-	Resource   string
-	Action     resource.Action // only of wire.VerbAct
-	Risky      bool
-	Recorded   bool            // the ledger has a snapshot
-	Added      bool            // the resource did not exist
-	Want       json.RawMessage `json:",omitempty"`
+	Num      int
+	Type     string
+	Resource string
+	Action   resource.Action // only of wire.VerbAct
+	Risky    bool
+	Recorded bool            // the ledger has a snapshot
+	Added    bool            // the resource did not exist
+	Want     json.RawMessage `json:",omitempty"`
 	// Previous is the desired state before the change, if the resource matched it.
 	Previous json.RawMessage `json:",omitempty"`
 }
@@ -144,7 +144,7 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	switch {
 	case limit == 0:
 		return 0
-	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git", "containers"}, s.Collection):
+	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git", "containers"}, s.Type):
 		return max(limit, minSlowStep)
 	}
 
@@ -189,7 +189,7 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 // resource, if resources of that type can be restored, and returns the entry from which the step is reverted. The entry
 // keeps the previous desired state only if the resource currently matches it.
 func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
-	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
+	e = entry{Num: num, Type: s.Type, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 	}
@@ -204,12 +204,12 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 		}
 	}
 
-	c := t.m.Collections.Get(s.Collection)
+	c := t.m.Types.Get(s.Type)
 
 	// The variable "want" is never applied. It only selects the attributes to record. For a service, that includes whether
 	// it runs, which even a restart can change.
 	want := s.Want
-	if s.Collection == services {
+	if s.Type == services {
 		want = json.RawMessage(`{"running":true}`)
 	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
 		e.Previous = previous
@@ -224,7 +224,7 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 		return e, nil
 	}
 
-	exists, err := t.ledger.Snapshot(ctx, t.m.Collections, s.Collection, s.Resource, want)
+	exists, err := t.ledger.Snapshot(ctx, t.m.Types, s.Type, s.Resource, want)
 	e.Added = !exists
 	return e, errors.Join(err, t.ledger.Sync())
 }
@@ -408,8 +408,8 @@ func (m *Machine) run(ctx context.Context, argv []string) error {
 	return err
 }
 
-func (m *Machine) act(ctx context.Context, collection, id string, a resource.Action) (resource.Output, error) {
-	actor, ok := m.Collections.Get(collection).(resource.Actor)
+func (m *Machine) act(ctx context.Context, resourceType, id string, a resource.Action) (resource.Output, error) {
+	actor, ok := m.Types.Get(resourceType).(resource.Actor)
 	if !ok {
 		return resource.Output{}, resource.ErrUnavailable
 	}
@@ -418,7 +418,7 @@ func (m *Machine) act(ctx context.Context, collection, id string, a resource.Act
 }
 
 // matches reports whether a resource is in the desired state want.
-func matches(ctx context.Context, c resource.Collection, id string, want json.RawMessage) bool {
+func matches(ctx context.Context, c resource.Type, id string, want json.RawMessage) bool {
 	d, err := resource.Check(ctx, c, id, want)
 	return err == nil && d.Empty()
 }

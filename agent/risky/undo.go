@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxListed limits each list of a report.
@@ -107,7 +107,7 @@ func (u *rollback) load() error {
 	}
 
 	err = u.readEntries()
-	u.change = ledger.Undo(u.Collections, u.applied, u.releaseSteps())
+	u.change = ledger.Undo(u.Types, u.applied, u.releaseSteps())
 	return err
 }
 
@@ -139,15 +139,15 @@ func (u *rollback) releaseSteps() []*wire.Step {
 	add := func(e entry, action string) {
 		u.steps[phase{e.Num, action}] = len(steps)
 		steps = append(steps, &wire.Step{
-			Collection: e.Collection,
-			Resource:   e.Resource,
-			Verb:       wire.VerbRelease,
-			Action:     action,
+			Type:     e.Type,
+			Resource: e.Resource,
+			Verb:     wire.VerbRelease,
+			Action:   action,
 		})
 	}
 
 	for _, e := range slices.Backward(u.entries) {
-		if e.Collection == services {
+		if e.Type == services {
 			add(e, wire.ActionStop)
 		}
 
@@ -166,9 +166,9 @@ func (u *rollback) releaseSteps() []*wire.Step {
 }
 
 // applied implements ownership.Watched.
-func (u *rollback) applied(collection, id string) json.RawMessage {
+func (u *rollback) applied(resourceType, id string) json.RawMessage {
 	for _, e := range u.entries {
-		if e.Resource == id && e.Collection == collection && e.Want != nil {
+		if e.Resource == id && e.Type == resourceType && e.Want != nil {
 			return e.Want
 		}
 	}
@@ -190,7 +190,7 @@ func (u *rollback) undoAll(ctx context.Context) {
 	u.restoreResources(ctx)
 
 	for _, e := range u.entries {
-		if e.Collection == services {
+		if e.Type == services {
 			u.try(ctx, e, u.restoreService)
 		} else if e.Action.Verb != "" {
 			u.try(ctx, e, u.rerun)
@@ -227,7 +227,7 @@ func (u *rollback) restoreResources(ctx context.Context) {
 
 	for _, e := range slices.Backward(u.entries) {
 		switch {
-		case e.Collection == services:
+		case e.Type == services:
 			u.try(ctx, e, u.stopService)
 		case e.Action.Verb == "" && !u.holdsUndoProgram(e):
 			u.try(ctx, e, firstAttempt)
@@ -247,7 +247,7 @@ func (u *rollback) restartBootedServices(ctx context.Context) {
 			continue
 		}
 
-		restart := entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}}
+		restart := entry{Num: -1, Type: services, Resource: id, Action: resource.Action{Verb: "try-restart"}}
 		u.try(ctx, restart, u.repeat)
 	}
 }
@@ -260,7 +260,7 @@ func (u *rollback) runUndoCommands(ctx context.Context) {
 			continue
 		}
 
-		command := entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)}
+		command := entry{Num: -1, Type: executables, Resource: quote(mark.Undo)}
 		u.try(ctx, command, func(ctx context.Context, e entry) error {
 			u.ran = append(u.ran, "run "+e.Resource)
 			return u.run(ctx, mark.Undo)
@@ -271,7 +271,7 @@ func (u *rollback) runUndoCommands(ctx context.Context) {
 // try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being
 // undone.
 func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
-	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection, Risky: &wire.Risky{}}))
+	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Type: e.Type, Risky: &wire.Risky{}}))
 	defer cancel()
 
 	var err error
@@ -294,7 +294,7 @@ func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, ent
 
 // name returns a path, or the kind and id of another resource.
 func (e entry) name() string {
-	if d, ok := collection.Get(e.Collection); ok {
+	if d, ok := resourcetype.Get(e.Type); ok {
 		return d.Noun + " " + e.Resource
 	}
 
@@ -302,7 +302,7 @@ func (e entry) name() string {
 		return e.Resource
 	}
 
-	return strings.TrimSuffix(e.Collection, "s") + " " + e.Resource
+	return strings.TrimSuffix(e.Type, "s") + " " + e.Resource
 }
 
 // release brings a resource to its snapshot.
@@ -326,7 +326,7 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 	// This restores the snapshot, and p says what was done. The empty action means a full restore, and not just stopping a
 	// service.
 	p, err := u.release(ctx, e, "")
-	switch c := u.Collections.Get(e.Collection); {
+	switch c := u.Types.Get(e.Type); {
 	case e.Previous != nil && !matches(ctx, c, e.Resource, e.Previous):
 		_, err = resource.Apply(ctx, c, e.Resource, e.Previous)
 	case e.Previous != nil && !e.Recorded: // there is no snapshot, but it matches its previous desired state
@@ -340,7 +340,7 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 		err = errors.New("it was removed")
 	case p.Lost != "":
 		err = errors.New(p.Lost)
-	case p.Do == nil && !e.Added && e.Collection == "packages":
+	case p.Do == nil && !e.Added && e.Type == "packages":
 		err = errors.New("it keeps its present version")
 	}
 
@@ -348,8 +348,8 @@ func (u *rollback) restore(ctx context.Context, e entry) error {
 		u.putBack = append(u.putBack, e.name())
 	}
 
-	_, previous := collection.CutSecrets(e.Previous)
-	_, wanted := collection.CutSecrets(e.Want)
+	_, previous := resourcetype.CutSecrets(e.Previous)
+	_, wanted := resourcetype.CutSecrets(e.Want)
 	return wanted.MaskError(previous.MaskError(err))
 }
 
@@ -389,12 +389,12 @@ func (u *rollback) followsResource(e entry) bool {
 
 // repeat runs the action of a step again. It skips the agent's own service, which only the guard restarts.
 func (u *rollback) repeat(ctx context.Context, e entry) error {
-	if IsAgent(e.Collection, e.Resource) && !u.Standalone {
+	if IsAgent(e.Type, e.Resource) && !u.Standalone {
 		return nil
 	}
 
 	u.ran = append(u.ran, strings.TrimPrefix(e.Action.Verb, "try-")+" "+e.name())
-	_, err := u.act(ctx, e.Collection, e.Resource, e.Action)
+	_, err := u.act(ctx, e.Type, e.Resource, e.Action)
 	return err
 }
 
@@ -408,7 +408,7 @@ func (u *rollback) rerun(ctx context.Context, e entry) error {
 
 	added := slices.ContainsFunc(u.entries, func(other entry) bool { return other.Added && other.Resource == e.Resource })
 	risky := slices.ContainsFunc(u.entries, func(other entry) bool {
-		return other.Risky && other.Num <= e.Num && other.Collection != "firewall" // rules need no script
+		return other.Risky && other.Num <= e.Num && other.Type != "firewall" // rules need no script
 	})
 	if added || !risky || !u.followsResource(e) {
 		return errors.New("only a command in risky.undo can undo what this script did")

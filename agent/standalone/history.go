@@ -111,4 +111,4 @@ func (h *history) digest(values ...any) string {
 }
 
 // actionKey identifies an action in history.Done.
-func actionKey(s wire.Step) string { return s.Action + " " + s.Collection + "/" + s.Resource }
+func actionKey(s wire.Step) string { return s.Action + " " + s.Type + "/" + s.Resource }

@@ -20,16 +20,16 @@ const maxCompared = 1 << 20
 
 // describe describes a difference in the same words as a drift report. With r.Diff, it adds the diff of a file.
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
-	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
+	if e, ok := r.types.Get(s.Type).(resource.Explainer); ok {
 		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
 
 		// A compliance error shows what happened to the file. Here we show what applying would do, which is the reverse.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
 
-	row := &model.ComplianceRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
+	row := &model.DriftRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
 	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
-	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles &&
+	if missing := d.Observed["present"] == false; r.Diff && s.Type == model.TypeFiles &&
 		(missing || d.Observed["content"] != nil) {
 		f.diff = r.diff(ctx, s, missing)
 	}
@@ -41,7 +41,7 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 // that the file does not exist. If no diff can be shown, the result is a line that says why.
 func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	var current resource.Part
-	if reader, ok := r.collections.Get(s.Collection).(resource.ContentReader); ok && !missing {
+	if reader, ok := r.types.Get(s.Type).(resource.ContentReader); ok && !missing {
 		var err error
 		if current, err = reader.ReadContent(ctx, s.Resource, 0, maxCompared); err != nil {
 			return "no diff: " + err.Error()
@@ -78,12 +78,12 @@ func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context
 // print prints the outcome of a step.
 func (r *run) print(outcome string, s wire.Step, text string) {
 	name := s.Resource
-	if name != s.Collection && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Collection)) {
-		name = model.ResourceRef{Type: s.Collection, Key: name}.Label()
+	if name != s.Type && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Type)) {
+		name = model.ResourceRef{Type: s.Type, Key: name}.Label()
 	}
 
 	// A file often has several lines, which the label doesn't tell apart.
-	if file, detail, ok := strings.Cut(s.Resource, "#"); ok && s.Collection == "lines" {
+	if file, detail, ok := strings.Cut(s.Resource, "#"); ok && s.Type == "lines" {
 		if pattern, isPattern := strings.CutPrefix(detail, "~"); isPattern {
 			detail = "matching " + pattern
 		}

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Options configures Apply.
@@ -41,8 +41,8 @@ type Options struct {
 	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
 	// Facts returns the facts of the machine. It is called only for an application that is a template.
 	Facts func() (map[string]any, error)
-	// Collections opens the collections. They get the contents of files from the given function.
-	Collections func(contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error)
+	// Types opens the collections. They get the contents of files from the given function.
+	Types func(contents func(digest string) ([]byte, error)) (all []resource.Type, closeAll func(), err error)
 
 	Log            *slog.Logger
 	Stdin          io.Reader
@@ -57,15 +57,15 @@ type Summary struct{ Changed, Unchanged, Failed, Skipped int }
 type run struct {
 	Options
 	*description
-	dir         string // of the application's history and journal
-	history     history
-	stored      []byte // the history on the disk
-	generated   []byte // the content of generatedFile, if it has new secrets
-	steps       []wire.Step
-	secret      []string // sorted paths of the files that read secrets
-	collections resource.Set
-	executor    *agent.Local // nil in a dry run
-	summary     Summary
+	dir       string // of the application's history and journal
+	history   history
+	stored    []byte // the history on the disk
+	generated []byte // the content of generatedFile, if it has new secrets
+	steps     []wire.Step
+	secret    []string // sorted paths of the files that read secrets
+	types     resource.Set
+	executor  *agent.Local // nil in a dry run
+	summary   Summary
 }
 
 // Apply brings this machine to the desired state of one application, and prints what it does. With o.DryRun, it only
@@ -74,7 +74,7 @@ type run struct {
 // Invalid input is an error and changes nothing. A step that fails is not an error: the summary counts it, and the
 // later steps are skipped. If ctx ends, Apply finishes the running step first.
 func Apply(ctx context.Context, o Options) (Summary, error) {
-	r := &run{Options: o, collections: resource.Set{}}
+	r := &run{Options: o, types: resource.Set{}}
 	if err := r.loadInput(); err != nil {
 		return r.summary, err
 	}
@@ -104,7 +104,7 @@ func Apply(ctx context.Context, o Options) (Summary, error) {
 		r.dropDeclaredOwners()
 	}
 
-	all, closeAll, err := o.Collections(r.content)
+	all, closeAll, err := o.Types(r.content)
 	if err != nil {
 		return r.summary, err
 	}
@@ -112,7 +112,7 @@ func Apply(ctx context.Context, o Options) (Summary, error) {
 	defer closeAll()
 
 	for _, c := range all {
-		r.collections[c.Name()] = c
+		r.types[c.Name()] = c
 	}
 
 	if o.DryRun {
@@ -197,12 +197,12 @@ func (r *run) content(digest string) ([]byte, error) {
 // confirms or reverts a risky change. The history marks the settings as applied only if every step succeeded, so that
 // the handlers (actions such as a reload) of a failed run are still due next time. A failed step is counted in
 // r.summary, and is not an error.
-func (r *run) execute(ctx context.Context, all []resource.Collection) (err error) {
+func (r *run) execute(ctx context.Context, all []resource.Type) (err error) {
 	r.executor, err = agent.OpenLocal(agent.LocalOptions{
 		Log:         r.Log,
 		Dir:         r.dir,
 		Enrolled:    r.State,
-		Collections: all,
+		Types:       all,
 		StepTimeout: r.StepTimeout,
 		Guard:       r.Guard,
 	})
@@ -353,7 +353,7 @@ func (r *run) plan(ctx context.Context) error {
 			r.contents[task.Content], _ = state.Content(r.rows, r.app.OrgID, task.Content)
 		}
 
-		if task.Collection == collection.Playbooks {
+		if task.Type == resourcetype.Playbooks {
 			r.addTreeContents(r.contents[task.Content])
 		}
 
@@ -386,8 +386,8 @@ func (r *run) plan(ctx context.Context) error {
 
 // addTreeContents makes the files in the manifest of a playbook's tree available to the collections.
 func (r *run) addTreeContents(manifest []byte) {
-	entries, _ := collection.ParseManifest(manifest) // loadTree has written it
-	for _, digest := range collection.PlaybookContents(entries) {
+	entries, _ := resourcetype.ParseManifest(manifest) // loadTree has written it
+	for _, digest := range resourcetype.PlaybookContents(entries) {
 		r.contents[digest], _ = state.Content(r.rows, r.app.OrgID, digest)
 	}
 }
@@ -395,7 +395,7 @@ func (r *run) addTreeContents(manifest []byte) {
 // stepOf converts a task from the planner to a step for the executor.
 func stepOf(task model.Task) wire.Step {
 	step := wire.Step{
-		Collection: task.Collection,
+		Type:       task.Type,
 		Resource:   task.Resource,
 		Verb:       wire.Verb(task.Verb),
 		Want:       task.Want,
@@ -448,7 +448,7 @@ func leaveRestartsToHandlers(steps []wire.Step) {
 	handled := map[string]bool{}
 	for i, s := range slices.Backward(steps) {
 		switch {
-		case s.Collection != model.TypeServices:
+		case s.Type != model.TypeServices:
 		case s.Verb == wire.VerbAct:
 			handled[s.Resource] = true
 		case handled[s.Resource]:

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // finding is the result of comparing a step with the machine.
@@ -33,7 +33,7 @@ func (r *run) runSteps(ctx context.Context) error {
 		return err
 	}
 
-	w := &stepWalker{run: r, due: due, changed: make([]bool, len(r.steps)), changedCollections: map[string]bool{}}
+	w := &stepWalker{run: r, due: due, changed: make([]bool, len(r.steps)), changedTypes: map[string]bool{}}
 	for i, s := range r.steps {
 		found := w.examine(ctx, i)
 		if ctx.Err() != nil {
@@ -56,10 +56,10 @@ func (r *run) runSteps(ctx context.Context) error {
 // stepWalker is the state that runSteps carries from one step to the next.
 type stepWalker struct {
 	*run
-	due                map[string]bool // pending restarts and notifications
-	changed            []bool          // by step; in a dry run, whether it would change something
-	changedCollections map[string]bool // collections in which a dry run would change something
-	nextToCheck        int             // first step that may have something to do
+	due          map[string]bool // pending restarts and notifications
+	changed      []bool          // by step; in a dry run, whether it would change something
+	changedTypes map[string]bool // collections in which a dry run would change something
+	nextToCheck  int             // first step that may have something to do
 }
 
 // needsRestart reports whether a step's service must restart because its files changed, in this run or an earlier one.
@@ -68,7 +68,7 @@ func (w *stepWalker) needsRestart(s wire.Step) bool {
 		return false
 	}
 
-	return w.due[journal.Key(s.Collection, s.Resource)] ||
+	return w.due[journal.Key(s.Type, s.Resource)] ||
 		slices.ContainsFunc(s.Restart, func(n int) bool { return w.changed[n] })
 }
 
@@ -126,7 +126,7 @@ func (w *stepWalker) handle(ctx context.Context, i int, found finding) (err erro
 func (w *stepWalker) reportDryRun(i int, found finding) {
 	s := w.steps[i]
 	if found.err != nil {
-		if !mayBeProvided(s, w.changedCollections) {
+		if !mayBeProvided(s, w.changedTypes) {
 			w.summary.Failed++
 			w.print("failed", s, w.mask(found.err.Error()))
 			return
@@ -137,7 +137,7 @@ func (w *stepWalker) reportDryRun(i int, found finding) {
 
 	w.summary.Changed++
 	w.changed[i] = true
-	w.changedCollections[s.Collection] = true
+	w.changedTypes[s.Type] = true
 	w.print("would change", s, found.sentence)
 	w.printText(found.diff)
 }
@@ -155,8 +155,8 @@ func skipReason(err error) string {
 
 // hasCheck reports whether a step applies a command that has a check or is a guard.
 func hasCheck(s wire.Step) bool {
-	var c collection.Command
-	return s.Collection == collection.Commands && json.Unmarshal(s.Want, &c) == nil && (c.Check != "" || c.Guard)
+	var c resourcetype.Command
+	return s.Type == resourcetype.Commands && json.Unmarshal(s.Want, &c) == nil && (c.Check != "" || c.Guard)
 }
 
 // countUnchangedFiles returns how many steps at the start of steps are files that are already in their desired state.
@@ -169,11 +169,11 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	defer closeDirs()
 
 	return firstFailure(len(steps), func(i int) bool {
-		if steps[i].Collection != model.TypeFiles {
+		if steps[i].Type != model.TypeFiles {
 			return false
 		}
 
-		d, err := resource.Check(ctx, r.collections[model.TypeFiles], steps[i].Resource, agent.WantOf(steps[i]))
+		d, err := resource.Check(ctx, r.types[model.TypeFiles], steps[i].Resource, agent.WantOf(steps[i]))
 		return err == nil && d.Empty()
 	})
 }
@@ -181,10 +181,10 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 // mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file
 // or the unit of a service.
 func mayBeProvided(s wire.Step, changed map[string]bool) bool {
-	return (len(changed) > 0 && model.IsEntryType(s.Collection)) ||
+	return (len(changed) > 0 && model.IsEntryType(s.Type)) ||
 		changed[model.TypeGroups] || changed[model.TypeUsers] ||
 		changed[model.TypeRepositories] || changed[model.TypePackages] ||
-		(s.Collection == model.TypeServices && changed[model.TypeFiles])
+		(s.Type == model.TypeServices && changed[model.TypeFiles])
 }
 
 func (r *run) pass() {
@@ -199,9 +199,9 @@ func (r *run) pass() {
 // In a dry run, check also asks the resource type whether the change would work. It does not run the check program of a
 // command resource then, unless RunChecks is set.
 func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
-	c := r.collections.Get(s.Collection)
+	c := r.types.Get(s.Type)
 	if s.Verb == wire.VerbAct {
-		if r.Confined && s.Collection == model.TypeServices {
+		if r.Confined && s.Type == model.TypeServices {
 			return finding{err: resource.ErrUnavailable} // services cannot be controlled below another root directory
 		}
 

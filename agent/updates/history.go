@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/atomicfile"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // history has the versions of each package that processes may have loaded since the boot, the oldest first. It is kept

@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // staleFile is a deleted program or library that a service runs.

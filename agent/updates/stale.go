@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/version"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // deletedCode matches an executable mapping of a deleted file, and captures its path. Programs that generate code map

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // Times of the refresh of the package index. The random parts spread the load of a fleet on its mirrors.
@@ -39,7 +39,7 @@ const (
 // Machine is the whole machine that this process runs on. It is safe for concurrent use.
 type Machine struct {
 	sys      *sys.Machine
-	packages *packages.Collection
+	packages *packages.Type
 	file     string // keeps index; "" for none
 	declared func() packages.Declared
 	earliest time.Time // of a refresh that nobody requested
@@ -61,7 +61,7 @@ type index struct {
 
 // New returns the machine with a collection of packages. The outcome of refreshes is kept in file, and the services
 // to check in a file next to it. If file is "", nothing is kept.
-func New(m *sys.Machine, c *packages.Collection, file string) *Machine {
+func New(m *sys.Machine, c *packages.Type, file string) *Machine {
 	u := &Machine{sys: m, packages: c, file: file, declared: func() packages.Declared { return nil }}
 	u.services = openServices(m, file)
 	u.earliest = time.Now().Add(firstAfter + rand.N(firstJitter))
@@ -208,7 +208,7 @@ func publicText(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), patch.MaxText)], "")
 }
 
-// Upgrade installs updates, as packages.Collection.Upgrade does.
+// Upgrade installs updates, as packages.Type.Upgrade does.
 func (m *Machine) Upgrade(
 	ctx context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error,
 ) ([]patch.Upgrade, error) {

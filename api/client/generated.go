@@ -1314,15 +1314,15 @@ func (c *Client) UpdatePackage(ctx context.Context, org string, env string, host
 // CreateMachine starts provisioning the machine of a host.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/instance
-func (c *Client) CreateMachine(ctx context.Context, org string, env string, host string, opts ...Option) (model.Instance, error) {
-	return result[model.Instance](ctx, c.request("host.instance.set", "", opts, org, env, host))
+func (c *Client) CreateMachine(ctx context.Context, org string, env string, host string, opts ...Option) (model.Machine, error) {
+	return result[model.Machine](ctx, c.request("host.instance.set", "", opts, org, env, host))
 }
 
 // AttachMachine attaches an existing machine to a host by the properties that identify it.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/instance/properties
-func (c *Client) AttachMachine(ctx context.Context, org string, env string, host string, body []model.Property, opts ...Option) (model.Instance, error) {
-	return result[model.Instance](ctx, c.request("host.instance.properties.set", "", opts, org, env, host).json(body))
+func (c *Client) AttachMachine(ctx context.Context, org string, env string, host string, body []model.Property, opts ...Option) (model.Machine, error) {
+	return result[model.Machine](ctx, c.request("host.instance.properties.set", "", opts, org, env, host).json(body))
 }
 
 // GetMachine returns the machine of a host.
@@ -1334,8 +1334,8 @@ func (c *Client) AttachMachine(ctx context.Context, org string, env string, host
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
 //   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
-func (c *Client) GetMachine(ctx context.Context, org string, env string, host string, opts ...Option) (model.Instance, error) {
-	return result[model.Instance](ctx, c.request("host.instance.show", "", opts, org, env, host))
+func (c *Client) GetMachine(ctx context.Context, org string, env string, host string, opts ...Option) (model.Machine, error) {
+	return result[model.Machine](ctx, c.request("host.instance.show", "", opts, org, env, host))
 }
 
 // DestroyMachine destroys the machine of a host.
@@ -1492,8 +1492,8 @@ func (c *Client) DeleteChanges(ctx context.Context, org string, env string, host
 // ListDrift returns the resources of a host that have drifted.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/compliance
-func (c *Client) ListDrift(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.ComplianceError, error) {
-	return items[model.ComplianceError](ctx, c.request("host.compliance.list", "", opts, org, env, host))
+func (c *Client) ListDrift(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Drift, error) {
+	return items[model.Drift](ctx, c.request("host.compliance.list", "", opts, org, env, host))
 }
 
 // GetDrift returns the drift of a resource.
@@ -1505,8 +1505,8 @@ func (c *Client) ListDrift(ctx context.Context, org string, env string, host str
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
 //   - [WithSealedDigests]: Include digests of the sealed settings that you may edit but not read.
-func (c *Client) GetDrift(ctx context.Context, org string, env string, host string, app string, collection string, id string, opts ...Option) (model.ComplianceError, error) {
-	return result[model.ComplianceError](ctx, c.request("host.compliance.show", "", opts, org, env, host, app, collection, id))
+func (c *Client) GetDrift(ctx context.Context, org string, env string, host string, app string, collection string, id string, opts ...Option) (model.Drift, error) {
+	return result[model.Drift](ctx, c.request("host.compliance.show", "", opts, org, env, host, app, collection, id))
 }
 
 // DeleteDrift deletes a resource's drift report, without changing the host.
@@ -3358,8 +3358,8 @@ func (c *Client) RebootMachine(ctx context.Context, org string, env string, host
 // AdoptMachine attaches an orphaned machine on a host's platform to that host.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_adopt
-func (c *Client) AdoptMachine(ctx context.Context, org string, env string, host string, machine string, opts ...Option) (model.Instance, error) {
-	return result[model.Instance](ctx, c.request("host.machine.adopt", "", opts, org, env, host, machine))
+func (c *Client) AdoptMachine(ctx context.Context, org string, env string, host string, machine string, opts ...Option) (model.Machine, error) {
+	return result[model.Machine](ctx, c.request("host.machine.adopt", "", opts, org, env, host, machine))
 }
 
 // ListMachineTimeline returns the steps and events of a machine, oldest first.
@@ -3393,15 +3393,15 @@ func (c *Client) DeleteOrphan(ctx context.Context, org string, plat string, id s
 // ListMachineWork returns the pending operations on machines.
 //
 //	GET /organizations/{org}/machines
-func (c *Client) ListMachineWork(ctx context.Context, org string, opts ...Option) ([]model.Machine, error) {
-	return items[model.Machine](ctx, c.request("machines.list", "", opts, org))
+func (c *Client) ListMachineWork(ctx context.Context, org string, opts ...Option) ([]model.MachineOperation, error) {
+	return items[model.MachineOperation](ctx, c.request("machines.list", "", opts, org))
 }
 
 // RetryMachineWork retries a failed operation on a machine.
 //
 //	PUT /organizations/{org}/machines/{id}/_retry
-func (c *Client) RetryMachineWork(ctx context.Context, org string, id string, opts ...Option) (model.Machine, error) {
-	return result[model.Machine](ctx, c.request("machines.retry", "", opts, org, id))
+func (c *Client) RetryMachineWork(ctx context.Context, org string, id string, opts ...Option) (model.MachineOperation, error) {
+	return result[model.MachineOperation](ctx, c.request("machines.retry", "", opts, org, id))
 }
 
 // DeleteMachineWork abandons the operation on a machine, without changing the machine.
@@ -4864,18 +4864,18 @@ func (c *Client) GetOpenAPI(ctx context.Context, opts ...Option) ([]byte, error)
 	return result[[]byte](ctx, c.request("openapi.show", "", opts))
 }
 
-// ListCollections returns the built-in resource types.
+// ListResourceTypes returns the built-in resource types.
 //
 //	GET /collections
-func (c *Client) ListCollections(ctx context.Context, opts ...Option) ([]spec.Collection, error) {
-	return items[spec.Collection](ctx, c.request("collections.list", "", opts))
+func (c *Client) ListResourceTypes(ctx context.Context, opts ...Option) ([]spec.ResourceType, error) {
+	return items[spec.ResourceType](ctx, c.request("collections.list", "", opts))
 }
 
-// GetCollection returns a built-in resource type, with the schema of its attributes.
+// GetResourceType returns a built-in resource type, with the schema of its attributes.
 //
 //	GET /collections/{name}
-func (c *Client) GetCollection(ctx context.Context, name string, opts ...Option) (spec.Collection, error) {
-	return result[spec.Collection](ctx, c.request("collections.show", "", opts, name))
+func (c *Client) GetResourceType(ctx context.Context, name string, opts ...Option) (spec.ResourceType, error) {
+	return result[spec.ResourceType](ctx, c.request("collections.show", "", opts, name))
 }
 
 // GetClusterStatus returns the members of the cluster and their health, as this node knows them.

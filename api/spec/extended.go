@@ -172,15 +172,15 @@ func extendedOrchestrations() []Row {
 
 // runRows returns the routes that list, show and control the runs of a pipeline or an orchestration. T is the type of a
 // run's document, route is the prefix of the route names, and of names the owner in the descriptions.
-func runRows[T any](collection, route, of string) []Row {
-	one := collection + "{ctx}"
+func runRows[T any](resourceType, route, of string) []Row {
+	one := resourceType + "{ctx}"
 	noun := reflect.TypeFor[T]().Name()
 	doc := jsonOf[T]()
 	return []Row{
 		{
 			Name:     route + ".list",
 			Method:   GET,
-			Path:     collection,
+			Path:     resourceType,
 			Status:   200,
 			Response: listOf[T](),
 			Func:     "List" + noun + "s",

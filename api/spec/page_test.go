@@ -14,8 +14,8 @@ func TestPlacesDiffer(t *testing.T) {
 		"settings": {model.Setting{Key: "a"}, model.Setting{Key: "b"}},
 		"contexts": {model.ApplicationContext{Application: "a"}, model.ApplicationContext{Application: "b"}},
 		"compliance": {
-			model.ComplianceError{Name: "x", Application: "a", Type: "s"},
-			model.ComplianceError{Name: "x", Application: "a", Type: "t"},
+			model.Drift{Name: "x", Application: "a", Type: "s"},
+			model.Drift{Name: "x", Application: "a", Type: "t"},
 		},
 		"invitations":   {model.Invitation{Username: "u", UUID: "1"}, model.Invitation{Username: "u", UUID: "2"}},
 		"join tokens":   {spec.JoinToken{ID: "1"}, spec.JoinToken{ID: "2"}},

@@ -20,7 +20,7 @@ import (
 
 const (
 	resourcePagesDir  = "../../docs/reference/resources"
-	resourcePagesMark = "<!-- Generated from the types in fsm/model and internal/collection: go generate ./api/spec -->\n\n"
+	resourcePagesMark = "<!-- Generated from the types in fsm/model and internal/resourcetype: go generate ./api/spec -->\n\n"
 )
 
 // attribute is a row of a table in the reference. The name of a nested attribute looks like "rules[].action".
@@ -43,7 +43,7 @@ type resourcePages struct {
 
 // attributesOf returns the attributes in a JSON schema.
 func (p resourcePages) attributesOf(schema []byte) (all []attribute) {
-	rows, err := spec.Collection{Schema: schema}.Attributes()
+	rows, err := spec.ResourceType{Schema: schema}.Attributes()
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func (p resourcePages) commonAttributes() []attribute {
 }
 
 // typePage returns the page of the resource type that applications list under key.
-func (p resourcePages) typePage(key string, c spec.Collection) string {
+func (p resourcePages) typePage(key string, c spec.ResourceType) string {
 	example, err := c.YAML()
 	if err != nil {
 		p.t.Fatal(err)
@@ -136,7 +136,7 @@ func (p resourcePages) typePage(key string, c spec.Collection) string {
 }
 
 // applicationPage returns the page with the top-level keys that are not resource types.
-func (p resourcePages) applicationPage(types map[string]spec.Collection) string {
+func (p resourcePages) applicationPage(types map[string]spec.ResourceType) string {
 	all := p.attributesOf(p.schemaOf(reflect.TypeFor[model.Application]()))
 	top := slices.DeleteFunc(withShortForms(slices.Clone(all), p.shape), func(a attribute) bool {
 		_, isType := types[a.key()]
@@ -162,13 +162,13 @@ func (p resourcePages) applicationPage(types map[string]spec.Collection) string 
 
 // all returns the content of every page by its file name.
 func (p resourcePages) all() map[string]string {
-	types := map[string]spec.Collection{"trees": {
+	types := map[string]spec.ResourceType{"trees": {
 		Description: "A directory with everything in it, uploaded as a whole.",
 		List:        "trees",
 		Schema:      p.schemaOf(reflect.TypeFor[model.Tree]()),
 		Example:     []byte(`{"name": "pages", "path": "/srv/site", "templates": ["*.html"]}`),
 	}}
-	for _, c := range generateCollections(p.t) {
+	for _, c := range generateTypes(p.t) {
 		if c.List == "resources" {
 			types[appyaml.KeyOf(c.Name)] = c
 		} else {

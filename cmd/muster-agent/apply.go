@@ -211,12 +211,12 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 	o.Stdin = os.Stdin
 	o.Stdout = stdout
 	o.Stderr = stderr
-	o.Collections = func(contents func(string) ([]byte, error)) ([]resource.Collection, func(), error) {
+	o.Types = func(contents func(string) ([]byte, error)) ([]resource.Type, func(), error) {
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
 			return nil, nil, fmt.Errorf("--root: %w", err)
 		}
 
-		return collections(root, o.State, manager, contents)
+		return resourceTypes(root, o.State, manager, contents)
 	}
 
 	o.Facts = func() (map[string]any, error) {

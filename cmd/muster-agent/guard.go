@@ -43,7 +43,7 @@ func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard,
 // guardCommand runs the guard process, which rolls back a risky change that is not confirmed before its deadline. It
 // takes all of its settings from flags, because the change may have broken the configuration file.
 func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
-	m := risky.Machine{Log: newLog(stderr, slog.LevelInfo), Collections: resource.Set{}}
+	m := risky.Machine{Log: newLog(stderr, slog.LevelInfo), Types: resource.Set{}}
 	fs := flag.NewFlagSet("muster-agent guard", flag.ContinueOnError)
 	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "the agent's state `DIR`")
 	fs.BoolVar(&m.Standalone, "standalone", false,
@@ -55,7 +55,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 		return err
 	}
 
-	all, closeAll, err := collections(*root, m.State, manager, agent.ReadContent(m.State))
+	all, closeAll, err := resourceTypes(*root, m.State, manager, agent.ReadContent(m.State))
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	defer closeAll()
 
 	for _, c := range all {
-		m.Collections[c.Name()] = c
+		m.Types[c.Name()] = c
 	}
 
 	// The guard needs its own description to remove the job that starts it at boot.

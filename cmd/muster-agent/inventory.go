@@ -74,7 +74,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	defer m.Close()
 
 	// The resource types are needed only to ask about the machine's tools and updates, so they get no file contents.
-	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
+	all, closeAll, err := resourceTypes(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return err
 	}
@@ -110,9 +110,9 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 
 // patcherOf returns the Patcher that updates and reboots the machine. It returns nil if the machine is confined to a
 // directory or its collections are simulated.
-func patcherOf(m *sys.Machine, all []resource.Collection, file string) agent.Patcher {
+func patcherOf(m *sys.Machine, all []resource.Type, file string) agent.Patcher {
 	for _, c := range all {
-		if real, ok := c.(*packages.Collection); ok && !m.Confined() {
+		if real, ok := c.(*packages.Type); ok && !m.Confined() {
 			return updates.New(m, real, file)
 		}
 	}
@@ -143,7 +143,7 @@ func (f *runFlags) readFacts(ctx context.Context, log *slog.Logger) (map[string]
 
 	defer m.Close()
 
-	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
+	all, closeAll, err := resourceTypes(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return nil, err
 	}

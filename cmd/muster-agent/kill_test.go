@@ -26,12 +26,12 @@ func file(t testing.TB, path, content string) wire.Step {
 
 	watch := true
 	return wire.Step{
-		Collection: "files",
-		Resource:   path,
-		Verb:       wire.VerbApply,
-		Want:       want,
-		Monitor:    &watch,
-		Origin:     wire.Origin{Application: "app", Type: "files", Name: path},
+		Type:     "files",
+		Resource: path,
+		Verb:     wire.VerbApply,
+		Want:     want,
+		Monitor:  &watch,
+		Origin:   wire.Origin{Application: "app", Type: "files", Name: path},
 	}
 }
 
@@ -45,7 +45,7 @@ func script(t testing.TB, line string) wire.Step {
 		t.Fatal(err)
 	}
 
-	return wire.Step{Collection: "executables", Resource: line, Verb: wire.VerbAct, Action: "run", Args: args}
+	return wire.Step{Type: "executables", Resource: line, Verb: wire.VerbAct, Action: "run", Args: args}
 }
 
 func TestKilledAtRandomMoments(t *testing.T) {
@@ -162,7 +162,7 @@ func reportDrift(t *testing.T, limit time.Duration) {
 		started := time.Now()
 		poll.Until(t, "the alert", func() bool { return len(o.Alerts()) > before })
 		best = min(best, time.Since(started))
-		if a := o.Alerts()[before]; a.Compliant || a.Collection != "files" ||
+		if a := o.Alerts()[before]; a.Compliant || a.Type != "files" ||
 			a.Resource != "/motd" || a.Origin.Application != "app" {
 			t.Errorf("%+v", a)
 		}

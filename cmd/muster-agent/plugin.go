@@ -16,11 +16,11 @@ import (
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const pluginUsage = "A plugin is an executable that adds a resource type or facts to this agent:\n" +
-	"  " + plugin.CollectionDir + "/NAME   adds the resource type plugin.NAME\n" +
+	"  " + plugin.ResourceTypeDir + "/NAME   adds the resource type plugin.NAME\n" +
 	"  " + plugin.FactDir + `/NAME         adds the facts plugin.NAME.KEY
 
 A plugin receives {"name": ..., "ensure": ..., "attributes": {...}} on standard input, and one of
@@ -106,16 +106,16 @@ func findPlugin(m *sys.Machine, name string, facts bool) (*plugin.Program, error
 	if strings.Contains(name, "/") {
 		file, err := filepath.Abs(name)
 		dir := filepath.Dir(file)
-		return &plugin.Program{Machine: m, Path: file, Draft: dir != plugin.CollectionDir && dir != plugin.FactDir}, err
+		return &plugin.Program{Machine: m, Path: file, Draft: dir != plugin.ResourceTypeDir && dir != plugin.FactDir}, err
 	}
 
-	dirs := []string{plugin.CollectionDir, plugin.FactDir}
+	dirs := []string{plugin.ResourceTypeDir, plugin.FactDir}
 	if facts {
 		dirs = dirs[1:]
 	}
 
 	for _, dir := range dirs {
-		file := filepath.Join(dir, strings.TrimPrefix(name, collection.PluginPrefix))
+		file := filepath.Join(dir, strings.TrimPrefix(name, resourcetype.PluginPrefix))
 		if _, err := m.Lstat(file); !errors.Is(err, os.ErrNotExist) {
 			return &plugin.Program{Machine: m, Path: file}, nil
 		}
@@ -128,7 +128,7 @@ func listPlugins(ctx context.Context, m *sys.Machine, stdout io.Writer) error {
 	var problems []error
 	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "NAME\tPROVIDES\tPROPERTIES\tDESCRIPTION")
-	for _, kind := range []struct{ name, dir string }{{"collection", plugin.CollectionDir}, {"facts", plugin.FactDir}} {
+	for _, kind := range []struct{ name, dir string }{{"collection", plugin.ResourceTypeDir}, {"facts", plugin.FactDir}} {
 		programs, err := plugin.List(m, kind.dir)
 		problems = append(problems, err)
 		for _, p := range programs {

@@ -17,11 +17,11 @@ import (
 
 // choice is the provider of a collection.
 type choice struct {
-	Collection string `json:"collection"`
+	Type string `json:"collection"`
 	resource.Provider
 }
 
-func listProviders(ctx context.Context, all []resource.Collection) (choices []choice) {
+func listProviders(ctx context.Context, all []resource.Type) (choices []choice) {
 	for _, c := range all {
 		if d, ok := c.(resource.Detector); ok {
 			p := d.Provider(ctx)
@@ -33,24 +33,24 @@ func listProviders(ctx context.Context, all []resource.Collection) (choices []ch
 	return choices
 }
 
-func logProviders(ctx context.Context, log *slog.Logger, all []resource.Collection) {
+func logProviders(ctx context.Context, log *slog.Logger, all []resource.Type) {
 	for _, c := range listProviders(ctx, all) {
-		log.Info("chose a provider", "collection", c.Collection, "provider", c.Name, "reason", c.Reason)
+		log.Info("chose a provider", "collection", c.Type, "provider", c.Name, "reason", c.Reason)
 	}
 }
 
 // withProviders adds the providers of collections to the facts of a machine.
 type withProviders struct {
 	inventory.Machine
-	collections []resource.Collection
+	types []resource.Type
 }
 
 // Facts implements inventory.Machine.
 func (m withProviders) Facts() map[string]any {
 	facts := m.Machine.Facts()
-	for _, c := range listProviders(context.Background(), m.collections) {
-		facts["provider."+c.Collection] = c.Name
-		facts["providerReason."+c.Collection] = model.PlainText(c.Reason)
+	for _, c := range listProviders(context.Background(), m.types) {
+		facts["provider."+c.Type] = c.Name
+		facts["providerReason."+c.Type] = model.PlainText(c.Reason)
 	}
 
 	return facts
@@ -72,7 +72,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
 
-	all, closeAll, err := collections(f.root, f.state, f.manager, nil) // no file contents are needed
+	all, closeAll, err := resourceTypes(f.root, f.state, f.manager, nil) // no file contents are needed
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "COLLECTION\tPROVIDER\tREASON")
 	for _, c := range listProviders(ctx, all) {
-		fmt.Fprintf(table, "%s\t%s\t%s\n", c.Collection, c.Name, c.Reason)
+		fmt.Fprintf(table, "%s\t%s\t%s\n", c.Type, c.Name, c.Reason)
 	}
 
 	return table.Flush()

@@ -249,13 +249,13 @@ func (f *runFlags) check() error {
 	return simulated.CreateRoot(abs)
 }
 
-// collections returns the collections of the agent that runs with a state directory.
-func (f *runFlags) collections(state string) (all []resource.Collection, closeAll func(), err error) {
+// resourceTypes returns the collections of the agent that runs with a state directory.
+func (f *runFlags) resourceTypes(state string) (all []resource.Type, closeAll func(), err error) {
 	if f.simulate {
 		return simulated.Open(f.root, state, agent.ReadContent(state))
 	}
 
-	return collections(f.root, state, f.manager, agent.ReadContent(state))
+	return resourceTypes(f.root, state, f.manager, agent.ReadContent(state))
 }
 
 // newLog writes text to a terminal and JSON to anything else.
@@ -290,15 +290,15 @@ func runAgent(
 		return err
 	}
 
-	collections, closeCollections, err := f.collections(state.Dir)
+	types, closeTypes, err := f.resourceTypes(state.Dir)
 	if err != nil {
 		return err
 	}
 
-	defer closeCollections()
+	defer closeTypes()
 
-	loadFirewall(ctx, collections, log)
-	logProviders(ctx, log, collections)
+	loadFirewall(ctx, types, log)
+	logProviders(ctx, log, types)
 	system, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {
 		return fmt.Errorf("open the machine: %w", err)
@@ -318,7 +318,7 @@ func runAgent(
 		guard = nil // it would roll back real resources instead of simulated ones
 	}
 
-	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), collections}, log)
+	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), types}, log)
 	if err != nil {
 		return err
 	}
@@ -338,7 +338,7 @@ func runAgent(
 		State:         state.Dir,
 		Identity:      id,
 		Key:           state.Key,
-		Collections:   collections,
+		Types:         types,
 		Version:       versionText(),
 		CheckInterval: f.interval,
 		StepTimeout:   f.step,
@@ -349,7 +349,7 @@ func runAgent(
 		Supervisors:   f.supervisors(system),
 		Inventory:     machine,
 		Causes:        cause.New(system, causeTimeout),
-		Patcher:       patcherOf(system, collections, filepath.Join(state.Dir, "updates.json")),
+		Patcher:       patcherOf(system, types, filepath.Join(state.Dir, "updates.json")),
 		Streams:       f.streams(state, log),
 		OrderEnded:    func() { freeMemory.Reset(freeMemoryDelay) },
 		Connected: func(up bool) {

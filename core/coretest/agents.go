@@ -74,7 +74,7 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 				OrderNum:    i,
 				Description: "step",
 				Status:      model.TaskPending,
-				Collection:  "files",
+				Type:        "files",
 				Resource:    "/x",
 				Verb:        "apply",
 			})
@@ -119,20 +119,20 @@ func (w *World) Row(c *model.Change) *model.Change {
 }
 
 // AlertLimits are limits that no test reaches by accident.
-var AlertLimits = agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}
+var AlertLimits = agents.DriftLimits{Errors: 1000, Bytes: 1 << 20}
 
 // Alert records an alert about the file conf of WebApp.
 func (w *World) Alert(agent string, seq uint64, at time.Time, compliant bool, observed string) {
 	w.T.Helper()
 	o := agents.Observation{
-		Origin:     model.Origin{Application: "web", Type: "files", Name: "conf"},
-		Collection: "files",
-		Resource:   "/conf",
-		Sequence:   seq,
-		Compliant:  compliant,
-		Expected:   Value(`{"mode":"644"}`),
-		Observed:   Value(observed),
-		At:         at,
+		Origin:    model.Origin{Application: "web", Type: "files", Name: "conf"},
+		Type:      "files",
+		Resource:  "/conf",
+		Sequence:  seq,
+		Compliant: compliant,
+		Expected:  Value(`{"mode":"644"}`),
+		Observed:  Value(observed),
+		At:        at,
 	}
 
 	w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, agent, o, AlertLimits) })

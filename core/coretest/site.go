@@ -188,7 +188,7 @@ func (s *Site) Report(host, application, resource, observed string, correction m
 
 		return agents.RecordAlert(tx, host, agents.Observation{
 			Origin:     model.Origin{Application: application, Type: kind, Name: name},
-			Collection: kind,
+			Type:       kind,
 			Resource:   app.Document.Resource(kind, name).Ref().Key,
 			Cause:      "a login of root",
 			Correction: correction,

@@ -184,7 +184,7 @@ func TaskLine(t *testing.T, tasks []model.Task) string {
 			t.Errorf("task %d has number %d and status %s", i, task.OrderNum, task.Status)
 		}
 
-		s := task.Verb + " " + task.Collection + " " + task.Resource
+		s := task.Verb + " " + task.Type + " " + task.Resource
 		if task.Action != "" {
 			s += " " + task.Action
 		}

@@ -222,7 +222,7 @@ func Hostgroup(
 }
 
 // isInstalling reports whether the changes that install a newly provisioned machine's applications are still open.
-func isInstalling(r state.Reader, i *model.InstanceRow) bool {
+func isInstalling(r state.Reader, i *model.MachineRow) bool {
 	first := agents.FirstOpen(r, i.HostID)
 	return first != nil && first.OrderNum < i.Installs
 }
@@ -256,7 +256,7 @@ func Orchestration(
 		Organization: lookup.OrganizationName(r, o.OrgID),
 		Operations:   []model.Operation{},
 		Hostgroups:   []model.OrderedHostgroup{},
-		Query:        o.Query,
+		Selector:     o.Selector,
 		Waves:        o.Waves,
 	}
 
@@ -326,7 +326,7 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Name:         role.Name,
 		Description:  role.Description,
 		Organization: lookup.OrganizationName(r, role.OrgID),
-		Query:        role.Query,
+		Selector:     role.Selector,
 		Applications: []string{},
 		After:        role.After,
 		Priority:     role.Priority,

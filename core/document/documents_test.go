@@ -26,8 +26,8 @@ func TestInstanceDocument(t *testing.T) {
 		return state.Put(tx, &model.Presence{AgentID: "a", Up: true})
 	})
 
-	i, err := document.Instance(w.DB.Local(), w.Org, h)
-	if err != nil || i.State != model.InstanceRunning || i.SynapseState != model.SynapseUp ||
+	i, err := document.Machine(w.DB.Local(), w.Org, h)
+	if err != nil || i.State != model.MachineRunning || i.SynapseState != model.SynapseUp ||
 		i.Hostname != "h1" || i.Environment != "Default" {
 		t.Errorf("got %+v %v", i, err)
 	}
@@ -37,7 +37,7 @@ func TestInstanceDocument(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "a"}) })
-	if i, _ := document.Instance(w.DB.Local(), w.Org, h); i.SynapseState != model.SynapseDown {
+	if i, _ := document.Machine(w.DB.Local(), w.Org, h); i.SynapseState != model.SynapseDown {
 		t.Errorf("agent state %s", i.SynapseState)
 	}
 }

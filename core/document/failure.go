@@ -30,8 +30,8 @@ func (c failedChange) reason() string {
 
 // failedChanges returns the changes with failures that nothing has resolved yet, oldest first. missesActions reports
 // whether the machine lacks an action from one of them, such as a restart.
-func failedChanges(r state.Reader, instance *model.InstanceRow) (changes []failedChange, missesActions bool) {
-	open := plan.Failures(r, instance)
+func failedChanges(r state.Reader, machine *model.MachineRow) (changes []failedChange, missesActions bool) {
+	open := plan.Failures(r, machine)
 	numbers := map[int]bool{}
 	for _, f := range open {
 		numbers[f.Num] = true
@@ -39,7 +39,7 @@ func failedChanges(r state.Reader, instance *model.InstanceRow) (changes []faile
 	}
 
 	for _, num := range slices.Sorted(maps.Keys(numbers)) {
-		row, _ := state.Find[model.Change](r, model.ChangeNumbered(instance.HostID, num)) // Failures has just read it
+		row, _ := state.Find[model.Change](r, model.ChangeNumbered(machine.HostID, num)) // Failures has just read it
 		change := failedChange{Change: lookup.WithTasks(r, row)}
 		change.failure = change.Failure(func(task *model.Task) bool {
 			resource, action := plan.Subject(task)
@@ -57,13 +57,13 @@ func failedChanges(r state.Reader, instance *model.InstanceRow) (changes []faile
 
 // Failure returns the latest unresolved failure of a host, or nil if there is none.
 func Failure(r state.Reader, hostID string) *model.HostFailure {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return nil
 	}
 
 	var latest failedChange
-	changes, _ := failedChanges(r, instance)
+	changes, _ := failedChanges(r, machine)
 	for _, change := range changes {
 		if change.hasCause || !latest.hasCause {
 			latest = change

@@ -23,10 +23,10 @@ func HostState(r state.Reader, hostID string) model.HostState {
 func setState(r state.Reader, doc *model.Host, hostID string) {
 	doc.FactReview = lookup.Quarantine(r, hostID).State()
 	if idle := SetOwnState(r, doc, hostID); idle {
-		instance, _ := state.Get[model.InstanceRow](r, hostID)
+		machine, _ := state.Get[model.MachineRow](r, hostID)
 		Awaited{
-			Changes:    len(UpcomingChanges(r, instance.OrgID, hostID)) > 0,
-			Comparison: awaitsComparison(r, instance),
+			Changes:    len(UpcomingChanges(r, machine.OrgID, hostID)) > 0,
+			Comparison: awaitsComparison(r, machine),
 		}.AddTo(doc)
 	}
 }
@@ -65,7 +65,7 @@ func (a Awaited) AddTo(doc *model.Host) {
 // The checks go from the most fundamental condition to the least, and the first one that applies decides the state.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	// The instance is the host's machine. Without one, the host is only defined.
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		doc.State = model.HostDefined
 		return false
@@ -76,7 +76,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	doc.Sync = cmp.Or(drift, model.SyncPending)
 
 	// setMachineState returns true if the condition of the machine alone decides the state.
-	if setMachineState(r, doc, instance) {
+	if setMachineState(r, doc, machine) {
 		return false
 	}
 
@@ -89,7 +89,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 
 	if first := agents.FirstOpen(r, hostID); first != nil {
 		doc.State = model.HostUpdating
-		if isInstalling(r, instance) {
+		if isInstalling(r, machine) {
 			doc.State = model.HostProvisioning
 		}
 
@@ -104,30 +104,30 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		return false
 	}
 
-	setIdleState(r, doc, instance, drift, driftReasons)
+	setIdleState(r, doc, machine, drift, driftReasons)
 	return true
 }
 
 // setMachineState sets a host's state if its machine alone decides it, because the machine is gone, is being
 // provisioned or has no agent. It reports whether it did.
-func setMachineState(r state.Reader, doc *model.Host, instance *model.InstanceRow) bool {
+func setMachineState(r state.Reader, doc *model.Host, machine *model.MachineRow) bool {
 	switch {
-	case instance.Gone:
+	case machine.Gone:
 		doc.State = model.HostError
-		doc.Reason = instance.Error
+		doc.Reason = machine.Error
 		doc.Sync = model.SyncUnknown
-	case instance.Provisioning:
+	case machine.Provisioning:
 		doc.State = model.HostProvisioning
-		doc.Reason = cmp.Or(machineWaitReason(r, instance), agents.HostWaitReason(r, instance.HostID))
-		if instance.State == model.InstanceError {
+		doc.Reason = cmp.Or(machineWaitReason(r, machine), agents.HostWaitReason(r, machine.HostID))
+		if machine.State == model.MachineError {
 			doc.State = model.HostError
-			doc.Reason = "its machine could not be made: " + instance.Error
+			doc.Reason = "its machine could not be made: " + machine.Error
 			doc.Sync = model.SyncUnknown
 		}
-	case instance.Agentless:
+	case machine.Agentless:
 		doc.State = model.HostReady
 		doc.Sync = model.SyncUnknown
-		doc.Reason = agentlessReason(r, instance)
+		doc.Reason = agentlessReason(r, machine)
 	default:
 		return false
 	}
@@ -141,14 +141,14 @@ func setMachineState(r state.Reader, doc *model.Host, instance *model.InstanceRo
 func setIdleState(
 	r state.Reader,
 	doc *model.Host,
-	instance *model.InstanceRow,
+	machine *model.MachineRow,
 	drift model.Sync,
 	driftReasons []string,
 ) {
-	hostID := instance.HostID
+	hostID := machine.HostID
 
 	// missesActions means that a failed change still has actions to run, such as a restart.
-	failed, missesActions := failedChanges(r, instance)
+	failed, missesActions := failedChanges(r, machine)
 	doc.Failed = nil
 
 	// The quarantine comes first, because it can be the cause of the failures.
@@ -178,7 +178,7 @@ func setIdleState(
 
 	roleProblems := roleReasons(r, hostID)
 	reasons = append(reasons, roleProblems...)
-	if work, ok := state.Get[model.MachineWork](r, instance.ID); ok && work.Do == model.ActionDestroy && work.Error != "" {
+	if work, ok := state.Get[model.MachineWork](r, machine.ID); ok && work.Do == model.ActionDestroy && work.Error != "" {
 		reasons = append(reasons, "its machine could not be destroyed: "+work.Error)
 	}
 
@@ -217,9 +217,9 @@ func appendPauseReasons(reasons []string, r state.Reader, hostID string) []strin
 }
 
 // agentlessReason describes the state of a provisioned host without an agent.
-func agentlessReason(r state.Reader, i *model.InstanceRow) string {
+func agentlessReason(r state.Reader, i *model.MachineRow) string {
 	reasons := []string{model.NoAgent}
-	if i.State != model.InstanceRunning {
+	if i.State != model.MachineRunning {
 		reasons = append(reasons, "its machine is "+string(i.State))
 	}
 

@@ -22,9 +22,9 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 	w.Expect("READY UNKNOWN")
 	w.Online(true)
 	alert := agents.Observation{
-		Origin:     model.Origin{Application: "site", Type: "files", Name: "a"},
-		Collection: "files",
-		Resource:   "/etc/a",
+		Origin:   model.Origin{Application: "site", Type: "files", Name: "a"},
+		Type:     "files",
+		Resource: "/etc/a",
 	}
 
 	report := func(expected, observed string) {
@@ -33,7 +33,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 		alert.Observed = coretest.Value(observed)
 		alert.Compliant = expected == ""
 		w.Do(func(tx *state.Tx) error {
-			return agents.RecordAlert(tx, "a1", alert, agents.ComplianceLimits{Errors: 9, Bytes: 999})
+			return agents.RecordAlert(tx, "a1", alert, agents.DriftLimits{Errors: 9, Bytes: 999})
 		})
 	}
 
@@ -42,7 +42,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 	for _, end := range []func(){w.Repair, func() { report("", "") }} {
 		report(`{"present":true}`, `{"present":false}`)
 		w.Expect("ERROR DRIFTED; /etc/a: missing")
-		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, w.Org, w.HostID) })
+		w.Do(func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, w.Org, w.HostID) })
 		w.Expect("READY DRIFTED; reports of drift were deleted or too many to list, and their resources were not reapplied")
 		end()
 		w.Expect(coretest.InSync)
@@ -97,19 +97,19 @@ func TestHostStates(t *testing.T) {
 	expect(model.HostReady)
 	origin := model.Origin{Application: "web", Type: "services", Name: "httpd"}
 	w.Do(func(tx *state.Tx) error {
-		return agents.PutCompliance(tx, h, origin, coretest.Value(`{"running":true}`), coretest.Value(`{"running":false}`))
+		return agents.PutDrift(tx, h, origin, coretest.Value(`{"running":true}`), coretest.Value(`{"running":false}`))
 	})
 	expect(model.HostError)
-	w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, origin) })
+	w.Do(func(tx *state.Tx) error { return agents.ClearDrift(tx, h, origin) })
 	expect(model.HostReady)
 	w.Refused(model.Conflict, "muster host retire", func(tx *state.Tx) error {
 		return orchestrate.DeleteHost(tx, w.Org, h)
 	})
-	w.Do(func(tx *state.Tx) error { return instances.LockInstance(tx, w.Org, h, true) })
-	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
-	w.Do(func(tx *state.Tx) error { return instances.LockInstance(tx, w.Org, h, false) })
+	w.Do(func(tx *state.Tx) error { return instances.LockMachine(tx, w.Org, h, true) })
+	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return instances.LockMachine(tx, w.Org, h, false) })
 	set("4")
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	expect(model.HostDefined)
 	if n := len(w.Open(h)); n != 0 {
 		t.Errorf("%d changes are open without a machine", n)

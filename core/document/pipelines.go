@@ -31,7 +31,7 @@ func Pipeline(r state.Reader, p *model.PipelineRow, _ lookup.Show) model.Pipelin
 }
 
 func pipelineStep(r state.Reader, row model.StepRow) model.Step {
-	step := model.Step{Name: row.Name, Description: row.Description, Order: row.Order, Query: row.Query}
+	step := model.Step{Name: row.Name, Description: row.Description, Order: row.Order, Selector: row.Selector}
 	if hook, ok := state.Get[model.WebhookRow](r, row.WebhookID); ok {
 		step.Webhook = hook.Name
 	}

@@ -192,7 +192,7 @@ func orchestrationFields(r state.Reader, row *model.OrchestrationRow) map[string
 		"name":       doc.Name,
 		"operations": doc.Operations,
 		"hostgroups": groups,
-		"query":      doc.Query,
+		"query":      doc.Selector,
 		"waves":      doc.Waves,
 		"triggers":   triggers,
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Limits on how much of one revision is shown.
@@ -285,7 +285,7 @@ func (c *RevisionChanges) contentsOf(app *model.ApplicationRow) map[string]fileC
 		var entries []model.TreeEntry
 		_ = json.Unmarshal(manifest, &entries) // a tree that was never uploaded has no entries
 		for _, entry := range entries {
-			if entry.IsFile() && entry.Vault != collection.VaultPassword {
+			if entry.IsFile() && entry.Vault != resourcetype.VaultPassword {
 				files["tree/"+tree.Name+"/"+entry.Path] = fileContent{tree.Path + "/" + entry.Path, entry.Digest}
 			}
 		}
@@ -354,7 +354,7 @@ func (c *RevisionChanges) fields(r state.Reader, row, other state.Row) map[strin
 		fields := map[string]any{
 			"name":         row.Name,
 			"description":  row.Description,
-			"hosts":        row.Query,
+			"hosts":        row.Selector,
 			"applications": apps,
 			"after":        row.After,
 		}
@@ -418,7 +418,7 @@ func (c *RevisionChanges) applicationFields(app *model.ApplicationRow, other sta
 	})
 	c.maskApplication(&doc)
 
-	fields, _ := collection.ParseObject(model.ToJSON(doc)) // it is an object
+	fields, _ := resourcetype.ParseObject(model.ToJSON(doc)) // it is an object
 
 	// copyOf ends with a digest of the definition. The other fields are the server's.
 	for _, name := range strings.Fields("uuid version organization locked canPull canPush purchasedAs copyOf") {
@@ -456,7 +456,7 @@ func (c *RevisionChanges) maskApplication(doc *model.Application) {
 
 	doc.Entries = slices.Clone(doc.Entries)
 	for i, entry := range doc.Entries {
-		definition, _ := collection.Get(entry.Collection)
+		definition, _ := resourcetype.Get(entry.Type)
 		_, attributes := entry.Apply()
 		for name := range attributes {
 			if definition.IsSecret(name) {

@@ -19,9 +19,9 @@ func hasUnlistedDrift(r state.Reader, hostID string) bool {
 }
 
 // UnwaivedDrift returns a host's compliance errors, except the waived ones, which don't affect its state.
-func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
-	all := slices.Clone(state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)))
-	return slices.DeleteFunc(all, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })
+func UnwaivedDrift(r state.Reader, hostID string) []*model.DriftRow {
+	all := slices.Clone(state.List[model.DriftRow](r, model.DriftOf(hostID)))
+	return slices.DeleteFunc(all, func(c *model.DriftRow) bool { return c.Sync == model.SyncWaived })
 }
 
 // driftOf summarizes the drift (deviations from the desired state) that a host's agent has reported. sync is
@@ -31,7 +31,7 @@ func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
 	count := map[model.Sync]int{}
 	givenUp := 0
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(hostID)) {
 		count[c.Sync]++
 		if c.Correction.GaveUp {
 			givenUp++
@@ -71,7 +71,7 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 
 // awaitsComparison reports whether a deferred plan that sends no changes may have altered a host's desired state, and
 // has not been processed for that host yet.
-func awaitsComparison(r state.Reader, i *model.InstanceRow) bool {
+func awaitsComparison(r state.Reader, i *model.MachineRow) bool {
 	return slices.ContainsFunc(UpcomingPlans(r, i.OrgID, i.HostID), func(p *model.DeferredPlan) bool {
 		return p.Delta.Unsent && IsUpcomingFor(r, p, plan.DeferredScope(r, p), i.HostID)
 	})
@@ -85,13 +85,13 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	host.Organization, host.Environment, host.Name = placeOf(r, h.ID)
 	setState(r, &host, h.ID)
 	out := model.SyncStatus{Sync: host.Sync, Reason: host.Reason, Resources: []model.SyncResource{}}
-	instance, ok := state.Get[model.InstanceRow](r, h.ID)
+	machine, ok := state.Get[model.MachineRow](r, h.ID)
 	if !ok {
 		return out
 	}
 
 	out.Resources = append(out.Resources, driftedResources(r, h, &host, see)...)
-	out.Resources = append(out.Resources, unappliedResources(r, h, &host, instance, see)...)
+	out.Resources = append(out.Resources, unappliedResources(r, h, &host, machine, see)...)
 	slices.SortFunc(out.Resources, func(a, b model.SyncResource) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Sync, b.Sync), cmp.Compare(a.Message, b.Message))
 	})
@@ -107,7 +107,7 @@ func reapplyCommand(host *model.Host) string { return "muster host reapply " + h
 func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see plan.See) []model.SyncResource {
 	var resources []model.SyncResource
 	enforced := enforcedResources(r, h)
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(h.ID)) {
 		// Output from the host could contain any of its secrets.
 		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
 			c = agents.WithOutput(c)
@@ -147,7 +147,7 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 // see, according to the parameter see, all are replaced with one generic entry, because the list itself could reveal
 // something about the secret. Conflicts in the desired state are always listed.
 func unappliedResources(
-	r state.Reader, h *model.HostRow, host *model.Host, instance *model.InstanceRow, see plan.See,
+	r state.Reader, h *model.HostRow, host *model.Host, machine *model.MachineRow, see plan.See,
 ) []model.SyncResource {
 	// The AppliedRow records which tasks have reached the machine. Without one, none has.
 	applied, ok := state.Get[model.AppliedRow](r, h.ID)
@@ -180,7 +180,7 @@ func unappliedResources(
 		}
 	}
 
-	for _, f := range plan.Failures(r, instance) {
+	for _, f := range plan.Failures(r, machine) {
 		if f.Action != nil {
 			add(*f.Action, fmt.Sprintf("muster rollout retry --change %d %s", f.Num, host.Flags()))
 		}
@@ -196,7 +196,7 @@ func unappliedResources(
 // enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.
 func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
 	ids := map[string]bool{}
-	drifted := state.Any[model.ComplianceRow](r, model.ComplianceOf(h.ID))
+	drifted := state.Any[model.DriftRow](r, model.DriftOf(h.ID))
 	for _, res := range agents.Enforcement(r, h, drifted).Resources {
 		ids[res.ID] = res.Drift == model.DriftEnforce
 	}

@@ -104,7 +104,7 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return string(model.LevelDistribution)
 	case *model.WaiverRow:
 		return collection + row.Type + "/" + row.Name
-	case *model.ComplianceRow:
+	case *model.DriftRow:
 		return row.Table() + strings.TrimSuffix("/"+row.Type+"/"+row.Name, "/")
 	}
 

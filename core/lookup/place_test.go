@@ -43,7 +43,7 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 	w.Set(owner, coretest.PlainSetting("port", "81"))
 	before := w.DB.Local()
 	setting := lookup.SettingRows(before, host)[0]
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, host) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, host) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, host) })
 	after := w.DB.Local()
 

@@ -14,16 +14,16 @@ func Quarantine(r state.Reader, hostID string) *model.Quarantine {
 	return nil
 }
 
-// AcceptedInstance returns a host's instance with the properties that settings and roles may read, or false if the host
+// AcceptedMachine returns a host's instance with the properties that settings and roles may read, or false if the host
 // has no machine. Do not modify it.
-func AcceptedInstance(r state.Reader, hostID string) (*model.InstanceRow, bool) {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+func AcceptedMachine(r state.Reader, hostID string) (*model.MachineRow, bool) {
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	quarantine := Quarantine(r, hostID)
 	if !ok || quarantine == nil {
-		return instance, ok
+		return machine, ok
 	}
 
-	accepted := *instance
+	accepted := *machine
 	accepted.Properties = quarantine.Properties
 	return &accepted, true
 }

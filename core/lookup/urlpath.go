@@ -55,7 +55,7 @@ func urlPart(row state.Row, readers []state.Reader) string {
 		return "/machines/" + row.Key()
 	case *model.Change:
 		return "/changes/" + strconv.Itoa(row.OrderNum)
-	case *model.ComplianceRow:
+	case *model.DriftRow:
 		application := "/applications/" + url.PathEscape(row.Application)
 		if app, ok := rowAt((*model.ApplicationRow)(nil).Table(), row.AppID, readers); ok {
 			application = urlPart(app, readers)

@@ -46,7 +46,7 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 		id := w.provision()
 		pass(time.Second)
 		w.report(id, "started")
-		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
+		w.want(model.HostProvisioning, model.MachineStarting, "its first boot is to report done")
 		err := w.db.Update(context.Background(), func(tx *state.Tx) error {
 			_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 				TokenID:    h.tokens[id],
@@ -63,15 +63,15 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 		}
 
 		w.report(id, "done")
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 		if got := w.timeline(); !strings.HasSuffix(got, "first boot done, first boot note, first boot note, clean up done") {
 			w.t.Errorf("the timeline is %s", got)
 		}
 
 		w.power(model.ActionOff)
-		w.want(model.HostReady, model.InstanceStopped, "")
+		w.want(model.HostReady, model.MachineStopped, "")
 		w.power(model.ActionStart)
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 	})
 }
 
@@ -89,9 +89,9 @@ func TestAgentlessHostFailsOrTimesOutAndALateDoneMakesItReady(t *testing.T) {
 			id := w.provision()
 			pass(time.Second)
 			fail(w, id)
-			w.want(model.HostError, model.InstanceError, want)
+			w.want(model.HostError, model.MachineError, want)
 			w.report(id, "done")
-			w.want(model.HostReady, model.InstanceRunning, "")
+			w.want(model.HostReady, model.MachineRunning, "")
 		})
 	}
 }
@@ -102,11 +102,11 @@ func TestAgentlessHostWaitsForItsDriverAfterDone(t *testing.T) {
 		w.addAgentlessHost()
 		id := w.install(h)
 		w.report(id, "done")
-		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+		w.want(model.HostProvisioning, model.MachineStarting, "installing")
 		h.set(func() {
 			h.prepare = func(context.Context, drivers.Call, drivers.Spec) (m drivers.Machine, _ error) { return m, nil }
 		})
 		pass(time.Minute)
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 	})
 }

@@ -90,7 +90,7 @@ func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 		return false
 	}
 
-	for _, e := range state.Changed[model.InstanceRow](tx) {
+	for _, e := range state.Changed[model.MachineRow](tx) {
 		i := e.New
 		isNew := i != nil && (e.Old == nil || e.Old.ID != i.ID)
 		if !isNew || !i.Provisioning || i.Agentless {
@@ -273,11 +273,11 @@ func reachesMachine(r state.Reader, o model.Owner) bool {
 	hostID, attached := lookup.AttachedHost(r, o)
 	hosts := []string{cmp.Or(hostID, o.ID)}
 	if !attached && o.Level != model.LevelHost {
-		hosts = state.Keys[model.InstanceRow](r, model.InstancesOf(o.OrgID))
+		hosts = state.Keys[model.MachineRow](r, model.MachinesOf(o.OrgID))
 	}
 
 	return lookup.CheckOwnerExists(r, o) == nil && slices.ContainsFunc(hosts, func(id string) bool {
-		if i, ok := state.Get[model.InstanceRow](r, id); !ok || i.Handle == "" || i.Provisioning {
+		if i, ok := state.Get[model.MachineRow](r, id); !ok || i.Handle == "" || i.Provisioning {
 			return false
 		}
 

@@ -42,7 +42,7 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 			Drivers:      drivers.Set{ByClass: map[string]drivers.Driver{libvirt.Class: libvirt.New()}},
 			Reach:        func(string) drivers.Reach { return drivers.Reach{Local: true} },
 			ClusterID:    func() string { return "here" },
-			MachineToken: func(state.Reader, *model.InstanceRow) (string, error) { return "token", nil },
+			MachineToken: func(state.Reader, *model.MachineRow) (string, error) { return "token", nil },
 		},
 	}
 
@@ -291,7 +291,7 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 
 	expect(s.host, "vm_memory", "")
 	s.Do(func(tx *state.Tx) error {
-		return state.Put(tx, &model.InstanceRow{
+		return state.Put(tx, &model.MachineRow{
 			ID:         model.NewID(),
 			OrgID:      s.Org,
 			HostID:     s.host.ID,

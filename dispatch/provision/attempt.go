@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // silenceLimit is how long a running machine may show no sign of life before the driver's guess at the cause is shown.
@@ -131,8 +131,8 @@ func (a *attempt) destroy(ctx context.Context) error {
 	}
 
 	// The machine may have been locked since the first attempt.
-	if instance, ok := state.Get[model.InstanceRow](a.view, a.w.HostID); ok && instance.ID == a.id {
-		if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
+	if machine, ok := state.Get[model.MachineRow](a.view, a.w.HostID); ok && machine.ID == a.id {
+		if err := machine.Lock.CheckUnlocked("the instance"); err != nil {
 			return drivers.Final(err)
 		}
 	}
@@ -415,7 +415,7 @@ func (a *attempt) firstBootTimedOut(limit time.Duration) result {
 }
 
 func (a *attempt) isAgentless() bool {
-	i, ok := state.Get[model.InstanceRow](a.view, a.w.HostID)
+	i, ok := state.Get[model.MachineRow](a.view, a.w.HostID)
 	return ok && i.Agentless
 }
 
@@ -513,9 +513,9 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 
 // cleanUpAfterStop deletes the volumes that carried the enrollment token, which cannot be removed while the machine
 // runs. They are already empty, so an error is ignored and the next stop tries again.
-func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState) {
-	i, exists := state.Get[model.InstanceRow](a.view, a.w.HostID)
-	if cleaner, ok := a.driver.(drivers.Cleaner); ok && now == model.InstanceStopped && exists && !i.Provisioning {
+func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.MachineState) {
+	i, exists := state.Get[model.MachineRow](a.view, a.w.HostID)
+	if cleaner, ok := a.driver.(drivers.Cleaner); ok && now == model.MachineStopped && exists && !i.Provisioning {
 		_ = cleaner.CleanUp(ctx, a.call)
 	}
 }
@@ -553,18 +553,18 @@ func withReason(text string, m drivers.Machine) string {
 }
 
 // stateOf converts the state of a machine.
-func stateOf(s drivers.State) model.InstanceState {
+func stateOf(s drivers.State) model.MachineState {
 	switch s {
 	case drivers.Running:
-		return model.InstanceRunning
+		return model.MachineRunning
 	case drivers.Paused:
-		return model.InstancePaused
+		return model.MachinePaused
 	case drivers.Stopped:
-		return model.InstanceStopped
+		return model.MachineStopped
 	case drivers.Preparing, drivers.Starting:
-		return model.InstanceStarting
+		return model.MachineStarting
 	case drivers.Failed, drivers.Gone:
-		return model.InstanceError
+		return model.MachineError
 	}
 
 	return ""

@@ -158,7 +158,7 @@ func (d DriverQueries) physicalMachines(
 	var all []model.PlatformObject
 	for _, boot := range report.Unknown {
 		// A machine may have been given to a host after it tried to boot.
-		if _, known := state.Find[model.InstanceRow](r, model.WithAddress(platform.OrgID, boot.MAC)); !known {
+		if _, known := state.Find[model.MachineRow](r, model.WithAddress(platform.OrgID, boot.MAC)); !known {
 			all = append(all, model.PlatformObject{
 				ID:     boot.MAC,
 				Kind:   string(drivers.KindMachine),
@@ -169,16 +169,16 @@ func (d DriverQueries) physicalMachines(
 		}
 	}
 
-	for _, instance := range state.List[model.InstanceRow](r, model.InstancesOf(platform.OrgID)) {
-		if instance.PlatformID == platform.ID && len(instance.Addresses) > 0 {
+	for _, machine := range state.List[model.MachineRow](r, model.MachinesOf(platform.OrgID)) {
+		if machine.PlatformID == platform.ID && len(machine.Addresses) > 0 {
 			all = append(all, model.PlatformObject{
-				ID:       instance.Addresses[0],
-				Kind:     string(drivers.KindMachine),
-				Name:     instance.Addresses[0],
-				Status:   model.OwnedInUse,
-				Host:     hostOf(r, platform.OrgID, instance.ID),
-				Instance: instance.ID,
-				State:    string(instance.State),
+				ID:        machine.Addresses[0],
+				Kind:      string(drivers.KindMachine),
+				Name:      machine.Addresses[0],
+				Status:    model.OwnedInUse,
+				Host:      hostOf(r, platform.OrgID, machine.ID),
+				MachineID: machine.ID,
+				State:     string(machine.State),
 			})
 		}
 	}

@@ -21,8 +21,8 @@ import (
 
 // CallFor returns the driver of a machine, and the drivers.Call that identifies the machine to it. It returns a
 // Conflict error if the machine has no driver.
-func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
-	return d.callOf(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
+func (d DriverQueries) CallFor(r state.Reader, i *model.MachineRow) (drivers.Driver, drivers.Call, error) {
+	return d.callOf(r, &model.MachineWork{MachineID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
 }
 
 // platformCall returns a platform's driver, and a call that is not about a particular machine. If hostID is not empty,
@@ -49,10 +49,10 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 
 	// The handle identifies the machine at its provider, and the machine's instance row has the latest one. Only a
 	// machine without a handle is destroyed after its instance is gone.
-	call.Key = w.InstanceID
+	call.Key = w.MachineID
 	call.Properties = propertyMap(w.Properties)
 	call.Begun = w.Begun
-	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
+	if i, ok := state.Get[model.MachineRow](r, w.HostID); ok && i.ID == w.MachineID {
 		call.Handle = i.Handle
 		call.Properties = propertyMap(i.Properties)
 	}

@@ -45,7 +45,7 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 
 		first := w.provision()
 		pass(time.Second)
-		w.want(model.HostError, model.InstanceError, "it was terminated")
+		w.want(model.HostError, model.MachineError, "it was terminated")
 		id := w.ready()
 		if id == first {
 			t.Error("the new machine has the key of the terminated one")
@@ -59,7 +59,7 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 		pass(time.Minute)
 		w.fake.set(func() { w.fake.machines[id] = drivers.Stopped })
 		pass(5 * time.Minute)
-		w.want(model.HostReady, model.InstanceStopped, "")
+		w.want(model.HostReady, model.MachineStopped, "")
 		before := w.fake.count("status")
 		pass(time.Hour)
 		if w.fake.count("status")-before > 12 {

@@ -51,7 +51,7 @@ func TestErrorsOfDriversRevealNeitherSecretsNorAddresses(t *testing.T) {
 
 		w.provision()
 		pass(time.Second)
-		w.want(model.HostError, model.InstanceError, `no "********/report" at "********"`)
+		w.want(model.HostError, model.MachineError, `no "********/report" at "********"`)
 	})
 }
 
@@ -80,10 +80,10 @@ func TestInstallerThatIsDoneAfterTheTimeLimitContinues(t *testing.T) {
 		w.addSetting("provision.timeout", "1")
 		id := w.provision()
 		pass(2 * time.Minute)
-		w.want(model.HostError, model.InstanceError, "has not enrolled")
+		w.want(model.HostError, model.MachineError, "has not enrolled")
 		w.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, "done", "") })
 		pass(time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "is to enroll")
+		w.want(model.HostProvisioning, model.MachineStarting, "is to enroll")
 	})
 }
 
@@ -97,7 +97,7 @@ func TestInstallerAddressesStayVoidAtASecondEnrollment(t *testing.T) {
 		})
 
 		boot, err := w.queries().Boot(w.db.Local(), w.org, w.host)
-		if i, _ := machines.InstanceOfBootLink(w.db.Local(), boot.Link); i != nil || err != nil {
+		if i, _ := machines.MachineOfBootLink(w.db.Local(), boot.Link); i != nil || err != nil {
 			w.t.Errorf("%+v, %v", i, err)
 		}
 	})

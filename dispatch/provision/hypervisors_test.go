@@ -246,7 +246,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.ExpectJSON(lookup.OwnSettings(s.DB.Local(), s.platform), `"Branch/old"`)
 
 	s.Do(func(tx *state.Tx) error {
-		return state.Put(tx, &model.InstanceRow{
+		return state.Put(tx, &model.MachineRow{
 			ID:         model.NewID(),
 			OrgID:      s.Org,
 			HostID:     s.host.ID,
@@ -257,7 +257,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 
 	s.Refused(model.Conflict, "has machines", by(adminOf(s.hv1, s.hv2), put(s.platform, s.pointAt("hv1"))))
 
-	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.hv2) })
+	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, s.Org, s.hv2) })
 	s.Enroll("a3", "hv1")
 	s.report(s.hv2, "qemu:///system")
 	s.expectListing("hv2", "has enrolled after")
@@ -265,7 +265,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.expectListing("hv2", "dialed hv1")
 
 	s.Do(func(tx *state.Tx) error {
-		return errors.Join(orchestrate.DeleteInstance(tx, s.Org, s.hv2), orchestrate.DeleteHost(tx, s.Org, s.hv2))
+		return errors.Join(orchestrate.DeleteMachine(tx, s.Org, s.hv2), orchestrate.DeleteHost(tx, s.Org, s.hv2))
 	})
 	s.Enroll("a4", "hv1")
 	s.expectListing("hv2", "was deleted")

@@ -82,7 +82,7 @@ func (j *job) hasNewInputs(r state.Reader, w *model.MachineWork) bool {
 
 	// A person decides whether a deleted machine comes back, and whether to destroy a machine that has stayed in service.
 	isRefusedDestruction := w.Failed && w.Do == model.ActionDestroy
-	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && (i.Gone || isRefusedDestruction) {
+	if i, ok := state.Get[model.MachineRow](r, w.HostID); ok && i.ID == j.id && (i.Gone || isRefusedDestruction) {
 		return false
 	}
 
@@ -122,7 +122,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	}
 
 	// This read only adds the instance to ws, so that an enrollment ends the wait below.
-	state.Get[model.InstanceRow](view.Watched(ws), work.HostID)
+	state.Get[model.MachineRow](view.Watched(ws), work.HostID)
 
 	// attempt updates j.previous with the driver's latest response. Comparing the two shows whether there was progress.
 	before := j.previous
@@ -161,7 +161,7 @@ func (j *job) pollInterval(w *model.MachineWork) time.Duration {
 
 // changesState reports whether a result changes the state.
 func changesState(r state.Reader, w *model.MachineWork, result machines.DriverResult) bool {
-	i, ok := state.Get[model.InstanceRow](r, w.HostID)
+	i, ok := state.Get[model.MachineRow](r, w.HostID)
 	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
 		return true
 	}

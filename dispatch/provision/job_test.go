@@ -188,9 +188,9 @@ func (w *fixture) timeline() string {
 }
 
 // want checks the states of host and instance, and a part of the instance's strings.
-func (w *fixture) want(host model.HostState, machine model.InstanceState, part string) {
+func (w *fixture) want(host model.HostState, machine model.MachineState, part string) {
 	w.t.Helper()
-	if i := w.instance(); w.state() != host || i.State != machine || !strings.Contains(i.Waiting+i.Error+i.Reason, part) {
+	if i := w.machine(); w.state() != host || i.State != machine || !strings.Contains(i.Waiting+i.Error+i.Reason, part) {
 		w.t.Fatalf("got %s, %+v\nwant %s, %s, %q\ntimeline: %s", w.state(), i, host, machine, part, w.timeline())
 	}
 }
@@ -210,7 +210,7 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 		id := w.provision()
 		before := w.db.Local().Index()
 		pass(200 * time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "copying: 19")
+		w.want(model.HostProvisioning, model.MachineStarting, "copying: 19")
 		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error {
 			return machines.Provision(tx, w.org, w.host, w.driver)
 		})
@@ -253,14 +253,14 @@ func TestHungPlatformUsesOnlyItsOwnShare(t *testing.T) {
 
 		w.addHost("other", "Q")
 		w.ready()
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 		if n := hanging.Load(); n != 4 {
 			w.t.Errorf("%d calls hang", n)
 		}
 
 		pass(2 * time.Minute)
 		w.host = first
-		w.want(model.HostProvisioning, model.InstanceStarting, "did not answer within 2m0s")
+		w.want(model.HostProvisioning, model.MachineStarting, "did not answer within 2m0s")
 	})
 }
 
@@ -271,20 +271,20 @@ func TestStateFollowsThePlatformAlsoWhenEventsAreMissed(t *testing.T) {
 		h.set(func() { h.machines[id] = drivers.Paused })
 		h.events <- drivers.Event{Key: id}
 		pass(time.Second)
-		w.want(model.HostReady, model.InstancePaused, "its disk is full")
+		w.want(model.HostReady, model.MachinePaused, "its disk is full")
 		h.set(func() { h.machines[id] = drivers.Stopped })
 		pass(5 * time.Minute)
-		w.want(model.HostReady, model.InstanceStopped, "")
+		w.want(model.HostReady, model.MachineStopped, "")
 		h.events <- drivers.Event{}
 		h.set(func() { delete(h.machines, id) })
 		pass(4 * time.Second)
-		w.want(model.HostError, model.InstanceError, "deleted on the platform")
+		w.want(model.HostError, model.MachineError, "deleted on the platform")
 		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "agent-" + id}) })
 		if w.ready() == id || h.count("destroy") != 0 {
 			w.t.Errorf("the deleted machine was not replaced; %d were destroyed", h.count("destroy"))
 		}
 
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 	})
 }
 
@@ -293,7 +293,7 @@ func TestFailedCleanUpDisturbsNeitherHostNorPower(t *testing.T) {
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.cleanErr = errors.New("the pool is busy")
 		w.ready()
-		if i := w.instance(); w.state() != model.HostReady || i.Error+i.Waiting != "" {
+		if i := w.machine(); w.state() != model.HostReady || i.Error+i.Waiting != "" {
 			w.t.Errorf("%s, %+v", w.state(), i)
 		}
 
@@ -311,15 +311,15 @@ func TestPowerOffReplacesAnIgnoredShutdown(t *testing.T) {
 		w.ready()
 		w.power(model.ActionStop)
 		w.power(model.ActionOff)
-		w.want(model.HostReady, model.InstanceStopped, "")
+		w.want(model.HostReady, model.MachineStopped, "")
 	})
 }
 
 func TestCorrectedSettingResumesOnlyRecentPowerActions(t *testing.T) {
 	t.Parallel()
-	for after, want := range map[time.Duration]model.InstanceState{
-		time.Minute:   model.InstanceStopped,
-		2 * time.Hour: model.InstanceRunning,
+	for after, want := range map[time.Duration]model.MachineState{
+		time.Minute:   model.MachineStopped,
+		2 * time.Hour: model.MachineRunning,
 	} {
 		onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 			w.ready()
@@ -327,7 +327,7 @@ func TestCorrectedSettingResumesOnlyRecentPowerActions(t *testing.T) {
 			w.power(model.ActionOff)
 			h.set(func() { h.err = nil })
 			pass(after)
-			w.want(model.HostReady, model.InstanceRunning, "password: it is wrong")
+			w.want(model.HostReady, model.MachineRunning, "password: it is wrong")
 			w.addSetting("password", `"right"`)
 			pass(time.Second)
 			w.want(model.HostReady, want, "")
@@ -342,10 +342,10 @@ func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
 		pass(time.Second)
 		h.set(func() { h.err = drivers.Final(errors.New("no status")) })
 		pass(89 * time.Minute)
-		w.want(model.HostProvisioning, model.InstanceStarting, "no status")
+		w.want(model.HostProvisioning, model.MachineStarting, "no status")
 		h.set(func() { h.err = nil })
 		pass(2 * time.Minute)
-		w.want(model.HostError, model.InstanceError, "has to reach amqps://192.0.2.9:5671")
+		w.want(model.HostError, model.MachineError, "has to reach amqps://192.0.2.9:5671")
 		if work, _ := state.Get[model.MachineWork](w.db.Local(), id); work.Console != "Kernel panic\n" ||
 			h.count("destroy") > 0 {
 			w.t.Errorf("%+v", work)
@@ -354,7 +354,7 @@ func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
 		w.addSetting("provision.timeout", `"3"`)
 		w.provision()
 		pass(4 * time.Minute)
-		w.want(model.HostError, model.InstanceError, "within 3m0s")
+		w.want(model.HostError, model.MachineError, "within 3m0s")
 	})
 }
 
@@ -375,16 +375,16 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 		id := w.provision()
 		report := func(what, log string) {
 			pass(time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+			w.want(model.HostProvisioning, model.MachineStarting, "installing")
 			w.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, what, log) })
 			synctest.Wait()
 		}
 
 		report("failed", strings.Repeat("<", 1<<20)) // grows sixfold as JSON
-		w.want(model.HostError, model.InstanceError, "the installer has failed")
+		w.want(model.HostError, model.MachineError, "the installer has failed")
 		w.provision()
 		report("done", "")
-		w.want(model.HostProvisioning, model.InstanceStarting, "is to enroll")
+		w.want(model.HostProvisioning, model.MachineStarting, "is to enroll")
 	})
 }
 
@@ -398,7 +398,7 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 
 		w.provision()
 		pass(time.Second)
-		w.want(model.HostError, model.InstanceError, "pool: full: empty it; slow")
+		w.want(model.HostError, model.MachineError, "pool: full: empty it; slow")
 		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
 		pass(time.Second)
 		if got := w.timeline(); got != "check failed, destroy done, removed note" ||
@@ -485,7 +485,7 @@ func TestOnlyPlatformsWithoutConnectionAreSimulated(t *testing.T) {
 		w.ready()
 		q := w.queries()
 		q.Drivers.Any = newFakeDriver()
-		i, _ := state.Get[model.InstanceRow](w.db.Local(), w.host)
+		i, _ := state.Get[model.MachineRow](w.db.Local(), w.host)
 		without, _, _ := q.CallFor(w.db.Local(), i)
 		w.addSetting("url", `"qemu:///system"`)
 		with, _, _ := q.CallFor(w.db.Local(), i)
@@ -503,16 +503,16 @@ func TestMachinePausedBeforeItsEnrollmentIsResumed(t *testing.T) {
 		for range 2 {
 			h.set(func() { h.machines[id] = drivers.Paused })
 			pass(time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "its disk is full (muster machine resume HOST)")
+			w.want(model.HostProvisioning, model.MachineStarting, "its disk is full (muster machine resume HOST)")
 			w.power(model.ActionResume)
 			pass(time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enroll")
+			w.want(model.HostProvisioning, model.MachineStarting, "its agent is to enroll")
 		}
 
 		w.enroll(id)
 		w.finish()
 		pass(time.Second)
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 	})
 }
 
@@ -565,7 +565,7 @@ func TestHostKeepsItsMachineAndAgentUntilThePlatformDestroysIt(t *testing.T) {
 		h.set(func() { h.err = drivers.Final(errors.New("it is protected")) })
 		w.do(func(tx *state.Tx) error { return errors.Join(destroy(tx), orchestrate.DeleteHost(tx, w.org, w.host)) })
 		pass(time.Minute)
-		w.want(model.HostReady, model.InstanceRunning, "it is protected")
+		w.want(model.HostReady, model.MachineRunning, "it is protected")
 		if !state.Any[model.Agent](w.db.Local(), model.AgentOfHost(w.host)) {
 			w.t.Error("the agent was revoked")
 		}
@@ -580,13 +580,13 @@ func TestHostKeepsItsMachineAndAgentUntilThePlatformDestroysIt(t *testing.T) {
 		w.addSetting("any", `"value"`)
 		pass(time.Minute)
 		w.do(func(tx *state.Tx) error {
-			return errors.Join(instances.LockInstance(tx, w.org, w.host, true), coretest.Err(machines.RetryMachine(tx, w.org, id)))
+			return errors.Join(instances.LockMachine(tx, w.org, w.host, true), coretest.Err(machines.RetryMachine(tx, w.org, id)))
 		})
 		pass(time.Minute)
-		w.want(model.HostReady, model.InstanceRunning, "locked")
+		w.want(model.HostReady, model.MachineRunning, "locked")
 
 		w.do(func(tx *state.Tx) error {
-			return errors.Join(instances.LockInstance(tx, w.org, w.host, false), destroy(tx))
+			return errors.Join(instances.LockMachine(tx, w.org, w.host, false), destroy(tx))
 		})
 		pass(time.Minute)
 		if len(h.machines) > 0 || w.state() != model.HostDefined {

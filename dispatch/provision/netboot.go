@@ -41,7 +41,7 @@ func (d DriverQueries) BootScript(
 		return nil, nil // the organization may not have been created yet
 	}
 
-	instance, known := state.Find[model.InstanceRow](view, model.WithAddress(org.ID, req.MAC))
+	machine, known := state.Find[model.MachineRow](view, model.WithAddress(org.ID, req.MAC))
 	if !known {
 		if d.Boots != nil {
 			d.Boots.Note(organization, unknownBoot(req, time.Now()))
@@ -50,7 +50,7 @@ func (d DriverQueries) BootScript(
 		return nil, nil
 	}
 
-	work, awaited := machines.AwaitedBoot(view, instance)
+	work, awaited := machines.AwaitedBoot(view, machine)
 	if !awaited {
 		return nil, nil
 	}
@@ -65,7 +65,7 @@ func (d DriverQueries) BootScript(
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
-		install, err = machines.RecordNetworkBoot(tx, org.ID, instance.ID, machines.NetworkBoot{
+		install, err = machines.RecordNetworkBoot(tx, org.ID, machine.ID, machines.NetworkBoot{
 			MAC:    req.MAC,
 			From:   req.From.String(),
 			ID:     req.ID,
@@ -104,18 +104,18 @@ func (d DriverQueries) installerScript(
 
 // claimAddresses returns the MAC addresses in the handle of an instance, or an error if another machine holds one of
 // them.
-func claimAddresses(r state.Reader, driver drivers.Driver, orgID, instanceID, handle string) ([]string, error) {
+func claimAddresses(r state.Reader, driver drivers.Driver, orgID, machineID, handle string) ([]string, error) {
 	booter, ok := driver.(drivers.Booter)
 	if !ok {
 		return nil, nil
 	}
 
 	addresses := booter.Addresses(handle)
-	if err := machines.CheckAddresses(r, orgID, instanceID, addresses); err != nil {
+	if err := machines.CheckAddresses(r, orgID, machineID, addresses); err != nil {
 		return nil, finalIfConflict(err)
 	}
 
-	return addresses, finalIfConflict(machines.CheckReportedAddresses(r, orgID, instanceID, addresses))
+	return addresses, finalIfConflict(machines.CheckReportedAddresses(r, orgID, machineID, addresses))
 }
 
 // setPowerSettings replaces the power control settings in settings with the ones for w's machine.
@@ -123,8 +123,8 @@ func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]
 	power, err := machines.PowerSettings(r, w.OrgID, w.HostID)
 
 	// A destruction that has outlived its instance uses no BMC, and its host may be gone.
-	if instance, ok := state.Get[model.InstanceRow](r, w.HostID); w.Do == model.ActionDestroy &&
-		(!ok || instance.ID != w.InstanceID) {
+	if machine, ok := state.Get[model.MachineRow](r, w.HostID); w.Do == model.ActionDestroy &&
+		(!ok || machine.ID != w.MachineID) {
 		power = nil
 		err = nil
 	}

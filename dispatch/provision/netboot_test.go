@@ -111,7 +111,7 @@ func onRack(t *testing.T, test func(r *rack, id string)) {
 		r.wantDisk("before it was provisioned")
 		id := r.provision()
 		pass(10 * time.Second)
-		r.want(model.HostProvisioning, model.InstanceStarting, "turn the machine on")
+		r.want(model.HostProvisioning, model.MachineStarting, "turn the machine on")
 		test(r, id)
 	})
 }
@@ -130,7 +130,7 @@ func (r *rack) wantInstaller(boot string) string {
 	r.t.Helper()
 	script := r.boot(drivers.BootRequest{MAC: rackMAC, ID: boot, FailureURL: "http://node/failure"})
 	if script == "" {
-		r.t.Fatalf("the boot %q got no installer: %+v", boot, r.instance())
+		r.t.Fatalf("the boot %q got no installer: %+v", boot, r.machine())
 	}
 
 	return script
@@ -178,16 +178,16 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 		r.installerReports(id, "started") // it was delayed
 		r.wantDisk("after the last report")
 		pass(time.Minute)
-		r.want(model.HostProvisioning, model.InstanceStarting, "restart the machine")
+		r.want(model.HostProvisioning, model.MachineStarting, "restart the machine")
 		pass(2 * time.Hour)
-		r.want(model.HostError, model.InstanceError, "has to reach amqps://192.0.2.9:5671")
+		r.want(model.HostError, model.MachineError, "has to reach amqps://192.0.2.9:5671")
 		r.provision()
 		pass(time.Minute)
 		r.wantDisk("after another request")
 		r.fake.tokens[id] = token
 		r.enroll(id)
 		synctest.Wait()
-		r.want(model.HostReady, model.InstanceRunning, "")
+		r.want(model.HostReady, model.MachineRunning, "")
 		if _, busy := state.Get[model.MachineWork](r.db.Local(), id); busy {
 			r.t.Error("the work continues after the enrollment")
 		}
@@ -215,7 +215,7 @@ func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
 		r.wantInstaller("first")
 		r.installerReports(id, "done")
 		pass(time.Minute)
-		r.want(model.HostReady, model.InstanceRunning, "")
+		r.want(model.HostReady, model.MachineRunning, "")
 		r.wantDisk("after its installation")
 	})
 }
@@ -227,7 +227,7 @@ func TestMachineGetsTheInstallerAtMostTwicePerRequest(t *testing.T) {
 		}
 
 		r.wantDisk("at the third boot")
-		r.want(model.HostError, model.InstanceError, "started the installer 2 times")
+		r.want(model.HostError, model.MachineError, "started the installer 2 times")
 		r.do(put(r.hostOwner, textSetting("any", "value")))
 		pass(time.Minute)
 		r.wantDisk("after a setting has changed")
@@ -243,9 +243,9 @@ func TestOnlyTheMachineThatGotTheInstallerReportsThatItDoesNotStart(t *testing.T
 			r.t.Errorf("a report got:\n%s", script)
 		}
 
-		r.want(model.HostProvisioning, model.InstanceStarting, "")
+		r.want(model.HostProvisioning, model.MachineStarting, "")
 		r.boot(drivers.BootRequest{MAC: rackMAC, ID: "first", Failed: true})
-		r.want(model.HostError, model.InstanceError, "vmlinuzPath")
+		r.want(model.HostError, model.MachineError, "vmlinuzPath")
 		r.wantDisk("first")
 	})
 }
@@ -253,14 +253,14 @@ func TestOnlyTheMachineThatGotTheInstallerReportsThatItDoesNotStart(t *testing.T
 func TestInstallerIsNotServedAfterTheTimeLimitWhichBeginsAgainWithTheBoot(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
 		pass(2 * time.Hour)
-		r.want(model.HostError, model.InstanceError, "--pxe-listen")
-		r.want(model.HostError, model.InstanceError, "See the server's screen")
+		r.want(model.HostError, model.MachineError, "--pxe-listen")
+		r.want(model.HostError, model.MachineError, "See the server's screen")
 		r.wantDisk("after the time limit")
 		r.provision()
 		pass(80 * time.Minute)
 		r.wantInstaller("late")
 		pass(80 * time.Minute)
-		r.want(model.HostProvisioning, model.InstanceStarting, "")
+		r.want(model.HostProvisioning, model.MachineStarting, "")
 	})
 }
 
@@ -294,7 +294,7 @@ func TestOtherOrganizationCannotInstallOrBlockAMachineOnTheNetwork(t *testing.T)
 		other := newRackBeside(r.fixture, "second")
 		other.provision()
 		pass(time.Minute)
-		other.want(model.HostProvisioning, model.InstanceStarting, "turn the machine on")
+		other.want(model.HostProvisioning, model.MachineStarting, "turn the machine on")
 		r.wantDisk("while another organization provisions its address")
 
 		other.enrollWithMAC()
@@ -310,7 +310,7 @@ func TestAddressOfAnEnrolledHostIsRefused(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
 		r.enrollWithMAC()
 		r.wantDisk("after it has enrolled as another host")
-		r.want(model.HostError, model.InstanceError, addressTaken)
+		r.want(model.HostError, model.MachineError, addressTaken)
 
 		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, r.host) })
 		pass(time.Minute)
@@ -343,7 +343,7 @@ func TestSecondHostCannotTakeTheAddressOfAMachine(t *testing.T) {
 
 		r.provision() // as a job does, without that check
 		pass(time.Minute)
-		r.want(model.HostError, model.InstanceError, addressTaken)
+		r.want(model.HostError, model.MachineError, addressTaken)
 
 		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, first) })
 		r.wantDisk("during its destruction")
@@ -439,7 +439,7 @@ func TestCloneCannotControlTheFakeBMCOfItsOriginal(t *testing.T) {
 	}
 
 	const taken = "this BMC belongs to the machine of another host"
-	hasFailed := func() bool { return strings.Contains(r.instance().Error, taken) }
+	hasFailed := func() bool { return strings.Contains(r.machine().Error, taken) }
 	destroy := func(hostID string) {
 		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, hostID) })
 	}
@@ -458,7 +458,7 @@ func TestCloneCannotControlTheFakeBMCOfItsOriginal(t *testing.T) {
 	// Neither does setting the address after the machine's check.
 	r.do(put(clone, textSetting("power.type", "none"), textSetting("power.address", "")))
 	r.provision()
-	poll.Until(t, "the check", func() bool { return strings.Contains(r.instance().Waiting, "turn the machine on") })
+	poll.Until(t, "the check", func() bool { return strings.Contains(r.machine().Waiting, "turn the machine on") })
 	useBMC(clone, "https://localhost")
 	destroy(clone.ID)
 	poll.Until(t, "the refusal", hasFailed)
@@ -474,12 +474,12 @@ func TestInstallerThatNeverAsksForItsAnswersIsNamed(t *testing.T) {
 	onRack(t, func(r *rack, id string) {
 		r.wantInstaller("first")
 		pass(4 * time.Minute)
-		r.want(model.HostProvisioning, model.InstanceStarting, "the installer is running")
+		r.want(model.HostProvisioning, model.MachineStarting, "the installer is running")
 		pass(2 * time.Minute)
-		r.want(model.HostProvisioning, model.InstanceStarting, "has not downloaded its answer file after 5 minutes")
+		r.want(model.HostProvisioning, model.MachineStarting, "has not downloaded its answer file after 5 minutes")
 		r.do(func(tx *state.Tx) error { return machines.RecordInstallerDownload(tx, id) })
 		pass(time.Minute)
-		r.want(model.HostProvisioning, model.InstanceStarting, "the installer is running")
+		r.want(model.HostProvisioning, model.MachineStarting, "the installer is running")
 	})
 }
 
@@ -534,6 +534,6 @@ func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {
 			t.Errorf("the status was asked for %d times in an hour", w.fake.count("status")-before)
 		}
 
-		w.want(model.HostReady, model.InstanceRunning, "")
+		w.want(model.HostReady, model.MachineRunning, "")
 	})
 }

@@ -99,7 +99,7 @@ func describe(r state.Reader, self drivers.Owner, item drivers.Found) model.Plat
 		return doc
 	}
 
-	doc.Instance = item.Key
+	doc.MachineID = item.Key
 	doc.Host = hostOf(r, self.Organization, item.Key)
 	if doc.Host != "" || (item.Kind == drivers.KindImage && imageInUse(r, self.Organization, item)) {
 		doc.Status = model.OwnedInUse
@@ -118,14 +118,14 @@ func describe(r state.Reader, self drivers.Owner, item drivers.Found) model.Plat
 }
 
 // hostOf returns ENVIRONMENT/HOST for a machine that a host has or that is being destroyed, else "".
-func hostOf(r state.Reader, orgID, instanceID string) string {
-	for _, hostID := range state.Keys[model.InstanceRow](r, model.InstanceWithID(instanceID)) {
-		if doc, err := document.Instance(r, orgID, hostID); err == nil {
+func hostOf(r state.Reader, orgID, machineID string) string {
+	for _, hostID := range state.Keys[model.MachineRow](r, model.MachineWithID(machineID)) {
+		if doc, err := document.Machine(r, orgID, hostID); err == nil {
 			return doc.Environment + "/" + doc.Host
 		}
 	}
 
-	if w, ok := state.Get[model.MachineWork](r, instanceID); ok && w.OrgID == orgID {
+	if w, ok := state.Get[model.MachineWork](r, machineID); ok && w.OrgID == orgID {
 		return w.Name
 	}
 
@@ -151,7 +151,7 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 // none, or a Conflict error on a platform of physical machines, which lists no objects.
 func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 	for _, o := range inv.objects {
-		if o.doc.ID == id || (o.found.Kind == drivers.KindMachine && o.doc.Instance == id) {
+		if o.doc.ID == id || (o.found.Kind == drivers.KindMachine && o.doc.MachineID == id) {
 			return o, nil
 		}
 	}
@@ -222,25 +222,25 @@ func (d DriverQueries) DeleteOrphan(
 // returns a NotFound error for an unknown id, and a Conflict error if the object cannot be adopted.
 func (d DriverQueries) Orphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,
-) (model.InstanceRow, error) {
+) (model.MachineRow, error) {
 	inv, err := d.discover(ctx, r, p, hostID)
 	if err != nil {
-		return model.InstanceRow{}, err
+		return model.MachineRow{}, err
 	}
 
 	o, err := inv.find(p, id)
 	if err != nil {
-		return model.InstanceRow{}, err
+		return model.MachineRow{}, err
 	}
 
 	if !o.doc.Adoptable {
-		return model.InstanceRow{}, model.Errorf(model.Conflict,
+		return model.MachineRow{}, model.Errorf(model.Conflict,
 			"the %s %q is %s: only machines of this organization that have no host are adopted",
 			o.doc.Kind, o.doc.Name, o.doc.Status)
 	}
 
 	_, seeded := inv.driver.(drivers.Cleaner)
-	return model.InstanceRow{
+	return model.MachineRow{
 		ID:         o.found.Key,
 		PlatformID: p.ID,
 		Handle:     o.found.Handle,

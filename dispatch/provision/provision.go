@@ -30,7 +30,7 @@ type Config struct {
 	Store       Store
 	DriverQueries
 	// ConsoleTail returns the recent console output of an instance, without secrets. It may be nil.
-	ConsoleTail func(instanceID string) string
+	ConsoleTail func(machineID string) string
 	Log         *slog.Logger
 
 	CallTimeout time.Duration // of a call to a driver without progress; default 2 min
@@ -112,15 +112,15 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	marks := map[string]string{}
 	for _, w := range slices.Concat(state.List[model.MachineWork](view, model.OpenMachineWork),
 		state.List[model.MachineWork](view, model.FailedMachineWork)) {
-		marks[w.InstanceID] = w.Mark
-		if d.jobs[w.InstanceID] != nil {
+		marks[w.MachineID] = w.Mark
+		if d.jobs[w.MachineID] != nil {
 			continue
 		}
 
 		ctx, cancel := context.WithCancel(ctx)
 		j := &job{
 			Duty:     d,
-			id:       w.InstanceID,
+			id:       w.MachineID,
 			mark:     w.Mark,
 			cancel:   cancel,
 			event:    make(chan struct{}, 1),

@@ -218,15 +218,15 @@ func (w *fixture) driver(c string) (machines.DriverInfo, bool) {
 func (w *fixture) provision() string {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error { return machines.Provision(tx, w.org, w.host, w.driver) })
-	i, _ := state.Get[model.InstanceRow](w.db.Local(), w.host)
+	i, _ := state.Get[model.MachineRow](w.db.Local(), w.host)
 	return i.ID
 }
 
 func (w *fixture) state() model.HostState { return document.HostState(w.db.Local(), w.host) }
 
-func (w *fixture) instance() model.Instance {
+func (w *fixture) machine() model.Machine {
 	w.t.Helper()
-	i, err := document.Instance(w.db.Local(), w.org, w.host)
+	i, err := document.Machine(w.db.Local(), w.org, w.host)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -301,7 +301,7 @@ func (w *fixture) queries() provision.DriverQueries {
 		ClusterID: func() string { return "here" },
 		View:      w.db.View,
 		Addresses: func() (string, []string) { return "http://192.0.2.9:8000", []string{"amqps://192.0.2.9:5671"} },
-		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
+		MachineToken: func(r state.Reader, i *model.MachineRow) (string, error) {
 			id, _, err := instances.MachineToken(r, i.OrgID, i.ID)
 			return id, err
 		},
@@ -347,7 +347,7 @@ func TestProvision(t *testing.T) {
 		id := w.provision()
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceStarting ||
+		if i := w.machine(); w.state() != model.HostProvisioning || i.State != model.MachineStarting ||
 			!strings.Contains(i.Waiting, "looked after") {
 			t.Errorf("while it boots: %s, %+v", w.state(), i)
 		}
@@ -355,13 +355,13 @@ func TestProvision(t *testing.T) {
 		w.fake.set(func() { w.fake.machines[id] = drivers.Running })
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
-		i := w.instance()
+		i := w.machine()
 		if !strings.Contains(i.Waiting, "is to enroll") || len(i.Properties) != 2 || i.Properties[1].Value != "big" {
 			t.Errorf("when it runs: %+v", i)
 		}
 
 		w.enroll(id)
-		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceRunning ||
+		if i := w.machine(); w.state() != model.HostProvisioning || i.State != model.MachineRunning ||
 			i.Hostname != "h 1" || i.Waiting != "" {
 			t.Errorf("while the applications are installed: %s, %+v", w.state(), i)
 		}
@@ -374,20 +374,20 @@ func TestProvision(t *testing.T) {
 		w.do(func(tx *state.Tx) error { return machines.Power(tx, w.org, w.host, model.ActionStop, w.driver) })
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if i := w.instance(); i.State != model.InstanceRunning || i.Waiting == "" {
+		if i := w.machine(); i.State != model.MachineRunning || i.Waiting == "" {
 			t.Errorf("a machine that is stopping: %+v", i)
 		}
 
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if i := w.instance(); i.State != model.InstanceRunning ||
+		if i := w.machine(); i.State != model.MachineRunning ||
 			!strings.Contains(i.Error, "is RUNNING after 1m0s, not STOPPED") {
 			t.Errorf("a machine that does not stop: %+v", i)
 		}
 
 		w.do(func(tx *state.Tx) error { return machines.Power(tx, w.org, w.host, model.ActionOff, w.driver) })
 		synctest.Wait()
-		if i := w.instance(); i.State != model.InstanceStopped || i.Error != "" || w.fake.count("off") != 1 {
+		if i := w.machine(); i.State != model.MachineStopped || i.Error != "" || w.fake.count("off") != 1 {
 			t.Errorf("turned off: %+v", i)
 		}
 
@@ -448,7 +448,7 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 					t.Errorf("%d machines were created, and %v exist", w.fake.made[id], w.fake.machines)
 				}
 
-				if i := w.instance(); !strings.Contains(i.Waiting, "is to enroll") {
+				if i := w.machine(); !strings.Contains(i.Waiting, "is to enroll") {
 					t.Errorf("the next leader reached %+v", i)
 				}
 
@@ -473,7 +473,7 @@ func TestFailures(t *testing.T) {
 		id := w.provision()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if i := w.instance(); w.state() != model.HostProvisioning || i.Error != "the cloud is full" ||
+		if i := w.machine(); w.state() != model.HostProvisioning || i.Error != "the cloud is full" ||
 			!strings.Contains(i.Waiting, "tried again at") {
 			t.Errorf("after a temporary error: %s, %+v", w.state(), i)
 		}
@@ -488,7 +488,7 @@ func TestFailures(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		n := w.fake.count("create")
-		if i := w.instance(); w.state() != model.HostError || i.State != model.InstanceError || i.Error != "no such size" {
+		if i := w.machine(); w.state() != model.HostError || i.State != model.MachineError || i.Error != "no such size" {
 			t.Errorf("after a final error: %s, %+v", w.state(), i)
 		}
 
@@ -504,20 +504,20 @@ func TestFailures(t *testing.T) {
 		}
 
 		synctest.Wait()
-		if w.state() != model.HostProvisioning || w.instance().Error != "" {
-			t.Errorf("after the retry: %s, %+v", w.state(), w.instance())
+		if w.state() != model.HostProvisioning || w.machine().Error != "" {
+			t.Errorf("after the retry: %s, %+v", w.state(), w.machine())
 		}
 
 		// The agent enrolls too late, and the host becomes ready by itself.
 		time.Sleep(11 * time.Minute)
 		synctest.Wait()
-		if i := w.instance(); w.state() != model.HostError || !strings.Contains(i.Error, "has not enrolled within 10m0s") {
+		if i := w.machine(); w.state() != model.HostError || !strings.Contains(i.Error, "has not enrolled within 10m0s") {
 			t.Errorf("without its agent: %s, %+v", w.state(), i)
 		}
 
 		w.enroll(id)
 		w.finish()
-		if i := w.instance(); w.state() != model.HostReady || i.Error != "" || i.State != model.InstanceRunning {
+		if i := w.machine(); w.state() != model.HostReady || i.Error != "" || i.State != model.MachineRunning {
 			t.Errorf("with its agent: %s, %+v", w.state(), i)
 		}
 

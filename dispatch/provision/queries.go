@@ -24,7 +24,7 @@ type DriverQueries struct {
 	// HasAgentPackages reports whether machines can install the agent from this node; nil: they can.
 	HasAgentPackages func() bool
 	// MachineToken returns the enrollment token of an instance.
-	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
+	MachineToken func(r state.Reader, i *model.MachineRow) (string, error)
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
 	ClusterID func() string
 	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
@@ -61,13 +61,13 @@ func (d DriverQueries) Driver(class string) (machines.DriverInfo, bool) {
 }
 
 // Token returns the enrollment token of an instance.
-func (d DriverQueries) Token(r state.Reader, i *model.InstanceRow) (string, error) {
+func (d DriverQueries) Token(r state.Reader, i *model.MachineRow) (string, error) {
 	return d.MachineToken(r, i)
 }
 
 // Console returns the address of a machine's console, or empty strings if it has none.
 func (d DriverQueries) Console(
-	ctx context.Context, r state.Reader, i *model.InstanceRow,
+	ctx context.Context, r state.Reader, i *model.MachineRow,
 ) (host, port string, err error) {
 	driver, call, _ := d.CallFor(r, i) // without a driver there is no console
 	consoler, ok := driver.(drivers.Consoler)
@@ -188,13 +188,13 @@ func (d DriverQueries) Test(
 // It calls rendered whenever it has finished rendering templates and is about to wait for the platform. Temporary
 // problems are left to the leader, which retries them.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
-	instance, ok := state.Get[model.InstanceRow](tx, hostID)
-	if !ok || machines.IsBeingDestroyed(tx, instance.ID) {
+	machine, ok := state.Get[model.MachineRow](tx, hostID)
+	if !ok || machines.IsBeingDestroyed(tx, machine.ID) {
 		rendered()
 		return d.checkDestruction(ctx, tx, hostID)
 	}
 
-	work, ok := state.Get[model.MachineWork](tx, instance.ID)
+	work, ok := state.Get[model.MachineWork](tx, machine.ID)
 
 	// Only new work can be checked. While the host's previous machine is being destroyed, it may still hold the name or
 	// the space, so a check would fail needlessly. So would a check without the settings that the work waits for.
@@ -243,14 +243,14 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	}
 
 	call.ClaimController = func(_ context.Context, ids []string) error {
-		_, err := machines.CheckController(tx.Untracked(), instance.OrgID, hostID, ids)
+		_, err := machines.CheckController(tx.Untracked(), machine.OrgID, hostID, ids)
 		return finalIfConflict(err)
 	}
 
 	handle, findings := checker.Check(ctx, call, machineSpec)
 
 	// The job would also fail if another machine has the same MAC address, or if the timeout setting is invalid.
-	_, err = claimAddresses(tx.Untracked(), driver, instance.OrgID, instance.ID, handle)
+	_, err = claimAddresses(tx.Untracked(), driver, machine.OrgID, machine.ID, handle)
 	findings = append(findings, drivers.Findings(err)...)
 	if _, err := enrollLimit(tx, work, driver.Describe(), call); err != nil {
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
@@ -266,7 +266,7 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 // checkDestruction returns Conflict if the driver would refuse to destroy the machine that a host had before the dry
 // run tx.
 func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostID string) error {
-	i, ok := state.Get[model.InstanceRow](tx.Before(), hostID)
+	i, ok := state.Get[model.MachineRow](tx.Before(), hostID)
 	if !ok || i.Handle == "" {
 		return nil
 	}

@@ -35,19 +35,19 @@ func TestQuestionOnTheConsoleIsShownAndFailsAfterFiveMinutes(t *testing.T) {
 		w.install(h)
 		w.console.Store(new(asks))
 		pass(29 * time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+		w.want(model.HostProvisioning, model.MachineStarting, "installing")
 		pass(61 * time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting,
+		w.want(model.HostProvisioning, model.MachineStarting,
 			"the installer waits at a question: Downloading a file failed: 1: Retry")
 		w.console.Store(new(asks + "1\n... 20%"))
 		pass(10 * time.Minute)
-		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+		w.want(model.HostProvisioning, model.MachineStarting, "installing")
 
 		w.console.Store(new(strings.Repeat("é", 9000) + " No disk.\n[Press enter to continue] "))
 		pass(299 * time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "é No disk.")
+		w.want(model.HostProvisioning, model.MachineStarting, "é No disk.")
 		pass(time.Minute + time.Second)
-		w.want(model.HostError, model.InstanceError, "has waited for 5 minutes at a question: ... é")
+		w.want(model.HostError, model.MachineError, "has waited for 5 minutes at a question: ... é")
 	})
 }
 
@@ -61,19 +61,19 @@ func TestReportedQuestionFailsAfterFiveMinutesAndALateAnswerContinues(t *testing
 				return machines.RecordInstallerQuestion(tx, id, "Which disk?", "two disks\n")
 			})
 			pass(4 * time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "the installer waits at a question: Which disk?")
+			w.want(model.HostProvisioning, model.MachineStarting, "the installer waits at a question: Which disk?")
 		}
 
 		answer := func() {
 			w.do(func(tx *state.Tx) error { return machines.RecordInstallerStep(tx, id, "partman") })
 			pass(6 * time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+			w.want(model.HostProvisioning, model.MachineStarting, "installing")
 		}
 
 		fail := func() {
 			ask()
 			pass(2 * time.Minute)
-			w.want(model.HostError, model.InstanceError, "has waited for 5 minutes at a question: Which disk?")
+			w.want(model.HostError, model.MachineError, "has waited for 5 minutes at a question: Which disk?")
 			if work, _ := state.Get[model.MachineWork](w.db.Local(), id); work.Console != "two disks\n" {
 				w.t.Errorf("the log is %q", work.Console)
 			}
@@ -86,6 +86,6 @@ func TestReportedQuestionFailsAfterFiveMinutesAndALateAnswerContinues(t *testing
 		fail()
 		w.provision()
 		pass(6 * time.Minute)
-		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+		w.want(model.HostProvisioning, model.MachineStarting, "installing")
 	})
 }

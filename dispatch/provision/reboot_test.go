@@ -25,15 +25,15 @@ func TestRebootOfFakeMachineLastsUntilItsAgentIsBack(t *testing.T) {
 		startAgent()
 		w.power(model.ActionReboot)
 		pass(10 * time.Minute)
-		w.want(model.HostReady, model.InstanceRunning, "its agent to be back")
+		w.want(model.HostReady, model.MachineRunning, "its agent to be back")
 		startAgent()
-		if w.instance().Waiting != "" {
-			w.t.Errorf("the reboot has not ended: %+v", w.instance())
+		if w.machine().Waiting != "" {
+			w.t.Errorf("the reboot has not ended: %+v", w.machine())
 		}
 
 		w.power(model.ActionReboot)
 		pass(16 * time.Minute)
-		if i := w.instance(); i.Error != "reboot: the agent is not back after 15m0s: see muster machine console" {
+		if i := w.machine(); i.Error != "reboot: the agent is not back after 15m0s: see muster machine console" {
 			w.t.Errorf("%+v", i)
 		}
 	})

@@ -10,18 +10,18 @@ import (
 )
 
 // Screen returns a screenshot of a machine as PNG. It returns a Conflict error if there is none to take.
-func (d DriverQueries) Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error) {
+func (d DriverQueries) Screen(ctx context.Context, r state.Reader, i *model.MachineRow) ([]byte, error) {
 	return askDisplay(ctx, d, r, i, "screen", drivers.Screener.Screen)
 }
 
 // Dial connects to the VNC server of a machine. It returns a Conflict error if the machine has none, or it cannot be
 // reached.
-func (d DriverQueries) Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error) {
+func (d DriverQueries) Dial(ctx context.Context, r state.Reader, i *model.MachineRow) (io.ReadWriteCloser, error) {
 	return askDisplay(ctx, d, r, i, "VNC server", drivers.Dialer.Dial)
 }
 
 // askDisplay calls a method of the optional interface D of a machine's driver.
-func askDisplay[D, T any](ctx context.Context, d DriverQueries, r state.Reader, i *model.InstanceRow, what string,
+func askDisplay[D, T any](ctx context.Context, d DriverQueries, r state.Reader, i *model.MachineRow, what string,
 	method func(D, context.Context, drivers.Call) (T, error),
 ) (out T, err error) {
 	driver, call, err := d.CallFor(r, i)
@@ -33,7 +33,7 @@ func askDisplay[D, T any](ctx context.Context, d DriverQueries, r state.Reader, 
 	switch {
 	case !ok:
 		return out, model.Errorf(model.Conflict, "machines of the driver %s have no %s", driver.Describe().Name, what)
-	case i.State == model.InstanceStopped:
+	case i.State == model.MachineStopped:
 		return out, model.Errorf(model.Conflict, "the machine is stopped, so it has no %s: start it", what)
 	case i.Handle == "":
 		return out, model.Errorf(model.Conflict, "the machine does not exist yet, so it has no %s", what)

@@ -22,12 +22,12 @@ import (
 // renders templates. Errors in templates and distribution settings are marked as final, because retrying cannot fix
 // them.
 func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec, error) {
-	instance, ok := state.Get[model.InstanceRow](r, w.HostID)
-	if !ok || instance.ID != w.InstanceID {
+	machine, ok := state.Get[model.MachineRow](r, w.HostID)
+	if !ok || machine.ID != w.MachineID {
 		return drivers.Spec{}, errors.New("the host no longer has this machine")
 	}
 
-	doc, err := document.Instance(r, w.OrgID, w.HostID)
+	doc, err := document.Machine(r, w.OrgID, w.HostID)
 	if err != nil {
 		return drivers.Spec{}, err
 	}
@@ -49,14 +49,14 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		Host:          doc.Host,
 		HostID:        w.HostID,
 		Token:         boot.Token,
-		Agentless:     instance.Agentless,
+		Agentless:     machine.Agentless,
 		Bus:           boot.Bus,
 		URLs:          map[string]string{},
 		ReportURL:     boot.URL("report"),
 		Installer:     drivers.InstallerReport(w.Installer),
 		Retries:       w.Retries,
 		Installations: len(w.Boots),
-		Enrolled:      !instance.Provisioning,
+		Enrolled:      !machine.Provisioning,
 		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
 			render := plan.RenderPlatformFile
 
@@ -125,7 +125,7 @@ func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boo
 		_, _, boot.Files = d.Defaults(p.Document.Driver.ClassName)
 	}
 
-	i, ok := state.Get[model.InstanceRow](r, hostID)
+	i, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok || (i.PlatformID == "" && !i.Provisioning) {
 		return boot, nil
 	}

@@ -32,9 +32,9 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 		pass(5 * time.Hour)
 		w.do(coretest.Resume(w.org))
 		pass(89 * time.Minute)
-		w.want(model.HostProvisioning, model.InstanceStarting, "")
+		w.want(model.HostProvisioning, model.MachineStarting, "")
 		pass(2 * time.Minute)
-		w.want(model.HostError, model.InstanceError, "was suspended meanwhile")
+		w.want(model.HostError, model.MachineError, "was suspended meanwhile")
 	})
 }
 

@@ -53,12 +53,12 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 		// For each place, the host ids by instance id.
 		groups := map[placeKey]map[string]string{}
 		nextKnown := map[string]placeKey{}
-		for _, instance := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
-			key, ok := known[instance.ID]
+		for _, machine := range state.List[model.MachineRow](view.Watched(ws), model.DrivenMachines) {
+			key, ok := known[machine.ID]
 
 			// A machine keeps its place, so look it up only once.
 			if !ok {
-				key, ok = d.placeOf(view, instance)
+				key, ok = d.placeOf(view, machine)
 			}
 
 			// The machine's driver cannot be determined right now, so try again in the next round.
@@ -70,8 +70,8 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 				groups[key] = map[string]string{}
 			}
 
-			nextKnown[instance.ID] = key
-			groups[key][instance.ID] = instance.HostID
+			nextKnown[machine.ID] = key
+			groups[key][machine.ID] = machine.HostID
 		}
 
 		known = nextKnown
@@ -86,7 +86,7 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 
 // placeOf returns the place of a machine, which is the zero key if its driver can neither watch nor list machines. It
 // returns false if the driver cannot be determined at the moment.
-func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) (placeKey, bool) {
+func (d *Duty) placeOf(r state.Reader, i *model.MachineRow) (placeKey, bool) {
 	driver, _, err := d.cfg.CallFor(r, i)
 	if watcher, ok := driver.(drivers.Watcher); ok {
 		return placeKey{i.PlatformID, watcher.Place(i.Handle)}, true
@@ -174,7 +174,7 @@ func (p *place) watch(ctx context.Context, key placeKey) {
 func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	view := p.cfg.Store.Local()
 	for id, hostID := range p.members() {
-		if i, ok := state.Get[model.InstanceRow](view, hostID); ok && i.ID == id {
+		if i, ok := state.Get[model.MachineRow](view, hostID); ok && i.ID == id {
 			return p.cfg.CallFor(view, i)
 		}
 	}
@@ -232,7 +232,7 @@ func (p *place) compare(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
 
-	listed := map[string]model.InstanceState{}
+	listed := map[string]model.MachineState{}
 	driver, call, _ := p.anyCall()
 	if discoverer, ok := driver.(drivers.Discoverer); ok {
 		all, _ := discoverer.Discover(ctx, call) // without a list, each machine is asked
@@ -245,7 +245,7 @@ func (p *place) compare(ctx context.Context) {
 
 	view := p.cfg.Store.Local()
 	for id, hostID := range p.members() {
-		if i, ok := state.Get[model.InstanceRow](view, hostID); ok && i.State != listed[id] {
+		if i, ok := state.Get[model.MachineRow](view, hostID); ok && i.State != listed[id] {
 			p.markStale(id)
 		}
 	}
@@ -292,7 +292,7 @@ func (p *place) observe(ctx context.Context) {
 // status itself, and errAwaitsList if retrying with the same settings is pointless.
 func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	view := p.cfg.Store.Local()
-	instance, ok := state.Get[model.InstanceRow](view, hostID)
+	instance, ok := state.Get[model.MachineRow](view, hostID)
 	if !ok || instance.ID != id {
 		return nil
 	}

@@ -208,7 +208,7 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 	r.waitForMark()
 	stop()
 	r.hook("drift.created")
-	drift := &model.ComplianceRow{OrgID: r.org, Sync: model.SyncDrifted, Message: "/etc/motd: missing"}
+	drift := &model.DriftRow{OrgID: r.org, Sync: model.SyncDrifted, Message: "/etc/motd: missing"}
 	r.do(func(tx *state.Tx) error {
 		e, err := orchestrate.CreateEnvironment(tx, r.org, model.Environment{Name: "Dev"})
 		if err != nil {
@@ -225,7 +225,7 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 	})
 
 	r.do(func(tx *state.Tx) error {
-		state.Delete[model.ComplianceRow](tx, drift.Key())
+		state.Delete[model.DriftRow](tx, drift.Key())
 		return nil
 	})
 	defer r.lead()()

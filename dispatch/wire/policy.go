@@ -29,11 +29,11 @@ type Rules struct {
 // RuleGroup is a series of resources that are treated alike.
 type RuleGroup struct {
 	Rule
-	Collection string   `json:"collection"`
-	Resources  []string `json:"resources"`
-	Restarts   bool     `json:"restarts,omitempty"` // a correction restarts the services of the application
-	Risky      *Risky   `json:"risky,omitempty"`
-	Notifies   []string `json:"notifies,omitempty"` // as in Step, for a correction
+	Type      string   `json:"collection"`
+	Resources []string `json:"resources"`
+	Restarts  bool     `json:"restarts,omitempty"` // a correction restarts the services of the application
+	Risky     *Risky   `json:"risky,omitempty"`
+	Notifies  []string `json:"notifies,omitempty"` // as in Step, for a correction
 	// HandlersOnly marks services that Restarts does not apply to.
 	HandlersOnly bool `json:"handlersOnly,omitempty"`
 
@@ -51,9 +51,9 @@ type Rule struct {
 
 // Suspension keeps the agent from correcting one resource.
 type Suspension struct {
-	Collection string    `json:"collection"`
-	Resource   string    `json:"resource"`
-	Until      time.Time `json:"until,omitzero"` // zero: until another policy ends it
+	Type     string    `json:"collection"`
+	Resource string    `json:"resource"`
+	Until    time.Time `json:"until,omitzero"` // zero: until another policy ends it
 }
 
 // PolicyStatus is what a heartbeat says about enforcement.

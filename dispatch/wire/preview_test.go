@@ -9,7 +9,7 @@ import (
 func TestPreviewOfLargeApplicationFitsOneQuestion(t *testing.T) {
 	steps := make([]Step, 10_000)
 	for i := range steps {
-		steps[i] = Step{Collection: "files", Resource: "/srv/assets/" + Digest([]byte(strconv.Itoa(i))), Verb: VerbRelease}
+		steps[i] = Step{Type: "files", Resource: "/srv/assets/" + Digest([]byte(strconv.Itoa(i))), Verb: VerbRelease}
 	}
 
 	data, err := Compress(steps)

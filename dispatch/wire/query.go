@@ -34,8 +34,8 @@ const (
 
 // Question is the content of a Query.
 type Question struct {
-	Subject    Subject `json:"subject"`
-	Collection string  `json:"collection,omitempty"` // of the sensor
+	Subject Subject `json:"subject"`
+	Type    string  `json:"collection,omitempty"` // of the sensor
 	// Name is the absolute path of the file, the id of the execution, or the id of the sensor within its collection.
 	Name   string `json:"name"`
 	Offset int64  `json:"offset,omitempty"` // of the part of the file, in bytes

@@ -99,7 +99,7 @@ type Catalog struct {
 // Step is one operation on one resource.
 type Step struct {
 	Description string          `json:"description"`
-	Collection  string          `json:"collection"`
+	Type        string          `json:"collection"`
 	Resource    string          `json:"resource"` // id within the collection, such as a path or a package name
 	Verb        Verb            `json:"verb"`
 	Want        json.RawMessage `json:"want,omitempty"`    // desired state, for VerbApply
@@ -212,16 +212,16 @@ type Result struct {
 // Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute
 // is "error", and Observed says why.
 type Alert struct {
-	Agent      string          `json:"agent"`
-	Sequence   uint64          `json:"sequence"` // the same counter as Result.Sequence
-	Collection string          `json:"collection"`
-	Resource   string          `json:"resource"`
-	Origin     Origin          `json:"origin"`
-	Compliant  bool            `json:"compliant"`
-	Expected   json.RawMessage `json:"expected,omitempty"` // the attributes that differ; Observed may have more
-	Observed   json.RawMessage `json:"observed,omitempty"`
-	Cause      string          `json:"cause,omitempty"` // the likely cause in one line, if the machine's logs show one
-	At         time.Time       `json:"at"`
+	Agent     string          `json:"agent"`
+	Sequence  uint64          `json:"sequence"` // the same counter as Result.Sequence
+	Type      string          `json:"collection"`
+	Resource  string          `json:"resource"`
+	Origin    Origin          `json:"origin"`
+	Compliant bool            `json:"compliant"`
+	Expected  json.RawMessage `json:"expected,omitempty"` // the attributes that differ; Observed may have more
+	Observed  json.RawMessage `json:"observed,omitempty"`
+	Cause     string          `json:"cause,omitempty"` // the likely cause in one line, if the machine's logs show one
+	At        time.Time       `json:"at"`
 	// Enforced says that the agent corrects the resource. No later alert then replaces this one before it is confirmed.
 	Enforced   bool       `json:"enforced,omitempty"`
 	Correction Correction `json:"correction,omitzero"`

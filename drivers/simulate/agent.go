@@ -80,13 +80,13 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 	defer state.Close()
 
 	// A collection manages one resource type. Here, only files and directories are real.
-	collections, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
+	types, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}
 	defer closeAll()
 
-	machine := newInventoryMachine(facts, collections)
+	machine := newInventoryMachine(facts, types)
 	if state.Identity == nil {
 		enrollToken, err := wire.ParseEnrollToken(token)
 		if err != nil {
@@ -115,7 +115,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		State:         state.Dir,
 		Identity:      *state.Identity,
 		Key:           state.Key,
-		Collections:   collections,
+		Types:         types,
 		Version:       d.o.Version,
 		CheckInterval: d.o.Check,
 		Sensors:       sensors(facts),

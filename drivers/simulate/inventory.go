@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -24,18 +24,18 @@ var plugins embed.FS
 // inventoryMachine makes up the inventory of a simulated machine. Its hardware and versions depend on its name, so
 // machines differ.
 type inventoryMachine struct {
-	properties  map[string]string
-	seed        [sha256.Size]byte
-	booted      time.Time
-	collections []resource.Collection
+	properties map[string]string
+	seed       [sha256.Size]byte
+	booted     time.Time
+	types      []resource.Type
 }
 
-func newInventoryMachine(properties map[string]string, collections []resource.Collection) *inventoryMachine {
+func newInventoryMachine(properties map[string]string, types []resource.Type) *inventoryMachine {
 	return &inventoryMachine{
-		properties:  properties,
-		seed:        sha256.Sum256([]byte(properties["hostname"])),
-		booted:      time.Now(),
-		collections: collections,
+		properties: properties,
+		seed:       sha256.Sum256([]byte(properties["hostname"])),
+		booted:     time.Now(),
+		types:      types,
 	}
 }
 
@@ -45,8 +45,8 @@ func (m *inventoryMachine) pick(n int, choices ...string) string {
 }
 
 // items returns what was applied to a collection.
-func (m *inventoryMachine) items(collection string) map[string]resource.State {
-	return simulated.Recorded(m.collections, collection)
+func (m *inventoryMachine) items(resourceType string) map[string]resource.State {
+	return simulated.Recorded(m.types, resourceType)
 }
 
 // Facts implements inventory.Machine. The machine's properties take precedence over the generated facts.

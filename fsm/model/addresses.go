@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // IsAddress reports whether an element of a handler's on list names a resource, not a setting.
@@ -76,14 +76,14 @@ func (a *Application) validateCommandsCanRun(c *checker) {
 
 	for i := range a.Entries {
 		entry := &a.Entries[i]
-		address := "resource://" + entry.Collection + "/" + entry.Name
+		address := "resource://" + entry.Type + "/" + entry.Name
 		if entry.IsOnce() && executed[address] {
 			c.failAt(ItemPath("resources", i),
 				"%s has once, but a handler would run it on every host: remove it from the handler, "+
 					"because it runs by itself whenever its script or environment is new", entry.Label())
 		}
 
-		if entry.Collection != collection.Commands || executed[address] || entry.IsOnce() || entry.isGuard() {
+		if entry.Type != resourcetype.Commands || executed[address] || entry.IsOnce() || entry.isGuard() {
 			continue
 		}
 
@@ -102,5 +102,5 @@ func hasTemplatedTargets(h Handler) bool {
 		return len(h.fields["do"]) > len("null")
 	}
 
-	return slices.ContainsFunc(h.Do, func(do Action) bool { return collection.IsTemplate(do.Resource) })
+	return slices.ContainsFunc(h.Do, func(do Action) bool { return resourcetype.IsTemplate(do.Resource) })
 }

@@ -165,8 +165,8 @@ type EnrollToken struct {
 	Observe bool `json:"observe,omitempty"` // its hosts are observed
 
 	// HostID restricts the token to one host's machine. If it is empty, any host in the environment can use the token.
-	HostID     string `json:"hostId,omitempty"`
-	InstanceID string `json:"instanceId,omitempty"` // ID of that host's machine; "" if it has none yet
+	HostID    string `json:"hostId,omitempty"`
+	MachineID string `json:"instanceId,omitempty"` // ID of that host's machine; "" if it has none yet
 }
 
 // Table names the table of enrollment tokens.

@@ -103,17 +103,17 @@ func appendResources[T any, P interface {
 }
 
 // Resource returns a resource by its collection and its name in the application, or nil.
-func (a *Application) Resource(collection, name string) Resource {
-	if f := a.File(name); f != nil && collection == TypeFiles { // avoid listing what may be thousands of files
+func (a *Application) Resource(resourceType, name string) Resource {
+	if f := a.File(name); f != nil && resourceType == TypeFiles { // avoid listing what may be thousands of files
 		return f
 	}
 
-	if e := a.Entry(collection + "/" + name); e != nil {
+	if e := a.Entry(resourceType + "/" + name); e != nil {
 		return e
 	}
 
 	for _, r := range a.Resources() {
-		if ref := r.Ref(); ref.Type == collection && ref.Name == name {
+		if ref := r.Ref(); ref.Type == resourceType && ref.Name == name {
 			return r
 		}
 	}

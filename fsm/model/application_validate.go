@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/aptsource"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // Validate checks the whole application. It returns a TooLarge error if the application exceeds MaxFiles or MaxEntries,

@@ -32,11 +32,11 @@ type Task struct {
 	Reported bool `json:"reported,omitempty"`
 
 	// The following fields are sent to the agent. See dispatch/wire.Step.
-	Collection string          `json:"collection"`
-	Resource   string          `json:"resource"`
-	Verb       string          `json:"verb"`
-	Want       json.RawMessage `json:"want,omitempty"`
-	Content    string          `json:"content,omitempty"` // digest of the rendered file
+	Type     string          `json:"collection"`
+	Resource string          `json:"resource"`
+	Verb     string          `json:"verb"`
+	Want     json.RawMessage `json:"want,omitempty"`
+	Content  string          `json:"content,omitempty"` // digest of the rendered file
 	// Inputs is set for a file that may contain the time at which it was rendered. It is a digest of everything else that
 	// the file depends on.
 	Inputs     string          `json:"inputs,omitempty"`

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -68,7 +68,7 @@ func (a *Application) Supports(s systems.System) bool {
 // Containers returns the application's containers, except for those that it declares absent.
 func (a *Application) Containers() (all []*Entry) {
 	for i := range a.Entries {
-		if e := &a.Entries[i]; e.Collection == collection.Containers && e.attributes()["ensure"] != Absent {
+		if e := &a.Entries[i]; e.Type == resourcetype.Containers && e.attributes()["ensure"] != Absent {
 			all = append(all, e)
 		}
 	}

@@ -11,16 +11,16 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
 // Entry is an element of an application's "resources" list, which holds the resources of plugins and of all types that
 // don't have a list of their own.
 type Entry struct {
-	// Collection is the resource type as shown by `muster app schema`, or `plugin.NAME`. It is required.
-	Collection string `json:"collection"`
+	// Type is the resource type as shown by `muster app schema`, or `plugin.NAME`. It is required.
+	Type string `json:"collection"`
 	// Name is the name that plans, drift reports and handlers use. YAML derives it from the attributes, unless it
 	// appears on the host. It is required in JSON.
 	Name string `json:"name"`
@@ -60,7 +60,7 @@ const (
 
 // IsEntryType reports whether the resources of a collection are entries.
 func IsEntryType(name string) bool {
-	return ListOf(name) == "" && collection.Has(name)
+	return ListOf(name) == "" && resourcetype.Has(name)
 }
 
 // ListOf returns the field of an application that lists only the resources of one collection, or "".
@@ -82,11 +82,11 @@ func (e *Entry) Ref() ResourceRef {
 		name = plainName(name)
 	}
 
-	if d, ok := collection.Get(e.Collection); ok {
-		return ResourceRef{e.Collection, d.IDOf(name, e.Attributes), e.Name}
+	if d, ok := resourcetype.Get(e.Type); ok {
+		return ResourceRef{e.Type, d.IDOf(name, e.Attributes), e.Name}
 	}
 
-	return ResourceRef{e.Collection, name, e.Name}
+	return ResourceRef{e.Type, name, e.Name}
 }
 
 // Apply implements Resource. Templates are not rendered yet.
@@ -101,13 +101,13 @@ func (e *Entry) Apply() (string, map[string]any) {
 }
 
 func (e *Entry) attributes() map[string]any {
-	given, _ := collection.ParseObject(e.Attributes) // Validate has checked them
+	given, _ := resourcetype.ParseObject(e.Attributes) // Validate has checked them
 	return given
 }
 
 // Placed returns when the entry is applied: its Place field, or else the default for its resource type.
 func (e *Entry) Placed() Place {
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	return cmp.Or(e.Place, Place(d.Place), BeforeServices)
 }
 
@@ -117,12 +117,12 @@ func (e *Entry) Restarts() bool {
 		return *e.Restart
 	}
 
-	return slices.Contains([]string{"lines", "blocks", "ini", "links", "archives", "git"}, e.Collection)
+	return slices.Contains([]string{"lines", "blocks", "ini", "links", "archives", "git"}, e.Type)
 }
 
 // EditedFile returns the path of the file of which the entry describes a part, or "".
 func (e *Entry) EditedFile() string {
-	switch e.Collection {
+	switch e.Type {
 	case "lines", "blocks", "ini":
 		return e.path()
 	case "hosts":
@@ -161,8 +161,8 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 			continue
 		}
 
-		collection.MapTexts(given[name], func(text string) any {
-			if collection.IsTemplate(text) {
+		resourcetype.MapTexts(given[name], func(text string) any {
+			if resourcetype.IsTemplate(text) {
 				out = append(out, EntryTemplate{name, text})
 			}
 
@@ -175,21 +175,21 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 
 // IsData reports whether an attribute is not rendered: it is a script, or Expand has evaluated it already.
 func (e *Entry) IsData(attribute string) bool {
-	if !e.binding.Expanded && e.Collection != collection.Commands && e.Collection != collection.Containers {
+	if !e.binding.Expanded && e.Type != resourcetype.Commands && e.Type != resourcetype.Containers {
 		return false
 	}
 
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	return d.IsScript(attribute) || (e.binding.Expanded && d.IsID(attribute))
 }
 
 // Label names the entry in errors: `resource "links/current"`.
-func (e *Entry) Label() string { return fmt.Sprintf("resource %.200q", e.Collection+"/"+e.Name) }
+func (e *Entry) Label() string { return fmt.Sprintf("resource %.200q", e.Type+"/"+e.Name) }
 
 // Entry returns an entry by COLLECTION/NAME, or nil.
 func (a *Application) Entry(name string) *Entry {
 	kind, name, _ := strings.Cut(name, "/")
-	return find(a.Entries, func(e *Entry) bool { return e.Collection == kind && e.Name == name })
+	return find(a.Entries, func(e *Entry) bool { return e.Type == kind && e.Name == name })
 }
 
 func (a *Application) appendEntries(out []Resource, place Place) []Resource {
@@ -204,21 +204,21 @@ func (a *Application) appendEntries(out []Resource, place Place) []Resource {
 
 func (e *Entry) validate(c *checker) {
 	c.check(CheckName("resource", e.Name))
-	c.unique("resource", e.Collection+"/"+e.Name)
+	c.unique("resource", e.Type+"/"+e.Name)
 	if err := e.check(); err != nil {
 		c.fail("%s: %v", e.Label(), err)
 		return
 	}
 
-	c.unique(collection.Noun(e.Collection), e.Ref().Key)
-	if e.Collection == "links" {
+	c.unique(resourcetype.Noun(e.Type), e.Ref().Key)
+	if e.Type == "links" {
 		c.unique("path", path.Clean(e.path()))
 	}
 }
 
 // check returns the first problem with the entry's collection, fields or attributes.
 func (e *Entry) check() error {
-	if err := e.checkCollection(); err != nil {
+	if err := e.checkType(); err != nil {
 		return err
 	}
 
@@ -235,32 +235,32 @@ func (e *Entry) checkShape() error {
 		return err
 	}
 
-	definition, _ := collection.Get(e.Collection)
+	definition, _ := resourcetype.Get(e.Type)
 	return definition.CheckShape(e.attributes())
 }
 
-var pluginCollection = pattern.Lazy(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
+var pluginType = pattern.Lazy(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
 
-func (e *Entry) checkCollection() error {
-	if _, ok := collection.Get(e.Collection); ok || pluginCollection().MatchString(e.Collection) {
+func (e *Entry) checkType() error {
+	if _, ok := resourcetype.Get(e.Type); ok || pluginType().MatchString(e.Type) {
 		return nil
 	}
 
-	if list := ListOf(e.Collection); list != "" {
+	if list := ListOf(e.Type); list != "" {
 		return fmt.Errorf("%s have a list of their own: move it from \"resources\" to %q", list, list)
 	}
 
 	var known []string
-	for _, d := range collection.List() {
+	for _, d := range resourcetype.List() {
 		known = append(known, d.Name)
 	}
 
-	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Collection), known); near != "" {
-		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Collection, near)
+	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Type), known); near != "" {
+		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Type, near)
 	}
 
 	return fmt.Errorf("there is no collection %.80q: use %s, or plugin.NAME with a name in small letters",
-		e.Collection, strings.Join(known, ", "))
+		e.Type, strings.Join(known, ", "))
 }
 
 // checkFields refuses unknown fields. They are usually attributes in the wrong place, which must not be ignored.
@@ -281,8 +281,8 @@ func (e *Entry) checkFields() error {
 		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
 	}
 
-	if e.Collection == collection.Commands {
-		return collection.CheckOnce(e.attributes())
+	if e.Type == resourcetype.Commands {
+		return resourcetype.CheckOnce(e.attributes())
 	}
 
 	return nil
@@ -297,14 +297,14 @@ func (e *Entry) checkAttributes() error {
 			len(e.Attributes), MaxAttributeBytes)
 	}
 
-	attributes, err := collection.ParseObject(e.Attributes)
-	definition, builtIn := collection.Get(e.Collection)
+	attributes, err := resourcetype.ParseObject(e.Attributes)
+	definition, builtIn := resourcetype.Get(e.Type)
 	id := e.Ref().Key
 	switch {
 	case err != nil:
 		return err
-	case attributes[collection.SecretsMember] != nil:
-		return errors.New("the attribute " + collection.SecretsMember + " is reserved: choose another name")
+	case attributes[resourcetype.SecretsMember] != nil:
+		return errors.New("the attribute " + resourcetype.SecretsMember + " is reserved: choose another name")
 	case len(id) > maxEntryID:
 		return fmt.Errorf("the attributes that identify it have %d bytes, but the maximum is %d", len(id), maxEntryID)
 	case !builtIn:
@@ -361,16 +361,16 @@ func (r ResourceRef) WithLabel(text string) string {
 // Label names a resource as people know it on the machine, such as "file /etc/motd" or "INI key Port in /etc/app.ini".
 // It omits the parts of the key that only make it unique.
 func (r ResourceRef) Label() string {
-	noun := collection.Noun(r.Type)
+	noun := resourcetype.Noun(r.Type)
 	if !IsEntryType(r.Type) {
 		return noun + " " + r.Key
 	}
 
 	place, detail, _ := strings.Cut(r.Key, "#")
 	switch r.Type {
-	case collection.Commands: // a name that is derived from the script ends with the same digest as the key
+	case resourcetype.Commands: // a name that is derived from the script ends with the same digest as the key
 		return noun + " " + strings.TrimSuffix(cmp.Or(r.Name, place), "-"+detail)
-	case collection.Playbooks:
+	case resourcetype.Playbooks:
 		return noun + " " + place
 	case "cron":
 		return noun + " " + cmp.Or(r.Name, detail)
@@ -383,7 +383,7 @@ func (r ResourceRef) Label() string {
 		return noun + " in " + place
 	case "sshkeys":
 		return "SSH keys of " + place
-	case collection.PermissionsName:
+	case resourcetype.PermissionsName:
 		return "permissions of " + place
 	case "selinux":
 		return "SELinux " + place + " " + detail

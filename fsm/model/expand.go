@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // These limits apply to an expansion, in addition to the limits for all applications.
@@ -331,7 +331,7 @@ func itemError(item Item, err error) error {
 }
 
 // with returns an evaluator in which the template variable "item" is set to item.
-func (x *expander) with(item json.RawMessage) collection.Evaluator {
+func (x *expander) with(item json.RawMessage) resourcetype.Evaluator {
 	return func(template string) (json.RawMessage, error) { return x.evaluate(template, item) }
 }
 
@@ -366,12 +366,12 @@ func (x *expander) field(value any, t reflect.Type, item json.RawMessage, allowS
 		return value, nil
 	}
 
-	return collection.Evaluate(value, t, x.withoutSecrets(item, allowSecrets))
+	return resourcetype.Evaluate(value, t, x.withoutSecrets(item, allowSecrets))
 }
 
 // withoutSecrets returns an evaluator for item that enforces maxExpandedBytes and, unless allowSecrets is true, fails
 // if a result contains a masked secret.
-func (x *expander) withoutSecrets(item json.RawMessage, allowSecrets bool) collection.Evaluator {
+func (x *expander) withoutSecrets(item json.RawMessage, allowSecrets bool) resourcetype.Evaluator {
 	return func(template string) (json.RawMessage, error) {
 		value, err := x.evaluate(template, item)
 		x.bytes += len(value)
@@ -456,7 +456,7 @@ func (x *expander) evaluateFields(p part, fields map[string]any, item Item) (sec
 		}
 
 		text, _ := fields[f.name].(string)
-		allowSecrets := (f.name == "password" || f.name == "location") && collection.IsTemplate(text)
+		allowSecrets := (f.name == "password" || f.name == "location") && resourcetype.IsTemplate(text)
 		if allowSecrets {
 			secretTemplate = text
 		}
@@ -477,7 +477,7 @@ func (x *expander) evaluateFields(p part, fields map[string]any, item Item) (sec
 
 // ids returns an entry's attributes, with templates evaluated in only the attributes that identify the entry.
 func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, err error) {
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	given = e.attributes()
 	for _, name := range e.templatedIDs() {
 		if given[name], err = d.Evaluate(name, given[name], x.withoutSecrets(item, false)); err != nil {
@@ -530,7 +530,7 @@ func (x *expander) nameInstances(handler map[string]any) {
 	instances := func(address any) []any {
 		text, _ := address.(string)
 		names, ok := x.instances[text]
-		if !ok || !collection.IsTemplate(text) {
+		if !ok || !resourcetype.IsTemplate(text) {
 			return []any{address}
 		}
 
@@ -608,7 +608,7 @@ type Item struct {
 // Items evaluates the "each" field of a resource, which repeats the resource for every item, and returns its items. A
 // list yields its elements in order. An object yields one {"key": ..., "value": ...} item per member, sorted by key.
 // Null yields no items, and any other value is an error.
-func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) {
+func Items(each json.RawMessage, evaluate resourcetype.Evaluator) ([]Item, error) {
 	value, err := EvaluateJSON(each, evaluate)
 	if err != nil {
 		return nil, err
@@ -658,7 +658,7 @@ func keyOf(item json.RawMessage) string {
 
 // EvaluateJSON returns value with each template string replaced by its result, which can be any JSON value. Object keys
 // are not evaluated, and they keep their order. It returns an error if the output exceeds maxExpandedBytes.
-func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.RawMessage, error) {
+func EvaluateJSON(value json.RawMessage, evaluate resourcetype.Evaluator) (json.RawMessage, error) {
 	var out bytes.Buffer
 	dec := jsontext.NewDecoder(bytes.NewReader(value))
 	enc := jsontext.NewEncoder(&out)
@@ -673,7 +673,7 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 		// Within an object, every odd-numbered token is a key.
 		container, length := dec.StackIndex(dec.StackDepth())
 		isKey := container == '{' && length%2 == 1
-		if token.Kind() == '"' && !isKey && collection.IsTemplate(token.String()) {
+		if token.Kind() == '"' && !isKey && resourcetype.IsTemplate(token.String()) {
 			err = writeEvaluated(enc, token.String(), evaluate)
 		} else {
 			err = enc.WriteToken(token)
@@ -690,7 +690,7 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 }
 
 // writeEvaluated writes the value of a template to enc.
-func writeEvaluated(enc *jsontext.Encoder, template string, evaluate collection.Evaluator) error {
+func writeEvaluated(enc *jsontext.Encoder, template string, evaluate resourcetype.Evaluator) error {
 	result, err := evaluate(template)
 	if err != nil {
 		return err

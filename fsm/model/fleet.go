@@ -2,9 +2,9 @@ package model
 
 // Facet is the number of hosts that have one value for a selector key.
 type Facet struct {
-	Value string `json:"value"` // a value of the key
-	Count int    `json:"count"` // how many have this value
-	Query string `json:"q"`     // the term that selects them
+	Value    string `json:"value"` // a value of the key
+	Count    int    `json:"count"` // how many have this value
+	Selector string `json:"q"`     // the term that selects them
 }
 
 // HostCount describes the hosts with one value of a key.
@@ -51,7 +51,7 @@ type DriftGroup struct {
 	Errors       int                `json:"errors"`       // number of drifted resources
 	Environments []string           `json:"environments"` // names of the environments of these hosts
 	Since        string             `json:"since"`        // when the drift began
-	Query        string             `json:"q"`            // narrows the list's selector to these hosts
+	Selector     string             `json:"q"`            // narrows the list's selector to these hosts
 	Differences  []*DriftDifference `json:"differences"`  // the most frequent ones
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxPasswordDays is the highest value of the fields for password aging.
@@ -55,7 +55,7 @@ func (u *UserResource) format2Field() string {
 
 // validateLogin checks the fields that limit when the user can log in.
 func (u *UserResource) validateLogin(c *checker) {
-	if _, err := collection.ExpiryDay(u.Expires); u.Expires != "" && err != nil {
+	if _, err := resourcetype.ExpiryDay(u.Expires); u.Expires != "" && err != nil {
 		c.fail("user %q: %v", u.Name, err)
 	}
 

@@ -17,15 +17,15 @@ const (
 
 // MachineEntry is a step or an event in the timeline of a host's machines. Not in the contract.
 type MachineEntry struct {
-	Number   int        `json:"number"`     // counts the entries of the host
-	Instance string     `json:"instance"`   // id of the machine
-	Step     string     `json:"step"`       // name of the step or event
-	Start    time.Time  `json:"start"`      // when it began
-	Millis   int64      `json:"durationMs"` // 0 while it runs
-	Attempt  int        `json:"attempt"`    // number of the attempt at the step
-	Result   StepResult `json:"result"`
-	Text     string     `json:"text,omitempty"` // details for people
-	Actor    string     `json:"actor,omitempty"`
+	Number    int        `json:"number"`     // counts the entries of the host
+	MachineID string     `json:"instance"`   // id of the machine
+	Step      string     `json:"step"`       // name of the step or event
+	Start     time.Time  `json:"start"`      // when it began
+	Millis    int64      `json:"durationMs"` // 0 while it runs
+	Attempt   int        `json:"attempt"`    // number of the attempt at the step
+	Result    StepResult `json:"result"`
+	Text      string     `json:"text,omitempty"` // details for people
+	Actor     string     `json:"actor,omitempty"`
 }
 
 // StageRemoved is the step of the note that ends a destruction which nobody has called off. It is the only proof of
@@ -33,9 +33,9 @@ type MachineEntry struct {
 const StageRemoved = "removed"
 
 // RemovalOf returns the text of the StageRemoved note for the machine with an ID, and whether entries have that note.
-func RemovalOf(entries []MachineEntry, instanceID string) (text string, ok bool) {
+func RemovalOf(entries []MachineEntry, machineID string) (text string, ok bool) {
 	for _, entry := range entries {
-		if entry.Instance == instanceID && entry.Step == StageRemoved && entry.Result == StepNote {
+		if entry.MachineID == machineID && entry.Step == StageRemoved && entry.Result == StepNote {
 			return entry.Text, true
 		}
 	}

@@ -19,7 +19,7 @@ type Orchestration struct {
 	Organization string             `json:"organization"`
 	Operations   []Operation        `json:"applicationsOperations"` // what it does on each host
 	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`       // the host groups that it acts on
-	Query        string             `json:"query,omitempty"`        // selector of its hosts, in place of host groups
+	Selector     string             `json:"query,omitempty"`        // selector of its hosts, in place of host groups
 	// Waves controls how many hosts run concurrently. By default, hosts run one at a time and the first failure stops the
 	// run.
 	Waves Waves `json:"waves,omitzero"`
@@ -89,9 +89,9 @@ func (o *Orchestration) Validate() error {
 	var c checker
 	c.check(CheckName("orchestration", o.Name))
 	switch {
-	case o.Query != "" && len(o.Hostgroups) > 0:
+	case o.Selector != "" && len(o.Hostgroups) > 0:
 		c.fail("specify the hosts in query or in orderedHostGroup, not in both")
-	case (o.Query != "" && strings.TrimSpace(o.Query) == "") || len(o.Query) > maxRunQuery:
+	case (o.Selector != "" && strings.TrimSpace(o.Selector) == "") || len(o.Selector) > maxRunQuery:
 		c.fail(`query: specify a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
 	}
 
@@ -325,7 +325,7 @@ type OrchestrationRow struct {
 	Description string                 `json:"description,omitempty"`
 	Operations  []OperationRow         `json:"operations,omitempty"` // in the order of their positions
 	Hostgroups  []string               `json:"hostgroups,omitempty"` // ids, in the order of their positions
-	Query       string                 `json:"query,omitempty"`
+	Selector    string                 `json:"query,omitempty"`
 	Waves       Waves                  `json:"waves,omitzero"`
 	Handlers    []OrchestrationHandler `json:"handlers,omitempty"`
 	Editors     []string               `json:"editors,omitempty"` // IDs of the users behind its last edit

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // HostOrder says where a host belongs in the order of a rollout. All lists are sorted, and roles are named by ID.
@@ -43,7 +43,7 @@ func ApplicationsWithOnce(orgID string) string { return "once/" + orgID }
 // Ranges extends Object.Ranges with ApplicationsWithOnce.
 func (a *ApplicationRow) Ranges() []string {
 	mentionsOnce := func(e Entry) bool {
-		return e.Collection == collection.Commands && bytes.Contains(e.Attributes, []byte(`"`+collection.Once+`"`))
+		return e.Type == resourcetype.Commands && bytes.Contains(e.Attributes, []byte(`"`+resourcetype.Once+`"`))
 	}
 	if slices.ContainsFunc(a.Document.Entries, mentionsOnce) {
 		return append(a.Object.Ranges(), ApplicationsWithOnce(a.OrgID))
@@ -54,12 +54,12 @@ func (a *ApplicationRow) Ranges() []string {
 
 // IsOnce reports whether the entry is a command that runs on only one host of a role.
 func (e *Entry) IsOnce() bool {
-	return e.Collection == collection.Commands && e.attributes()[collection.Once] == true
+	return e.Type == resourcetype.Commands && e.attributes()[resourcetype.Once] == true
 }
 
 // isGuard reports whether the entry is a command that decides whether its application may be installed.
 func (e *Entry) isGuard() bool {
-	return e.Collection == collection.Commands && e.attributes()[collection.Guard] == true
+	return e.Type == resourcetype.Commands && e.attributes()[resourcetype.Guard] == true
 }
 
 // OnceCommand is a command with once in a change.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxPatternMatches limits the work done by one call to Overlap. Files beyond the limit are not checked.
@@ -58,7 +58,7 @@ func (a *Application) Footprint() *Footprint {
 func (f *Footprint) add(e *Entry) {
 	attributes := e.attributes()
 	target := stringAttribute(attributes, "path")
-	switch e.Collection {
+	switch e.Type {
 	case "archives", "git":
 		f.addUnpacked(e, attributes)
 	case "links":
@@ -125,12 +125,12 @@ func stringAttribute(attributes map[string]any, name string) string {
 // literalStrings returns the strings in the value of one of the entry's attributes. known is false if any of them is a
 // template, whose result depends on the host.
 func (e *Entry) literalStrings(value any) (items []string, known bool) {
-	collection.MapTexts(value, func(item string) any {
+	resourcetype.MapTexts(value, func(item string) any {
 		items = append(items, item)
 		return item
 	})
 
-	return items, e.Verbatim || !slices.ContainsFunc(items, collection.IsTemplate)
+	return items, e.Verbatim || !slices.ContainsFunc(items, resourcetype.IsTemplate)
 }
 
 func describeSharedName(name, first, second string) string {
@@ -197,7 +197,7 @@ func (f *Footprint) fileOverlap(other *Footprint) string {
 // is the written file's path relative to the holder's directory. If there is no conflict, patterns is the number of
 // exclude patterns that may have been tried.
 func (h holder) conflictReason(w write, member string) (reason string, patterns int) {
-	if h.entry.Collection == "git" {
+	if h.entry.Type == "git" {
 		// Only an edit implies that the file comes from the repository. Other writes may be to untracked files.
 		if !w.edits || strings.HasPrefix(member, ".git/") {
 			return "", 0
@@ -208,7 +208,7 @@ func (h holder) conflictReason(w write, member string) (reason string, patterns 
 				`or state "create": true if git does not track it`, w.label, w.path, h.entry.Label()), 0
 	}
 
-	if collection.Excludes(h.exclude, member) {
+	if resourcetype.Excludes(h.exclude, member) {
 		return "", len(h.exclude)
 	}
 

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -59,9 +59,9 @@ func (p part) name() string { return reflect.ValueOf(p.value).Elem().FieldByName
 func (p part) label() string {
 	switch v := p.value.(type) {
 	case *Entry:
-		return collection.Noun(v.Collection) + " " + v.Name
+		return resourcetype.Noun(v.Type) + " " + v.Name
 	case Resource:
-		return collection.Noun(v.Ref().Type) + " " + v.Ref().Name
+		return resourcetype.Noun(v.Ref().Type) + " " + v.Ref().Name
 	case *Tree:
 		return "tree " + v.Name
 	}
@@ -73,7 +73,7 @@ func (p part) label() string {
 // name.
 func (p part) address(name string) string {
 	if e, ok := p.value.(*Entry); ok {
-		return "resource://" + e.Collection + "/" + name
+		return "resource://" + e.Type + "/" + name
 	}
 
 	return strings.TrimSuffix(p.list, "s") + "://" + name
@@ -93,7 +93,7 @@ func (p part) declaration() Declaration {
 
 // fields returns the part as decoded JSON.
 func (p part) fields() map[string]any {
-	fields, _ := collection.ParseObject(ToJSON(preservedMap(p.value, nil))) // it is an object
+	fields, _ := resourcetype.ParseObject(ToJSON(preservedMap(p.value, nil))) // it is an object
 	return fields
 }
 
@@ -140,7 +140,7 @@ func (p part) templates() (out []FieldTemplate) {
 
 // templatedIDs returns the attributes that identify an entry and contain templates.
 func (e *Entry) templatedIDs() (names []string) {
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	for _, t := range e.Templates() {
 		if d.IsID(t.Attribute) {
 			names = append(names, t.Attribute)
@@ -151,8 +151,8 @@ func (e *Entry) templatedIDs() (names []string) {
 }
 
 func templatesIn(value any) (out []string) {
-	collection.MapTexts(value, func(text string) any {
-		if collection.IsTemplate(text) {
+	resourcetype.MapTexts(value, func(text string) any {
+		if resourcetype.IsTemplate(text) {
 			out = append(out, text)
 		}
 
@@ -286,7 +286,7 @@ func (a *Application) validateTemplate(c *checker) {
 	addresses := map[string]bool{}
 	for _, p := range parts {
 		addresses[p.address(p.name())] = true
-		if collection.IsTemplate(p.name()) {
+		if resourcetype.IsTemplate(p.name()) {
 			addresses[p.address("")] = true // it may have any name
 		}
 	}
@@ -360,10 +360,10 @@ func (c *checker) declaration(p part) {
 
 	name := p.name()
 	switch {
-	case p.list == "handlers" && name == "", p.expands("name") && collection.IsTemplate(name):
+	case p.list == "handlers" && name == "", p.expands("name") && resourcetype.IsTemplate(name):
 		// The handler has no name, or the name may be a template, as for a package, and is checked once it has been evaluated
 		// for a host.
-	case collection.IsTemplate(name):
+	case resourcetype.IsTemplate(name):
 		c.failField(p.place()+".name",
 			"this name cannot be a template: write a plain one; each adds the key of the item to it")
 		// With "each", files, directories and generic resources are named NAME[KEY] automatically. Other kinds are not, so a
@@ -382,7 +382,7 @@ func (c *checker) declaration(p part) {
 // hasInstances reports whether "each" names the part's instances NAME[KEY]. Other parts, such as packages, have to use
 // the item in a templated name instead.
 func hasInstances(p part) bool {
-	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
+	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !resourcetype.IsTemplate(p.name()))
 }
 
 // declaredPart validates a resource or tree before its templates are evaluated for a host (expansion), as far as that
@@ -451,13 +451,13 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	exists := func(address string) bool {
 		kind, name, _ := strings.Cut(address, "://")
 		tree, inTree := TreeOf(name)
-		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] ||
+		return resourcetype.IsTemplate(address) || addresses[address] || addresses[kind+"://"] ||
 			(kind == "file" && inTree && addresses["tree://"+tree])
 	}
 
 	for _, on := range h.On {
 		kind, _, _ := strings.Cut(on, "://")
-		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || collection.IsTemplate(kind)
+		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || resourcetype.IsTemplate(kind)
 		isResource := watched && exists(on)
 		isLifecycleEvent := on == "_install" || on == "_uninstall"
 		if !isResource && !isLifecycleEvent && a.Parameter(on) == nil {
@@ -487,7 +487,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 // service or one whose name is a template.
 func (a *Application) MayHaveService(name string) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
-		return s.Name == name || (a.IsTemplate() && collection.IsTemplate(s.Name))
+		return s.Name == name || (a.IsTemplate() && resourcetype.IsTemplate(s.Name))
 	})
 }
 

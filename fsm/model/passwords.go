@@ -4,13 +4,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // IsLiteralPassword reports whether the password of one of the application's users is a secret that is written in the
 // document. A template is not, and neither are the characters that lock an account, or a mask.
 func (a *Application) IsLiteralPassword(password string) bool {
-	isTemplate := a.IsTemplate() && collection.IsTemplate(password)
+	isTemplate := a.IsTemplate() && resourcetype.IsTemplate(password)
 	return !isTemplate && strings.Trim(password, "!*") != ""
 }
 

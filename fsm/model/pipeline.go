@@ -39,8 +39,8 @@ type Step struct {
 	Webhook       string             `json:"webhook,omitempty"`
 	Orchestration string             `json:"orchestration,omitempty"`     // name of the orchestration to run
 	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"` // overrides the orchestration's hosts
-	// Query is a selector that overrides the orchestration's hosts. Not in the contract.
-	Query string `json:"query,omitempty"`
+	// Selector is a selector that overrides the orchestration's hosts. Not in the contract.
+	Selector string `json:"query,omitempty"`
 }
 
 // maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
@@ -71,13 +71,13 @@ func (p *Pipeline) Validate() error {
 			switch {
 			case (step.Webhook == "") == (step.Orchestration == ""):
 				c.fail("step %.80q: specify either orchestration or webhook", step.Name)
-			case step.Webhook != "" && (len(step.Hostgroups) > 0 || step.Query != ""):
+			case step.Webhook != "" && (len(step.Hostgroups) > 0 || step.Selector != ""):
 				c.fail("step %.80q: a webhook has no hosts: omit orderedHostGroups and query", step.Name)
-			case step.Query != "" && len(step.Hostgroups) > 0:
+			case step.Selector != "" && len(step.Hostgroups) > 0:
 				c.fail("step %.80q: specify the hosts in query or in orderedHostGroups, not in both", step.Name)
 			}
 
-			c.check(validateHosts("query", step.Query, nil))
+			c.check(validateHosts("query", step.Selector, nil))
 			c.orderedGroups(step.Hostgroups)
 		}
 	}
@@ -109,7 +109,7 @@ type StepRow struct {
 	WebhookID       string   `json:"webhookId,omitempty"`
 	OrchestrationID string   `json:"orchestrationId,omitempty"`
 	Hostgroups      []string `json:"hostgroups,omitempty"` // ids, in the order of their positions
-	Query           string   `json:"query,omitempty"`
+	Selector        string   `json:"query,omitempty"`
 }
 
 // Sort puts the stages, and the steps of each, in the order in which they run.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Absent is the value of ensure for a resource that must not exist.
@@ -81,7 +81,7 @@ func (c *checker) place(kind, name string, place Place) {
 // validator validates the "validate" field of a file.
 func (c *checker) validator(f *File) {
 	c.command(Errorf(Invalid, "file %q: validate", f.Name).Error(), f.Validator)
-	if err := collection.CheckValidator(f.Validator); err != nil {
+	if err := resourcetype.CheckValidator(f.Validator); err != nil {
 		c.fail("file %q: %v", f.Name, err)
 	}
 }

@@ -120,7 +120,7 @@ type PlanTask struct {
 	OrderNum    int    `json:"orderNum"`
 	Description string `json:"description"`
 	Application string `json:"application,omitempty"`
-	Collection  string `json:"collection"` // type of the resource
+	Type        string `json:"collection"` // type of the resource
 	Resource    string `json:"resource"`   // id of the resource in its collection
 	Action      string `json:"action"`     // apply, release, forget, render, or an action: stop, restart, reload, run
 	// Error explains why the step would fail: its file cannot be rendered, or the agent would reject it.

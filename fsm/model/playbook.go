@@ -4,12 +4,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // PlaybookTree returns the name of the tree that a playbook runs in. It returns "" for other entries.
 func (e *Entry) PlaybookTree() string {
-	if e.Collection != collection.Playbooks {
+	if e.Type != resourcetype.Playbooks {
 		return ""
 	}
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // MaxAutoRetries is how often in a row a change is retried automatically.
@@ -28,7 +28,7 @@ func (c *Change) RetriedCommand() (*Task, time.Duration) {
 		return nil, 0
 	}
 
-	interval := collection.RetryInterval(task.Collection, task.Want)
+	interval := resourcetype.RetryInterval(task.Type, task.Want)
 	if interval == 0 {
 		return nil, 0
 	}

@@ -18,7 +18,7 @@ type Role struct {
 	Name         string   `json:"name"`
 	Description  string   `json:"description"`
 	Organization string   `json:"organization"`
-	Query        string   `json:"q"`            // the selector
+	Selector     string   `json:"q"`            // the selector
 	Applications []string `json:"applications"` // applications to install on matching hosts, in this order
 	// After names the roles that come first. Within an environment, their hosts receive a change before this role's hosts
 	// do.
@@ -39,7 +39,7 @@ func (s *Role) Validate() error {
 		return err
 	}
 
-	if strings.TrimSpace(s.Query) == "" || len(s.Query) > maxRoleSelector {
+	if strings.TrimSpace(s.Selector) == "" || len(s.Selector) > maxRoleSelector {
 		return Errorf(Invalid, "q: specify a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
 			maxRoleSelector)
 	}
@@ -71,7 +71,7 @@ func (s *Role) Validate() error {
 type RoleRow struct {
 	Object
 	Description string   `json:"description,omitempty"`
-	Query       string   `json:"q"`
+	Selector    string   `json:"q"`
 	AppIDs      []string `json:"applications,omitempty"`
 	After       []string `json:"after,omitempty"` // names of roles
 	Priority    int      `json:"priority,omitempty"`

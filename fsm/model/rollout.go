@@ -3,7 +3,7 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"time"
 )
 
@@ -76,7 +76,7 @@ type RolloutRow struct {
 
 	// An action on a selection is carried out for each host when its turn comes.
 	Action   *HostAction `json:"action,omitempty"`
-	Query    string      `json:"query,omitempty"`
+	Selector string      `json:"query,omitempty"`
 	Selected string      `json:"selected,omitempty"` // digest of the JSON list of host ids
 	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
 	Subjects []string    `json:"subjects,omitempty"` // what it writes on each host: see HostAction.Subjects
@@ -298,7 +298,7 @@ type Rollout struct {
 	ID          string        `json:"id"`
 	Description string        `json:"description"`
 	Environment string        `json:"environment,omitempty"` // environment in which the request was made
-	Query       string        `json:"query,omitempty"`       // selector of an action's hosts
+	Selector    string        `json:"query,omitempty"`       // selector of an action's hosts
 	Actor       string        `json:"actor"`
 	Request     string        `json:"request,omitempty"` // ID of the request, as in the audit record
 	Created     string        `json:"created"`

@@ -30,7 +30,7 @@ func rows(org, env, host, id, name string) []row {
 		&model.OrganizationRow{ID: org, Name: name, AccessKey: "K" + id},
 		&model.EnvironmentRow{Object: object(env, org)},
 		&model.HostRow{Object: object(host, env)},
-		&model.InstanceRow{ID: id, OrgID: org, HostID: host},
+		&model.MachineRow{ID: id, OrgID: org, HostID: host},
 		&model.ContextRow{ID: id, OrgID: org, HostID: host, AppID: "A" + id},
 		&model.ApplicationRow{Templated: model.Templated{Object: object(id, org)}},
 		&model.PlatformRow{Templated: model.Templated{Object: object(id, org)}},
@@ -61,7 +61,7 @@ func rows(org, env, host, id, name string) []row {
 		&model.ApplicationKeyRow{Object: object(id, org), Level: model.Owner{ID: env}, TokenHash: "T" + id, AccessKey: "K" + id},
 		&model.Change{ID: id, HostID: host, OrderNum: 3},
 		&model.ChangeCounter{HostID: host},
-		&model.ComplianceRow{OrgID: org, HostID: host, AppID: "A" + id, Type: "files", Name: name},
+		&model.DriftRow{OrgID: org, HostID: host, AppID: "A" + id, Type: "files", Name: name},
 		&model.Agent{ID: id, OrgID: org, EnvID: env, HostID: host},
 		&model.AgentSync{AgentID: id},
 		&model.Presence{AgentID: id},
@@ -260,15 +260,15 @@ func TestSettingRanges(t *testing.T) {
 }
 
 func TestComplianceKeyWithoutApplication(t *testing.T) {
-	known := &model.ComplianceRow{HostID: "H", AppID: "web", Type: "files", Name: "n"}
-	unknown := &model.ComplianceRow{HostID: "H", Application: "web", Type: "files", Name: "n"}
+	known := &model.DriftRow{HostID: "H", AppID: "web", Type: "files", Name: "n"}
+	unknown := &model.DriftRow{HostID: "H", Application: "web", Type: "files", Name: "n"}
 	if known.Key() == unknown.Key() {
 		t.Error("an application's id and a name that an agent reported can be the same key")
 	}
 }
 
 func TestInstanceProperties(t *testing.T) {
-	i := &model.InstanceRow{Properties: []model.Property{{Key: "hostname", Value: "h"}, {Key: "empty"}}}
+	i := &model.MachineRow{Properties: []model.Property{{Key: "hostname", Value: "h"}, {Key: "empty"}}}
 	for key, want := range map[string]string{"hostname": "h true", "empty": " true", "none": " false"} {
 		v, ok := i.Property(key)
 		if got := fmt.Sprint(v, " ", ok); got != want {

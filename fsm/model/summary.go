@@ -43,23 +43,23 @@ type HostSummary struct {
 	State       HostState  `json:"state"`
 	Sync        Sync       `json:"sync,omitempty"`
 	// Reason explains the status. Hosts with the same cause have the same text.
-	Reason       string        `json:"reason,omitempty"`
-	Since        string        `json:"since,omitempty"`                  // when the cause began
-	Agent        string        `json:"agent" enum:"online,offline,none"` // online, offline or none
-	AgentVersion string        `json:"agentVersion,omitempty"`           // version of its agent
-	OfflineSince string        `json:"offlineSince,omitempty"`           // when its agent went offline
-	Address      string        `json:"address,omitempty"`                // IP address of its machine
-	OS           string        `json:"os,omitempty"`                     // name and version
-	Platform     string        `json:"platform,omitempty"`
-	Distribution string        `json:"distribution,omitempty"`
-	Power        InstanceState `json:"power,omitempty"`
-	Locked       bool          `json:"locked,omitempty"`   // its machine cannot be destroyed
-	Observed     bool          `json:"observed,omitempty"` // Muster changes nothing on it
-	Applications []string      `json:"applications"`       // names of its applications
-	Labels       Labels        `json:"labels,omitempty"`   // labels of the host
-	Drift        int           `json:"drift"`              // number of compliance errors
-	Updates      *HostUpdates  `json:"updates,omitempty"`  // missing without a machine
-	LastChange   *LastChange   `json:"lastChange,omitempty"`
+	Reason       string       `json:"reason,omitempty"`
+	Since        string       `json:"since,omitempty"`                  // when the cause began
+	Agent        string       `json:"agent" enum:"online,offline,none"` // online, offline or none
+	AgentVersion string       `json:"agentVersion,omitempty"`           // version of its agent
+	OfflineSince string       `json:"offlineSince,omitempty"`           // when its agent went offline
+	Address      string       `json:"address,omitempty"`                // IP address of its machine
+	OS           string       `json:"os,omitempty"`                     // name and version
+	Platform     string       `json:"platform,omitempty"`
+	Distribution string       `json:"distribution,omitempty"`
+	Power        MachineState `json:"power,omitempty"`
+	Locked       bool         `json:"locked,omitempty"`   // its machine cannot be destroyed
+	Observed     bool         `json:"observed,omitempty"` // Muster changes nothing on it
+	Applications []string     `json:"applications"`       // names of its applications
+	Labels       Labels       `json:"labels,omitempty"`   // labels of the host
+	Drift        int          `json:"drift"`              // number of compliance errors
+	Updates      *HostUpdates `json:"updates,omitempty"`  // missing without a machine
+	LastChange   *LastChange  `json:"lastChange,omitempty"`
 	// Failure says why a change has failed, if that is the reason for the status.
 	Failure *Failure `json:"failure,omitempty"`
 }

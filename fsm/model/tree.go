@@ -11,7 +11,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Tree is a directory and everything in it, uploaded as a whole. Hosts receive its entries as ordinary files and
@@ -47,7 +47,7 @@ type Tree struct {
 }
 
 // TreeEntry is a file, directory or link in a tree.
-type TreeEntry = collection.TreeEntry
+type TreeEntry = resourcetype.TreeEntry
 
 // ExpandTree turns the uploaded entries of the application's tree t (a directory that is managed with everything in it)
 // into ordinary File and Directory resources, and stores them in t. They inherit the tree's owner, group and options

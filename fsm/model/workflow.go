@@ -142,7 +142,7 @@ func (w *Workflow) PipelineStages() (stages []Stage) {
 			Order:         len(last.Steps),
 			Webhook:       stage.Webhook,
 			Orchestration: stage.Workflow,
-			Query:         stage.Hosts,
+			Selector:      stage.Hosts,
 			Hostgroups:    OrderedHostgroups(stage.Hostgroups),
 		})
 	}

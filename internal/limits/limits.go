@@ -112,10 +112,10 @@ type Limits struct {
 	FetchedMessages int
 	// Queries limits the unanswered queries to agents for files and states. It is shared among organizations.
 	Queries int
-	// ComplianceErrors limits the drifted resources that are listed for one host.
-	ComplianceErrors int
-	// ComplianceBytes limits the total size of the states in a host's drift reports.
-	ComplianceBytes int
+	// DriftedResources limits the drifted resources that are listed for one host.
+	DriftedResources int
+	// DriftBytes limits the total size of the states in a host's drift reports.
+	DriftBytes int
 }
 
 // Default returns the limits that suit an ordinary node. The fields of Limits document each limit's unit and scope.
@@ -160,7 +160,7 @@ func Default() Limits {
 		StreamsPerAgent:     256,
 		FetchedMessages:     20_000,
 		Queries:             256,
-		ComplianceErrors:    1_000,
-		ComplianceBytes:     1 << 20,
+		DriftedResources:    1_000,
+		DriftBytes:          1 << 20,
 	}
 }

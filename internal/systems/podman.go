@@ -1,6 +1,6 @@
 package systems
 
-import "github.com/muster-hq/muster/internal/collection/version"
+import "github.com/muster-hq/muster/internal/resourcetype/version"
 
 // MinPodman is the first version of Podman whose Quadlet has everything that containers need.
 const MinPodman = "4.6"

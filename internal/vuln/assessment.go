@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // Limits of the work for one machine.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 var (

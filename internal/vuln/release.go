@@ -12,7 +12,7 @@ import (
 
 	apk "github.com/knqyf263/go-apk-version"
 
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // Release identifies a release of a distribution by the ID and version in os-release, such as debian:12.

@@ -227,7 +227,7 @@ func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memo
 
 	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file",
 		limit, func(ctx context.Context) (bool, error) {
-			es, err := client.List[model.ComplianceError](ctx, h.client,
+			es, err := client.List[model.Drift](ctx, h.client,
 				client.Op{Name: "host.compliance.list", Params: h.params})
 			return len(es) == 1 && es[0].Name == fileName(0), err
 		})

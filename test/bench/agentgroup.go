@@ -112,9 +112,9 @@ func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
 		g.machines = append(g.machines, m)
 		starting.Go(func() error {
 			return g.agents.start(ctx, token, hostName(i), slices.Concat(g.urls[first:], g.urls[:first]), agent.Options{
-				NetDial:     m.dial,
-				Connected:   m.setConnected,
-				Collections: []resource.Collection{idleCollection{"files", m}, idleCollection{"services", m}},
+				NetDial:   m.dial,
+				Connected: m.setConnected,
+				Types:     []resource.Type{idleType{"files", m}, idleType{"services", m}},
 			})
 		})
 	}
@@ -181,24 +181,24 @@ func (m *idleMachine) count(reset bool) agentCounts {
 	return c
 }
 
-// idleCollection only remembers the one file of its machine.
-type idleCollection struct {
+// idleType only remembers the one file of its machine.
+type idleType struct {
 	name    string
 	machine *idleMachine
 }
 
-var _ resource.Actor = idleCollection{}
+var _ resource.Actor = idleType{}
 
-// Name implements resource.Collection.
-func (c idleCollection) Name() string { return c.name }
+// Name implements resource.Type.
+func (c idleType) Name() string { return c.name }
 
-// Read implements resource.Collection.
-func (idleCollection) Read(context.Context, string) (resource.State, error) {
+// Read implements resource.Type.
+func (idleType) Read(context.Context, string) (resource.State, error) {
 	return resource.State{}, nil
 }
 
-// Check implements resource.Collection.
-func (c idleCollection) Check(_ context.Context, _ string, want json.RawMessage) (d resource.Diff, _ error) {
+// Check implements resource.Type.
+func (c idleType) Check(_ context.Context, _ string, want json.RawMessage) (d resource.Diff, _ error) {
 	c.machine.change(func() {
 		if c.name == "files" && c.machine.file != string(want) {
 			d.Add("content", "new", "old")
@@ -208,8 +208,8 @@ func (c idleCollection) Check(_ context.Context, _ string, want json.RawMessage)
 	return d, nil
 }
 
-// Apply implements resource.Collection.
-func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+// Apply implements resource.Type.
+func (c idleType) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, err := c.Check(ctx, id, want)
 	if c.name == "files" {
 		c.machine.change(func() {
@@ -222,12 +222,12 @@ func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessa
 }
 
 // Act implements resource.Actor.
-func (c idleCollection) Act(context.Context, string, resource.Action) (resource.Output, error) {
+func (c idleType) Act(context.Context, string, resource.Action) (resource.Output, error) {
 	c.machine.change(func() { c.machine.actions++ })
 	return resource.Output{}, nil
 }
 
 // Done implements resource.Actor.
-func (idleCollection) Done(context.Context, string, resource.Action, int64) (bool, error) {
+func (idleType) Done(context.Context, string, resource.Action, int64) (bool, error) {
 	return false, resource.ErrOutcomeUnknown
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/test/report"
 )
 
@@ -139,7 +139,7 @@ const noProcess = "no-process"
 
 // benchPrograms runs programs like any agent, except for noProcess. All agents share this machine, so their processes
 // add up.
-type benchPrograms struct{ *executables.Collection }
+type benchPrograms struct{ *executables.Type }
 
 // Stream implements once.Programs.
 func (p benchPrograms) Stream(
@@ -149,7 +149,7 @@ func (p benchPrograms) Stream(
 		return sys.Result{}, nil
 	}
 
-	return p.Collection.Stream(ctx, argv, account, script, live)
+	return p.Type.Stream(ctx, argv, account, script, live)
 }
 
 // runProgram runs a program on all agents through the API, and waits until all results are recorded.

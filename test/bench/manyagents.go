@@ -39,7 +39,7 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 
 	m := &manyAgents{dir: r.dir}
 	urls := []string{s.Nodes[0].BusURL()}
-	programs := []resource.Collection{benchPrograms{executables.New(machine, executables.Options{})}}
+	programs := []resource.Type{benchPrograms{executables.New(machine, executables.Options{})}}
 	ctx, m.cancel = context.WithCancel(ctx)
 	for first := 0; first < count; first += agentsPerToken {
 		token, err := newToken(ctx, s)
@@ -51,7 +51,7 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 		for i := first; i < min(first+agentsPerToken, count); i++ {
 			name := fmt.Sprintf("agent-%04d", i)
 			starting.Go(func() error {
-				return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Collections: programs})
+				return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Types: programs})
 			})
 		}
 

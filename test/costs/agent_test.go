@@ -41,8 +41,8 @@ func measureCheck(t *testing.T, fileCount int) cost {
 		State:    t.TempDir(),
 		Confined: true,
 		Facts:    func() (map[string]any, error) { return nil, nil },
-		Collections: func(contents func(string) ([]byte, error)) ([]resource.Collection, func(), error) {
-			return []resource.Collection{files.New(machine, files.Options{Contents: contents})}, func() {}, nil
+		Types: func(contents func(string) ([]byte, error)) ([]resource.Type, func(), error) {
+			return []resource.Type{files.New(machine, files.Options{Contents: contents})}, func() {}, nil
 		},
 		Log:    slog.New(slog.DiscardHandler),
 		Stdout: io.Discard,

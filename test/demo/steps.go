@@ -285,13 +285,13 @@ func (d *demo) install(ctx context.Context) (string, error) {
 }
 
 // errorsOf lists a host's compliance errors.
-func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.ComplianceError, error) {
+func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.Drift, error) {
 	c, err := d.client(node)
 	if err != nil {
 		return nil, err
 	}
 
-	return client.List[model.ComplianceError](ctx, c, client.Op{
+	return client.List[model.Drift](ctx, c, client.Op{
 		Name:   "host.compliance.list",
 		Params: d.site.Params("host", a.Host),
 	})
@@ -307,7 +307,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 	}
 
 	at := time.Now()
-	var found model.ComplianceError
+	var found model.Drift
 	err := poll.Wait(ctx, "the drift", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		if err != nil || len(es) == 0 {

@@ -215,7 +215,7 @@ func waitHost(t *testing.T, n *node, info devInfo, name string) {
 	p := map[string]string{"org": info.Organization, "env": info.Environment, "host": name}
 	poll.Until(t, name+" to be READY", func() bool {
 		var h model.Host
-		var i model.Instance
+		var i model.Machine
 		return c.Call(t.Context(), client.Op{Name: "hosts.show", Params: p}, &h) == nil && h.State == model.HostReady &&
 			c.Call(t.Context(), client.Op{Name: "host.instance.show", Params: p}, &i) == nil && i.SynapseState == model.SynapseUp
 	})

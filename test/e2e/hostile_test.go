@@ -167,10 +167,10 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 		"alerts": func() (bus.Topic, []byte) {
 			n := sequence.Add(1)
 			b, _ := keys.Seal(wire.KindAlert, wire.Alert{
-				Sequence:   n,
-				Collection: "files",
-				Resource:   fmt.Sprint("/", n),
-				At:         time.Now(),
+				Sequence: n,
+				Type:     "files",
+				Resource: fmt.Sprint("/", n),
+				At:       time.Now(),
 			})
 
 			return bus.TopicAlert, b

@@ -41,13 +41,13 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 
 	r.addBlankHost()
 	r.run("machine provision web1 --detach")
-	id := uuid(r.waitInstance("web1", awaitsAgent).UUID)
+	id := uuid(r.waitMachine("web1", awaitsAgent).UUID)
 	r.enroll("web1")
 	r.waitForWork("the cleaning up", noWork)
 	const migrate = "migrate --live --unsafe --p2p --tunnelled --persistent "
 	r.virsh("qemu", migrate+id+" "+second.URL("qemu"))
 	for _, definition := range []string{"stays", "was deleted"} {
-		r.waitInstance("web1", "or migrated")
+		r.waitMachine("web1", "or migrated")
 		r.refused("machine provision web1 --detach", "its agent is connected", "muster machine forget")
 		r.refused("machine destroy web1 --yes --detach", "its agent is connected", "muster machine forget")
 		if definition == "stays" {
@@ -84,7 +84,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 
 	says(r.run("machine provision web1 --dry-run"), "<domain type='qemu'>")
 	r.run("machine provision web1 --detach")
-	r.waitInstance("web1", awaitsAgent)
+	r.waitMachine("web1", awaitsAgent)
 	r.enroll("web1")
 	says(r.run("setting set vm_memory 48 --host web1 --detach"), "next start")
 	r.run("machine stop web1 --force")
@@ -101,7 +101,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	r.virsh("qemu", "vol-create-as default clone 1M --format qcow2 --backing-vol-format qcow2 --backing-vol "+
 		filepath.Base(r.inPool("*.disk")[0]))
 	r.refused("machine destroy web1 --yes --detach", "in use by the volume")
-	r.waitInstance("web1", "RUNNING")
+	r.waitMachine("web1", "RUNNING")
 }
 
 func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {

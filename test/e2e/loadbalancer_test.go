@@ -374,9 +374,9 @@ func (r *lbRig) changeUpstream(upstream string) {
 }
 
 // waitForDrift waits for a compliance error, and returns it and the time since at.
-func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.ComplianceError, time.Duration) {
+func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.Drift, time.Duration) {
 	r.t.Helper()
-	var e model.ComplianceError
+	var e model.Drift
 	c, err := r.site.Client(0)
 	if err != nil {
 		r.t.Fatal(err)
@@ -420,7 +420,7 @@ func (r *lbRig) runLiveAction(op, key, name string) {
 
 func (r *lbRig) checkCompliant() {
 	r.t.Helper()
-	var l struct{ Items []model.ComplianceError }
+	var l struct{ Items []model.Drift }
 	r.call(client.Op{Name: "host.compliance.list", Params: r.params("host", lbHost)}, &l)
 	if len(l.Items) > 0 {
 		r.t.Errorf("there are compliance errors: %s %s: %s", l.Items[0].Type, l.Items[0].Name, l.Items[0].CurrentState)
@@ -428,7 +428,7 @@ func (r *lbRig) checkCompliant() {
 }
 
 // stopService stops nginx with systemctl, and waits until the drift is reported.
-func (r *lbRig) stopService() (model.ComplianceError, time.Duration) {
+func (r *lbRig) stopService() (model.Drift, time.Duration) {
 	r.t.Helper()
 	at := time.Now()
 	r.guest.MustRun(r.t, "systemctl", "stop", "nginx")

@@ -154,7 +154,7 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 		t.Errorf("the machine of a host is still unknown:\n%s", out)
 	}
 
-	r.waitInstance("web1", "turn the machine on")
+	r.waitMachine("web1", "turn the machine on")
 	if script := r.askForScript(physicalMAC, ""); !strings.Contains(script, "http://mirror.example/linux") {
 		t.Errorf("the host's machine gets:\n%s", script)
 	}
@@ -259,7 +259,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	waitBMC("a boot from the network", func(m bmctest.Machine) bool {
 		return slices.Equal(m.Boots, []string{"Pxe"}) && m.Override == "Disabled"
 	})
-	r.waitInstance("web1", "boots from the network")
+	r.waitMachine("web1", "boots from the network")
 
 	// The installation does not need the BMC.
 	f.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable })
@@ -273,7 +273,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	})
 
 	r.request("POST", report+"/done")
-	r.waitInstance("web1", "power.password")
+	r.waitMachine("web1", "power.password")
 	setPassword(bmctest.Password)
 	waitBMC("the disk as boot device", func(m bmctest.Machine) bool {
 		return m.Target == "Hdd" && m.Override == "Continuous"

@@ -30,28 +30,28 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	old := r.provision("web1")
 	agent := r.enroll("web1")
 	r.run("machine reboot web1 --detach")
-	r.waitInstance("web1", "its agent to be back")
+	r.waitMachine("web1", "its agent to be back")
 	if err := errors.Join(agent.Stop(), agent.Start()); err != nil {
 		t.Fatal(err)
 	}
 
-	r.waitInstance("web1", "RUNNING agent Up")
+	r.waitMachine("web1", "RUNNING agent Up")
 	r.virsh("test", "suspend "+uuid(old))
-	r.waitInstance("web1", "PAUSED")
+	r.waitMachine("web1", "PAUSED")
 	r.virsh("test", "destroy "+uuid(old))
-	r.waitInstance("web1", "STOPPED")
+	r.waitMachine("web1", "STOPPED")
 	r.virsh("test", "undefine "+uuid(old))
 	deleted := time.Now()
-	r.waitInstance("web1", "deleted on the platform")
+	r.waitMachine("web1", "deleted on the platform")
 	t.Logf("reported after %s", time.Since(deleted))
 	r.waitState("web1", model.HostError)
 	if err := agent.Stop(); err != nil {
 		t.Fatal(err)
 	}
 
-	r.waitInstance("web1", "agent Down")
+	r.waitMachine("web1", "agent Down")
 	r.run("machine provision web1 --detach")
-	second := r.waitInstance("web1", awaitsAgent).UUID
+	second := r.waitMachine("web1", awaitsAgent).UUID
 	if out := r.run("platform clean lab --yes"); !strings.Contains(out, ".disk") {
 		t.Errorf("the disk of the deleted machine was no orphan:\n%s", out)
 	}
@@ -62,12 +62,12 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	}
 
 	r.virsh("test", "destroy "+uuid(second)) // before its agent has enrolled
-	r.waitInstance("web1", "stopped before its agent enrolled")
+	r.waitMachine("web1", "stopped before its agent enrolled")
 	r.run("machine provision web1 --detach")
-	r.waitInstance("web1", awaitsAgent)
+	r.waitMachine("web1", awaitsAgent)
 	r.virsh("test", "destroy "+uuid(second))
 	r.virsh("test", "undefine "+uuid(second))
-	r.waitInstance("web1", "deleted on the platform")
+	r.waitMachine("web1", "deleted on the platform")
 	r.run("machine destroy web1 --yes --detach")
 	r.run("host delete web1 --yes")
 	r.waitForWork("the destruction", noWork)
@@ -133,13 +133,13 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.run("distribution create os --setting image=" + url + " --setting image.checksum=" + checksum)
 	r.addHost("web1", "vms", "os")
 	r.run("machine provision web1 --detach")
-	old := r.waitInstance("web1", "copying image os.img").UUID
+	old := r.waitMachine("web1", "copying image os.img").UUID
 	r.refused("machine provision web1 --detach", "in progress since", "at step image")
 	r.run("machine destroy web1 --yes")
 	r.run("machine provision web1 --detach")
-	r.waitInstance("web1", "copying image os.img")
+	r.waitMachine("web1", "copying image os.img")
 	close(release)
-	id := r.waitInstance("web1", awaitsAgent).UUID
+	id := r.waitMachine("web1", awaitsAgent).UUID
 	r.wantOnly("qemu", id)
 	if id == old {
 		t.Error("the destroyed machine was continued")
@@ -197,14 +197,14 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 	stopped := r.provision("web2")
 	r.enroll("web1")
 	r.virsh("test", "destroy "+uuid(stopped))
-	r.waitInstance("web2", "ERROR")
+	r.waitMachine("web2", "ERROR")
 
 	use(strangeCertificate, strangeKey)
 	r.refused("machine stop web1 --force", "libvirt.clientCert")
 	r.refused("machine provision web2", "libvirt.clientCert")
 	use(certificate, key)
-	r.waitInstance("web1", "STOPPED")
-	r.waitInstance("web2", awaitsAgent)
+	r.waitMachine("web1", "STOPPED")
+	r.waitMachine("web2", awaitsAgent)
 	r.wantOnly("test", running, stopped)
 }
 
@@ -321,8 +321,8 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	connect("test:///default")
 	start := time.Now()
 	var ids []string
-	reached := func(machines int, steps ...string) func([]model.Machine) bool {
-		return func(work []model.Machine) bool {
+	reached := func(machines int, steps ...string) func([]model.MachineOperation) bool {
+		return func(work []model.MachineOperation) bool {
 			ids = nil
 			for _, m := range work {
 				if slices.Contains(steps, m.Step) {
@@ -334,7 +334,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 		}
 	}
 
-	for _, moment := range []func([]model.Machine) bool{
+	for _, moment := range []func([]model.MachineOperation) bool{
 		reached(hosts*3/4, "call", "enroll"),
 		reached(10, "enroll"),
 		reached(hosts/2, "enroll"),

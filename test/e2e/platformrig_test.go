@@ -150,11 +150,11 @@ func (r *platformRig) addHost(name, platform string, distribution any) {
 	}, nil)
 }
 
-// waitInstance waits until the state or a string of a host's instance contains part.
-func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
+// waitMachine waits until the state or a string of a host's instance contains part.
+func (r *platformRig) waitMachine(host, part string) (i model.Machine) {
 	r.t.Helper()
 	err := poll.Wait(r.ctx, host+" to show "+part, limit, func(context.Context) (bool, error) {
-		i = model.Instance{}
+		i = model.Machine{}
 		r.call(client.Op{Name: "host.instance.show", Params: r.params("host", host)}, &i)
 		return strings.Contains(string(i.State)+i.Waiting+i.Error+" agent "+i.SynapseState, part), nil
 	})
@@ -173,7 +173,7 @@ func (r *platformRig) provision(host string) string {
 	r.t.Helper()
 	r.addHost(host, "lab", nil)
 	r.run("machine provision " + host + " --detach")
-	return r.waitInstance(host, awaitsAgent).UUID
+	return r.waitMachine(host, awaitsAgent).UUID
 }
 
 // enroll starts an agent with the token of a host's machine, since the machines of the test driver run nothing.
@@ -201,15 +201,15 @@ func (r *platformRig) enroll(host string) (agent *site.Agent) {
 }
 
 // waitForWork waits until the organization's work on machines satisfies done.
-func (r *platformRig) waitForWork(what string, done func([]model.Machine) bool) {
+func (r *platformRig) waitForWork(what string, done func([]model.MachineOperation) bool) {
 	r.t.Helper()
-	var work struct{ Items []model.Machine }
+	var work struct{ Items []model.MachineOperation }
 	tick := time.Tick(200 * time.Millisecond) // listing hundreds more often would slow the work down
 	err := poll.Wait(r.ctx, what, 3*limit, func(context.Context) (bool, error) {
 		<-tick
 		work.Items = nil
 		r.call(client.Op{Name: "machines.list", Params: r.params()}, &work)
-		if n := slices.IndexFunc(work.Items, func(m model.Machine) bool { return m.Failed }); n >= 0 {
+		if n := slices.IndexFunc(work.Items, func(m model.MachineOperation) bool { return m.Failed }); n >= 0 {
 			return false, poll.Permanent(errors.New(work.Items[n].Error))
 		}
 
@@ -220,7 +220,7 @@ func (r *platformRig) waitForWork(what string, done func([]model.Machine) bool) 
 	}
 }
 
-func noWork(work []model.Machine) bool { return len(work) == 0 }
+func noWork(work []model.MachineOperation) bool { return len(work) == 0 }
 
 // newCertificates returns as PEM an authority, and a certificate with its key that suits hypervisor and client.
 func newCertificates(t *testing.T) (authority, certificate, key string) {

@@ -119,7 +119,7 @@ func TestRepository(t *testing.T) {
 
 	r.guest.MustRun(t, "find", "/etc/apt/sources.list.d", "-name", "Our_debs*", "-delete")
 	r.waitState(lbHost, model.HostError)
-	var drift model.ComplianceError
+	var drift model.Drift
 	r.call(client.Op{
 		Name:   "host.compliance.show",
 		Params: r.params("host", lbHost, "app", "right", "type", "repos", "id", "Our debs"),

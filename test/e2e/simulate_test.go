@@ -37,10 +37,10 @@ func (m *machineTest) must(op string, body, out any) {
 }
 
 // becomes waits until the host, its machine and its agent have the given states.
-func (m *machineTest) becomes(host model.HostState, machine model.InstanceState, agent string) {
+func (m *machineTest) becomes(host model.HostState, machine model.MachineState, agent string) {
 	m.t.Helper()
 	var h model.Host
-	var i model.Instance
+	var i model.Machine
 	defer func() {
 		if m.t.Failed() {
 			m.t.Logf("host %s, instance %+v", h.State, i)
@@ -48,7 +48,7 @@ func (m *machineTest) becomes(host model.HostState, machine model.InstanceState,
 	}()
 	poll.Until(m.t, string(host)+" and "+string(machine), func() bool {
 		h = model.Host{}
-		i = model.Instance{}
+		i = model.Machine{}
 		if m.call("hosts.show", nil, &h) != nil || m.call("host.instance.show", nil, &i) != nil {
 			return false
 		}
@@ -78,14 +78,14 @@ func TestDevSimulates(t *testing.T) {
 	}, nil)
 
 	m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{"web"}}, nil)
-	var i model.Instance
+	var i model.Machine
 	m.must("host.instance.set", map[string]any{}, &i)
-	if i.State != model.InstanceStarting || i.Host != m.host {
+	if i.State != model.MachineStarting || i.Host != m.host {
 		t.Errorf("right after the request: %+v", i)
 	}
 
-	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
-	i = model.Instance{}
+	m.becomes(model.HostReady, model.MachineRunning, model.SynapseUp)
+	i = model.Machine{}
 	m.must("host.instance.show", nil, &i)
 	if ip := property(i, "ip.eth0"); !strings.HasPrefix(ip, "10.") || i.Waiting != "" || i.Error != "" {
 		t.Errorf("the machine is %+v", i)
@@ -104,7 +104,7 @@ func TestDevSimulates(t *testing.T) {
 	}
 
 	startDev(t, dir, "--http", addr, "--simulate")
-	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
+	m.becomes(model.HostReady, model.MachineRunning, model.SynapseUp)
 	m.commands(info)
 	m.must("host.instance.delete", nil, nil)
 	poll.Until(t, "the host to lose its machine", func() bool {
@@ -126,7 +126,7 @@ func TestDevSimulates(t *testing.T) {
 	m.must("hosts.delete", nil, nil)
 }
 
-func property(i model.Instance, key string) string {
+func property(i model.Machine, key string) string {
 	for _, p := range i.Properties {
 		if p.Key == key {
 			return p.Value
@@ -229,12 +229,12 @@ func (m *machineTest) powers() {
 	m.t.Helper()
 	for _, step := range []struct {
 		op    string
-		state model.InstanceState
+		state model.MachineState
 		agent string
 	}{
-		{"pause", model.InstancePaused, model.SynapseDown}, {"resume", model.InstanceRunning, model.SynapseUp},
-		{"stop", model.InstanceStopped, model.SynapseDown}, {"start", model.InstanceRunning, model.SynapseUp},
-		{"off", model.InstanceStopped, model.SynapseDown}, {"start", model.InstanceRunning, model.SynapseUp},
+		{"pause", model.MachinePaused, model.SynapseDown}, {"resume", model.MachineRunning, model.SynapseUp},
+		{"stop", model.MachineStopped, model.SynapseDown}, {"start", model.MachineRunning, model.SynapseUp},
+		{"off", model.MachineStopped, model.SynapseDown}, {"start", model.MachineRunning, model.SynapseUp},
 	} {
 		m.must("host.instance."+step.op, nil, nil)
 		m.becomes(model.HostReady, step.state, step.agent)
@@ -247,9 +247,9 @@ func (m *machineTest) powers() {
 	m.must("applications.create",
 		map[string]any{"name": "bad", "packages": []any{map[string]any{"name": "no-such-package"}}}, nil)
 	m.must("host.applications.create", map[string]any{"application": "bad"}, nil)
-	m.becomes(model.HostError, model.InstanceRunning, model.SynapseUp)
+	m.becomes(model.HostError, model.MachineRunning, model.SynapseUp)
 	m.at["app"] = "bad"
 	m.must("host.applications.delete", nil, nil)
 	delete(m.at, "app")
-	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
+	m.becomes(model.HostReady, model.MachineRunning, model.SynapseUp)
 }

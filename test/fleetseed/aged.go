@@ -347,18 +347,18 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 
 	if since := (a.day + i) % 25; since < 2 {
 		drift := agents.Observation{
-			Origin:     model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"},
-			Collection: model.TypeFiles,
-			Resource:   "/etc/web/a",
-			Sequence:   uint64(a.day + 1),
-			Compliant:  since == 1,
-			At:         tx.Now(),
-			Expected:   json.RawMessage(`{"mode":"0644"}`),
-			Observed:   json.RawMessage(`{"mode":"0600"}`),
+			Origin:    model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"},
+			Type:      model.TypeFiles,
+			Resource:  "/etc/web/a",
+			Sequence:  uint64(a.day + 1),
+			Compliant: since == 1,
+			At:        tx.Now(),
+			Expected:  json.RawMessage(`{"mode":"0644"}`),
+			Observed:  json.RawMessage(`{"mode":"0600"}`),
 		}
 
 		err = errors.Join(err,
-			agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
+			agents.RecordAlert(tx, agentOf(h), drift, agents.DriftLimits{Errors: 1000, Bytes: 1 << 20}))
 	}
 
 	return err

@@ -178,12 +178,12 @@ func (s *seeder) createMachine(tx *state.Tx, h *model.HostRow, i int) error {
 	}
 
 	err := errors.Join(
-		state.Put(tx, &model.InstanceRow{
+		state.Put(tx, &model.MachineRow{
 			ID:      model.NewID(),
 			OrgID:   s.orgID,
 			HostID:  h.ID,
 			Version: 1,
-			State:   model.InstanceRunning,
+			State:   model.MachineRunning,
 			Created: tx.Now(),
 		}),
 		state.Put(tx, agent),
@@ -203,14 +203,14 @@ func (s *seeder) createMachine(tx *state.Tx, h *model.HostRow, i int) error {
 	}
 
 	file := model.Origin{Application: role(i), Type: model.TypeFiles, Name: "site.conf"}
-	return agents.PutCompliance(tx, h.ID, file, json.RawMessage(`{"mode":"0644"}`), json.RawMessage(`{"mode":"0600"}`))
+	return agents.PutDrift(tx, h.ID, file, json.RawMessage(`{"mode":"0644"}`), json.RawMessage(`{"mode":"0600"}`))
 }
 
 // putChange adds a completed change with a single task to a host's history.
 func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 	tasks := []model.Task{{
 		Description: "Apply service nginx",
-		Collection:  model.TypeServices,
+		Type:        model.TypeServices,
 		Resource:    "nginx",
 		Verb:        "apply",
 	}}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/test/lab/guest"
 )
 
@@ -73,12 +73,12 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	before := r.sh(entriesSnapshot)
 
 	var entries, drifts, ids []string
-	for _, d := range collection.List() {
-		if d.Name == collection.Containers { // they need a guest with Podman: see containers_test.go
+	for _, d := range resourcetype.List() {
+		if d.Name == resourcetype.Containers { // they need a guest with Podman: see containers_test.go
 			continue
 		}
 
-		if d.Name == collection.Playbooks {
+		if d.Name == resourcetype.Playbooks {
 			continue // it needs Ansible, and has a test of its own
 		}
 

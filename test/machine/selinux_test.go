@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The subtests share a machine, because booting it under emulation takes long.
@@ -80,7 +80,7 @@ func testLabels(r *selinuxRig) {
 	drifts := []string{"echo edited >/srv/www/index.html; rm -r /var/www/cgi-bin /var/www/site/cgi-bin"}
 	files := []string{"/srv/www/index.html", "/var/www/cgi-bin", "/etc/apt/sources.list.d/local*"}
 	ids := []string{"files/page", "directories/scripts", "repos/local"}
-	for _, d := range collection.List() {
+	for _, d := range resourcetype.List() {
 		file, ok := sampleFiles()[d.Name]
 		if !ok {
 			r.t.Fatalf("add %s to sampleFiles", d.Name)

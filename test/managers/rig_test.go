@@ -53,8 +53,8 @@ type machine struct {
 	*testing.T
 	manager, url string
 	sys          *sys.Machine
-	packages     *packages.Collection
-	repos        *repos.Collection
+	packages     *packages.Type
+	repos        *repos.Type
 }
 
 func newMachine(t *testing.T, manager string) machine {
@@ -103,7 +103,7 @@ func (m machine) has(list string) {
 	m.prints("listing | sort | xargs", list)
 }
 
-func (m machine) try(c resource.Collection, id, want string) error {
+func (m machine) try(c resource.Type, id, want string) error {
 	_, err := c.Apply(m.Context(), id, json.RawMessage(want))
 	return err
 }
@@ -128,14 +128,14 @@ func (m machine) refuses(id, want, text string) {
 	m.fails(m.packages.Preview(m.Context(), id, json.RawMessage(want)), text)
 }
 
-func step(collection, id, want string) *wire.Step {
+func step(resourceType, id, want string) *wire.Step {
 	monitor := true
 	return &wire.Step{
-		Collection: collection,
-		Resource:   id,
-		Verb:       wire.VerbApply,
-		Want:       json.RawMessage(want),
-		Monitor:    &monitor,
+		Type:     resourceType,
+		Resource: id,
+		Verb:     wire.VerbApply,
+		Want:     json.RawMessage(want),
+		Monitor:  &monitor,
 	}
 }
 
@@ -145,13 +145,13 @@ func (m machine) install(steps ...*wire.Step) (uninstall func(n int)) {
 	ctx := m.Context()
 	ledger, err := ownership.Open(m.TempDir(), slog.New(slog.DiscardHandler))
 	m.must(err)
-	all := map[string]resource.Collection{"packages": m.packages, "files": files.New(m.sys, files.Options{})}
+	all := map[string]resource.Type{"packages": m.packages, "files": files.New(m.sys, files.Options{})}
 	unwatched := func(string, string) json.RawMessage { return nil }
 	change := ledger.Change(all, unwatched, "install", steps)
 	change.Begin(ctx, -1)
 	for i, s := range steps {
 		m.must(change.Reach(ctx, i))
-		_, err := all[s.Collection].Apply(change.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+		_, err := all[s.Type].Apply(change.WithPeers(ctx, s.Type), s.Resource, s.Want)
 		m.must(err)
 		change.AfterApply(ctx, i)
 	}
@@ -160,7 +160,7 @@ func (m machine) install(steps ...*wire.Step) (uninstall func(n int)) {
 		m.Helper()
 		var releases []*wire.Step
 		for _, s := range slices.Backward(steps[:n]) {
-			releases = append(releases, &wire.Step{Collection: s.Collection, Resource: s.Resource, Verb: wire.VerbRelease})
+			releases = append(releases, &wire.Step{Type: s.Type, Resource: s.Resource, Verb: wire.VerbRelease})
 		}
 
 		change := ledger.Change(all, unwatched, "uninstall", releases)

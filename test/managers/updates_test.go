@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/updates"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // updatesScript installs packages in version 1.0, and offers newer ones. The security fix of exposed is in 1.1, which

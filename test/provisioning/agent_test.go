@@ -244,11 +244,11 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.until("muster machine show web1", "PAUSED")
 	s.virsh("resume web1")
 	s.until("muster machine show web1", "RUNNING")
-	for _, step := range []struct{ action, instance, domain string }{
+	for _, step := range []struct{ action, machine, domain string }{
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"stop --force", "STOPPED", "shut off"},
 	} {
-		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.instance)
+		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.machine)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 

@@ -175,11 +175,11 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s.sh("muster machine reboot web1")
 	s.untilInside("web1", "[ ! -e /run/first-boot ]; "+agentStatus, "Connected")
 	s.until("muster machine show web1", "RUNNING")
-	for _, step := range []struct{ action, instance, domain string }{
+	for _, step := range []struct{ action, machine, domain string }{
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"stop --force", "STOPPED", "shut off"},
 	} {
-		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.instance)
+		s.sh("muster machine "+step.action+" web1; muster machine show web1", step.machine)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 

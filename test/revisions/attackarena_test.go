@@ -89,7 +89,7 @@ func newArena(t *testing.T) *arena {
 		Drivers:   drivers.Set{ByClass: map[string]drivers.Driver{ec2.Class: cloud{ec2.New(), w}}},
 		ClusterID: func() string { return "cluster" },
 		View:      w.server.View,
-		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
+		MachineToken: func(r state.Reader, i *model.MachineRow) (string, error) {
 			id, _, err := instances.MachineToken(r, i.OrgID, i.ID)
 			return tokenPrefix + id, err
 		},
@@ -355,7 +355,7 @@ func (w *arena) stepAgent(m *machine) {
 	for i, s := range steps {
 		outcomes[i].Output = s.content
 		w.deliver(m, fmt.Sprintf("%s %s %s %q %s %s %s %s %s",
-			s.Verb, s.Collection, s.Resource, s.content, s.Want, s.Action, s.Args, model.ToJSON(s.Risky), s.Fail))
+			s.Verb, s.Type, s.Resource, s.content, s.Want, s.Action, s.Args, model.ToJSON(s.Risky), s.Fail))
 	}
 
 	w.update(func(tx *state.Tx) error { return agents.RecordResult(tx, m.name, id, outcomes) })
@@ -511,19 +511,19 @@ func (w *arena) stepDriver() {
 			continue
 		}
 
-		result := machines.DriverResult{Handle: work.InstanceID}
-		result.State = model.InstanceRunning
+		result := machines.DriverResult{Handle: work.MachineID}
+		result.State = model.MachineRunning
 		if work.Provisions() {
 			result.Next = model.StepEnroll
 		} else if work.Do == model.ActionStop || work.Do == model.ActionOff {
-			result.State = model.InstanceStopped
+			result.State = model.MachineStopped
 		}
 
 		if err := w.callDriver(work); err != nil {
 			result = machines.DriverResult{Error: err.Error(), Final: true}
 		}
 
-		w.update(func(tx *state.Tx) error { return machines.RecordDriverResult(tx, work.InstanceID, work.Mark, result) })
+		w.update(func(tx *state.Tx) error { return machines.RecordDriverResult(tx, work.MachineID, work.Mark, result) })
 	}
 }
 
@@ -542,9 +542,9 @@ func (w *arena) callDriver(work *model.MachineWork) error {
 		}
 	}
 
-	instance := &model.InstanceRow{ID: work.InstanceID, OrgID: work.OrgID, HostID: work.HostID}
-	instance.PlatformID = work.PlatformID
-	driver, call, err := w.drivers.CallFor(view, instance)
+	machine := &model.MachineRow{ID: work.MachineID, OrgID: work.OrgID, HostID: work.HostID}
+	machine.PlatformID = work.PlatformID
+	driver, call, err := w.drivers.CallFor(view, machine)
 	if err == nil {
 		_, err = driver.Status(w.t.Context(), call)
 	}

@@ -280,12 +280,12 @@ func (w *arena) newToken(env string, body object) string {
 
 // machineToken returns the ID of the token with which the provisioned machine of a host enrolls, or "".
 func (w *arena) machineToken(host string) string {
-	instance, ok := state.Get[model.InstanceRow](w.db.Local(), w.hostIDs[host])
+	machine, ok := state.Get[model.MachineRow](w.db.Local(), w.hostIDs[host])
 	if !ok {
 		return ""
 	}
 
-	token, _, err := instances.MachineToken(w.db.Local(), w.orgID, instance.ID)
+	token, _, err := instances.MachineToken(w.db.Local(), w.orgID, machine.ID)
 	w.must(err)
 	return token
 }

@@ -378,12 +378,12 @@ func (d *dice) driftOn(m *machine, app, addition string) {
 	d.logf("the file of %s drifts on %s", app, m.name)
 	m.alerts++
 	observation := agents.Observation{
-		Origin:     model.Origin{Application: app, Type: "files", Name: "conf"},
-		Collection: "files",
-		Resource:   fileOf(app),
-		Sequence:   m.alerts,
-		Expected:   model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
-		Observed:   model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(content))}),
+		Origin:   model.Origin{Application: app, Type: "files", Name: "conf"},
+		Type:     "files",
+		Resource: fileOf(app),
+		Sequence: m.alerts,
+		Expected: model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
+		Observed: model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(content))}),
 	}
 
 	m.files[fileOf(app)] = content

@@ -222,9 +222,9 @@ func pathGenerators() map[string]func(*dice) string {
 			return d.oneOf(state.Keys[model.RunRow](d.db.Local(), model.ObjectsOf(d.orgID))...)
 		},
 		"id": func(d *dice) string {
-			instances := state.List[model.InstanceRow](d.db.Local(), model.InstancesOf(d.orgID))
-			if len(instances) > 0 && strings.Contains(d.route.Name, "machines.") {
-				return anyOf(d, instances...).ID
+			machines := state.List[model.MachineRow](d.db.Local(), model.MachinesOf(d.orgID))
+			if len(machines) > 0 && strings.Contains(d.route.Name, "machines.") {
+				return anyOf(d, machines...).ID
 			}
 
 			return d.oneOf("conf", d.oneOf(d.tokens...))

@@ -52,7 +52,7 @@ func TestHostsAreCountedByRole(t *testing.T) {
 	s.do(createRole("staging", "env:Staging"))
 	counts := map[string]int{}
 	for _, group := range get[spec.HostList](s.cluster, org+"/hosts/?group=role").Groups {
-		counts[group.Query] = group.Count
+		counts[group.Selector] = group.Count
 	}
 
 	if want := map[string]int{"role:base": 4, "role:web": 4, "role:staging": 1}; !maps.Equal(counts, want) {

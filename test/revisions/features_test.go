@@ -104,8 +104,8 @@ func TestSelectorInAnOlderViewFollowsARename(t *testing.T) {
 
 	s.do(control(id, "cancel"))
 	s.expectUntouched(s.p1, s.p2, s.p3)
-	if role := get[model.Role](s.cluster, rolePath("web")); role.Query != "env:Live" {
-		t.Errorf("the selector is %q, want env:Live", role.Query)
+	if role := get[model.Role](s.cluster, rolePath("web")); role.Selector != "env:Live" {
+		t.Errorf("the selector is %q, want env:Live", role.Selector)
 	}
 }
 

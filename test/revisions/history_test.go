@@ -140,8 +140,8 @@ func TestRevertRestoresEverythingThatASiteChanged(t *testing.T) {
 	s.expectFile("web", "T1 v1 w1", s.machines...)
 	s.expectFile("motd", "M1", s.machines...)
 	s.expectSetting(org, "v", "v1")
-	if role := get[model.Role](s.cluster, rolePath("web")); role.Query != webSelector {
-		t.Errorf("the selector is %q, want %q", role.Query, webSelector)
+	if role := get[model.Role](s.cluster, rolePath("web")); role.Selector != webSelector {
+		t.Errorf("the selector is %q, want %q", role.Selector, webSelector)
 	}
 }
 

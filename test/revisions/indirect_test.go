@@ -188,7 +188,7 @@ func TestEnvironmentCannotTakeOverTheSelectorsOfAnotherByItsName(t *testing.T) {
 	s.try(request{"PUT", org + "/environments/prod", object{"name": "Mine"}})
 
 	s.user = "admin"
-	if got := get[model.Role](s.cluster, rolePath("db")).Query; got != "env:Prod label.tier:db" {
+	if got := get[model.Role](s.cluster, rolePath("db")).Selector; got != "env:Prod label.tier:db" {
 		t.Fatalf("the selector of the role is now %q", got)
 	}
 

@@ -132,13 +132,13 @@ func (c *cluster) tamper(m *machine, app, content string) {
 func (c *cluster) alert(m *machine, app string, isCompliant bool) {
 	m.alerts++
 	observation := agents.Observation{
-		Origin:     model.Origin{Application: app, Type: "files", Name: "conf"},
-		Collection: "files",
-		Resource:   fileOf(app),
-		Sequence:   m.alerts,
-		Compliant:  isCompliant,
-		Expected:   model.ToJSON(object{"content": "sha256:" + state.Digest(nil)}),
-		Observed:   model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
+		Origin:    model.Origin{Application: app, Type: "files", Name: "conf"},
+		Type:      "files",
+		Resource:  fileOf(app),
+		Sequence:  m.alerts,
+		Compliant: isCompliant,
+		Expected:  model.ToJSON(object{"content": "sha256:" + state.Digest(nil)}),
+		Observed:  model.ToJSON(object{"content": "sha256:" + state.Digest([]byte(m.files[fileOf(app)]))}),
 	}
 
 	c.update(func(tx *state.Tx) error { return agents.RecordAlert(tx, m.name, observation, coretest.AlertLimits) })
@@ -278,11 +278,11 @@ func (m *machine) runStep(s step) error {
 		return m.migrate(s)
 	case s.Verb == "act":
 		return m.runHandler(s)
-	case s.Collection == "files":
+	case s.Type == "files":
 		m.updateFile(s)
-	case s.Collection == "packages":
+	case s.Type == "packages":
 		m.updatePackage(s)
-	case s.Collection == "commands" && s.Verb == "apply":
+	case s.Type == "commands" && s.Verb == "apply":
 		m.commands[s.Resource] = string(s.Want)
 	}
 

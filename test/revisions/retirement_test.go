@@ -202,12 +202,12 @@ func TestRetirementDestroysAMachineOnlyOnRequest(t *testing.T) {
 	s := newShop(t)
 	s.write("POST", org+"/platforms/", object{"name": "cloud", "driver": object{"className": "example.Cloud"}})
 	platformID := get[struct{ UUID string }](s.cluster, org+"/platforms/cloud").UUID
-	instanceIDs := map[*machine]string{}
+	machineIDs := map[*machine]string{}
 	for _, m := range []*machine{s.p1, s.p2} {
 		s.update(func(tx *state.Tx) error {
-			instance, _ := state.Edit[model.InstanceRow](tx, m.hostID)
+			instance, _ := state.Edit[model.MachineRow](tx, m.hostID)
 			instance.PlatformID = platformID
-			instanceIDs[m] = instance.ID
+			machineIDs[m] = instance.ID
 			return state.Put(tx, instance)
 		})
 	}
@@ -215,8 +215,8 @@ func TestRetirementDestroysAMachineOnlyOnRequest(t *testing.T) {
 	s.expectState(s.do(retire(s.p1, object{})), model.RolloutSucceeded)
 	id := s.do(retire(s.p2, object{"destroy": true}))
 	s.expectClean(s.p2)
-	for m, instanceID := range instanceIDs {
-		work, ok := state.Get[model.MachineWork](s.db.Local(), instanceID)
+	for m, machineID := range machineIDs {
+		work, ok := state.Get[model.MachineWork](s.db.Local(), machineID)
 		if isDestroyed := ok && work.Do == model.ActionDestroy; isDestroyed != (m == s.p2) {
 			t.Errorf("the driver's work for %s is %+v", m.name, work)
 		}
@@ -225,8 +225,8 @@ func TestRetirementDestroysAMachineOnlyOnRequest(t *testing.T) {
 	// The rollout waits until the driver has finished.
 	s.expectState(id, model.RolloutRunning)
 	s.update(func(tx *state.Tx) error {
-		work, _ := state.Get[model.MachineWork](tx, instanceIDs[s.p2])
-		return machines.RecordDriverResult(tx, work.InstanceID, work.Mark, machines.DriverResult{})
+		work, _ := state.Get[model.MachineWork](tx, machineIDs[s.p2])
+		return machines.RecordDriverResult(tx, work.MachineID, work.Mark, machines.DriverResult{})
 	})
 
 	s.settle()

@@ -101,7 +101,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 			o.checkInstallation(m, app)
 		}
 
-		if s.Collection != "files" {
+		if s.Type != "files" {
 			continue
 		}
 

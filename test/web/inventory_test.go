@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // fakeMachine has packages in memory, since an agent patches only a whole machine. It learns of a security update with

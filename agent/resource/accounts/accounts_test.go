@@ -28,7 +28,7 @@ func shell(t *testing.T, script string) string {
 }
 
 // apply expects an error with a message, or none if the message is empty.
-func apply(t *testing.T, c resource.Collection, id, want, text string) {
+func apply(t *testing.T, c resource.Type, id, want, text string) {
 	t.Helper()
 	_, err := c.Apply(t.Context(), id, json.RawMessage(want))
 	if (err == nil) != (text == "") || (err != nil && !strings.Contains(err.Error(), text)) {
@@ -76,7 +76,7 @@ func TestBusyBox(t *testing.T) {
 	})
 }
 
-func testBusyBoxChanges(t *testing.T, u *users.Collection, g *groups.Collection) {
+func testBusyBoxChanges(t *testing.T, u *users.Type, g *groups.Type) {
 	snapshot := func(t *testing.T) string { return shell(t, "cat /etc/passwd /etc/group; cut -d: -f1,2 /etc/shadow") }
 	resourcetest.Run(t, g, resourcetest.Case{
 		ID:       "team",

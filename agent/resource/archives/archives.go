@@ -19,11 +19,11 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Collection implements resource.Collection, Watcher and Restorer.
-type Collection struct {
+// Type implements resource.Type, Watcher and Restorer.
+type Type struct {
 	sys *sys.Machine
 	// dir holds one store for each archive.
 	dir      string
@@ -32,16 +32,16 @@ type Collection struct {
 }
 
 // New returns the collection for a machine. It keeps manifests and archives below the agent's state directory.
-func New(m *sys.Machine, state string) *Collection {
+func New(m *sys.Machine, state string) *Type {
 	absolute, _ := filepath.Abs(state) // programs have another working directory
-	return &Collection{sys: m, dir: filepath.Join(cmp.Or(absolute, state), "archives")}
+	return &Type{sys: m, dir: filepath.Join(cmp.Or(absolute, state), "archives")}
 }
 
 // Name returns "archives".
-func (c *Collection) Name() string { return "archives" }
+func (c *Type) Name() string { return "archives" }
 
 // Read returns the checksum of the unpacked archive, and its members that differ.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	have, err := c.storeOf(id).load()
 	if err != nil || !have.Complete {
 		return resource.State{"present": false}, err
@@ -58,9 +58,9 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 }
 
 // Check compares the attributes with the manifest, and the manifest with the machine. It needs no network.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
-	var a collection.Archive
-	if err := collection.Decode(id, want, &a); err != nil {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	var a resourcetype.Archive
+	if err := resourcetype.Decode(id, want, &a); err != nil {
 		return resource.Diff{}, err
 	}
 
@@ -70,7 +70,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 // compare returns how the archive differs from a. It compares the attributes with the manifest, which records what was
 // last unpacked, and the manifest's members with the files on the machine. An unfinished unpacking counts as not
 // present. It also updates the list of files to watch.
-func (c *Collection) compare(ctx context.Context, id string, a collection.Archive) (d resource.Diff, err error) {
+func (c *Type) compare(ctx context.Context, id string, a resourcetype.Archive) (d resource.Diff, err error) {
 	have, err := c.storeOf(id).load()
 	if err != nil {
 		return d, err
@@ -129,7 +129,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 }
 
 // listEdits returns the first members that differ, such as "bin/run (missing)".
-func (c *Collection) listEdits(ctx context.Context, have *manifest) ([]string, error) {
+func (c *Type) listEdits(ctx context.Context, have *manifest) ([]string, error) {
 	var edits []string
 	for _, name := range paths(have.Members) {
 		how, err := c.differenceOf(ctx, name, have.Members[name])
@@ -153,7 +153,7 @@ func isMissing(err error) bool {
 // differenceOf returns how the file at name differs from the member m: "missing", "replaced", "content", "owner" or
 // "mode". If nothing differs, it returns "" and updates m.Stamp. A file is hashed only if its timestamps differ from
 // that stamp.
-func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (how string, err error) {
+func (c *Type) differenceOf(ctx context.Context, name string, m *member) (how string, err error) {
 	info, err := c.sys.Lstat(name)
 	digest := m.Digest
 	target := m.Target
@@ -192,9 +192,9 @@ func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (
 }
 
 // Apply validates the whole archive, and then writes the members that differ.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
-	var a collection.Archive
-	if err := collection.Decode(id, want, &a); err != nil {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	var a resourcetype.Archive
+	if err := resourcetype.Decode(id, want, &a); err != nil {
 		return resource.Diff{}, err
 	}
 
@@ -214,11 +214,11 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 
 // apply unpacks the archive or removes its members. Whatever the outcome, it then updates the watched files and prunes
 // the store.
-func (c *Collection) apply(ctx context.Context, id string, a collection.Archive) (err error) {
+func (c *Type) apply(ctx context.Context, id string, a resourcetype.Archive) (err error) {
 	c.changing.Lock()
 	defer c.changing.Unlock()
 
-	ch := &change{Collection: c, store: c.storeOf(id), want: a}
+	ch := &change{Type: c, store: c.storeOf(id), want: a}
 	defer ch.store.prune()
 
 	if ch.have, err = ch.store.load(); err != nil {
@@ -240,7 +240,7 @@ func (c *Collection) apply(ctx context.Context, id string, a collection.Archive)
 }
 
 // watch sets the files to watch for an archive: its members, and its source if no checksum is declared.
-func (c *Collection) watch(id string, have *manifest) {
+func (c *Type) watch(id string, have *manifest) {
 	names := paths(have.Members)
 	if len(names) > 0 && have.Stated.Checksum == "" {
 		names = slices.Insert(names, 0, have.Stated.Source)
@@ -250,19 +250,19 @@ func (c *Collection) watch(id string, have *manifest) {
 }
 
 // Watch uses inotify on the members, and on a source without a checksum.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.watched.Watch(ctx, c.sys, ids, changed)
 }
 
 // original is the archive that was unpacked when the resource was recorded.
 type original struct {
-	collection.Archive
+	resourcetype.Archive
 	Edits []string `json:"edits,omitempty"` // their contents are not kept
 }
 
 // Record implements resource.Restorer. It records only which archive is unpacked. The files that a new archive replaces
 // are not known until it is read, so Apply records those in the manifest.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	have, err := c.storeOf(id).load()
@@ -284,9 +284,9 @@ func (c *Collection) Record(
 // if there was none or the release is a purge. If the store no longer has the earlier archive, the current one stays.
 // Manual edits of members cannot be restored, which an undo reports in Plan.Lost.
 // A release means that no application declares the archive any more.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	// old is the state to return to. It says "absent" unless an earlier archive was recorded.
-	old := original{Archive: collection.Archive{Ensure: resource.Absent}}
+	old := original{Archive: resourcetype.Archive{Ensure: resource.Absent}}
 	plan := resource.Plan{Effect: resource.Removed, Detail: "its members"}
 	unchanged := resource.Plan{Effect: resource.Missing}
 	if r.Exists && !r.Purge {
@@ -330,7 +330,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 // listRemovable returns the members that disappear when the archive is removed. That excludes members that replaced an
 // earlier file, and directories that hold other data.
-func (c *Collection) listRemovable(have *manifest) []string {
+func (c *Type) listRemovable(have *manifest) []string {
 	gone := map[string]*member{}
 	for _, name := range slices.Backward(paths(have.Members)) {
 		if m := have.Members[name]; c.isRemovable(name, m, gone) {
@@ -342,7 +342,7 @@ func (c *Collection) listRemovable(have *manifest) []string {
 }
 
 // isRemovable reports whether the archive has created a member, and it contains nothing but the members in gone.
-func (c *Collection) isRemovable(name string, m *member, gone map[string]*member) bool {
+func (c *Type) isRemovable(name string, m *member, gone map[string]*member) bool {
 	i, err := c.sys.Lstat(name)
 	if err != nil || m.Original != nil || i.Type != m.Type {
 		return false
@@ -358,10 +358,10 @@ func (c *Collection) isRemovable(name string, m *member, gone map[string]*member
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner. It returns the members.
-func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
 	have, err := c.storeOf(id).load()
 	if err != nil {
 		return nil, err

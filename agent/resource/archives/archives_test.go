@@ -16,14 +16,14 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // start returns a directory with the archives 1 and 2. In the second, a link and a directory have changed places.
 func start(t *testing.T) *resourcetest.Directory {
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "$D/opt/app#app")
-	d.Collection = New(d.Machine, d.Path+"/state")
+	d.Type = New(d.Machine, d.Path+"/state")
 	d.Sh(`mkdir -p v1/bin v2/sbin; echo one > v1/bin/run; chmod 4777 v1/bin/run; ln v1/bin/run v1/old; ln -s bin v1/sbin
 		echo two > v2/sbin/run; ln -s sbin v2/bin; tar czf 1 v1; tar czf 2 v2`)
 	return d
@@ -81,7 +81,7 @@ func TestEditedMemberStaysWhenItIsExcluded(t *testing.T) {
 	uninstall := d.Install(want("$D/1"))
 	d.Sh("echo data > opt/app/bin/run")
 	d.Apply(want("$D/1", `"exclude":["bin"]`))
-	p, err := d.Collection.(resource.Restorer).Restore(t.Context(), d.ID, resource.Release{})
+	p, err := d.Type.(resource.Restorer).Restore(t.Context(), d.ID, resource.Release{})
 	if err != nil || fmt.Sprint(p.Files) != d.Expand("[$D/opt/app/old $D/opt/app/sbin]") {
 		t.Errorf("uninstalling would remove %v (error %v)", p.Files, err)
 	}
@@ -201,7 +201,7 @@ func FuzzScan(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		d := resourcetest.NewDirectory(t, "")
 		d.Must(os.WriteFile(d.Path+"/a", data, 0o600))
-		members, _ := New(d.Machine, d.Path).scan(t.Context(), d.Path+"/a", collection.Archive{Path: "/app"}, 1<<20)
+		members, _ := New(d.Machine, d.Path).scan(t.Context(), d.Path+"/a", resourcetype.Archive{Path: "/app"}, 1<<20)
 		for name, m := range members {
 			if !strings.HasPrefix(path.Join(path.Dir(name), m.Target)+"/", "/app/") {
 				t.Errorf("%q with the target %q is outside", name, m.Target)

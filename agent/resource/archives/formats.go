@@ -22,7 +22,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -59,7 +59,7 @@ func (b *limitedReader) Read(p []byte) (int, error) {
 // walk calls visit for each entry of the archive in file. It detects the format from the first bytes: zip, or tar with
 // gzip, zstd, bzip2, xz or no compression. If a.File is set, the file is not unpacked and is itself the only entry.
 // limit bounds the size of a decompressed tar.
-func (c *Collection) walk(ctx context.Context, file string, a collection.Archive, limit int64, visit visitor) error {
+func (c *Type) walk(ctx context.Context, file string, a resourcetype.Archive, limit int64, visit visitor) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 }
 
 // walkFile visits a plain file as if it were the only entry of an archive.
-func walkFile(f *os.File, a collection.Archive, visit visitor) error {
+func walkFile(f *os.File, a resourcetype.Archive, visit visitor) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err

@@ -69,7 +69,7 @@ func TestOwnerIsNotTakenFromDirectoryThatAnybodyCouldMake(t *testing.T) {
 		"mkdir -m 1777 tmp; install -d -o nobody tmp/a; ln -s tmp/a opt",
 	} {
 		d := resourcetest.NewDirectory(t, "$D/opt/app#app")
-		d.Collection = New(d.Machine, d.Path+"/state")
+		d.Type = New(d.Machine, d.Path+"/state")
 		d.Sh("mkdir v; touch v/private; tar cf 1 v; " + script) // words:allow
 		d.Refuses(want("$D/1"), "declare the owner")
 		d.Apply(want("$D/1", `"owner":"nobody"`))
@@ -132,7 +132,7 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 			}})
 
 			d.Must(err)
-			d.Collection = New(m, d.Path+"/state")
+			d.Type = New(m, d.Path+"/state")
 			const password = `sesame42 "@\`
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, given, _ := r.BasicAuth(); given != password {

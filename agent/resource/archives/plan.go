@@ -16,14 +16,14 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // change holds the state of one Apply. want is the desired state, and have is the manifest of what is unpacked.
 type change struct {
-	*Collection
+	*Type
 	store store
-	want  collection.Archive
+	want  resourcetype.Archive
 	have  *manifest
 
 	checksum    string

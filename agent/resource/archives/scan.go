@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -29,7 +29,7 @@ var errTooMany = fmt.Errorf("it has more than %d members, or their names are too
 
 // scanner lists and validates the members of an archive. It writes nothing.
 type scanner struct {
-	collection.Archive
+	resourcetype.Archive
 	left    int64 // bytes that members may still have
 	entries int
 	names   int                // bytes
@@ -38,8 +38,8 @@ type scanner struct {
 }
 
 // scan returns the members by their paths on the machine, with the directories between them and the destination.
-func (c *Collection) scan(
-	ctx context.Context, file string, a collection.Archive, limit int64,
+func (c *Type) scan(
+	ctx context.Context, file string, a resourcetype.Archive, limit int64,
 ) (map[string]*member, error) {
 	s := &scanner{Archive: a, left: limit, files: map[string]*member{}, members: map[string]*member{}}
 	err := c.walk(ctx, file, a, limit, func(h *tar.Header, content io.Reader) error {
@@ -147,7 +147,7 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 func (s *scanner) place(name string) string {
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
 	relative := path.Join(parts[min(s.Strip, len(parts)):]...)
-	if relative == "." || collection.Excludes(s.Exclude, relative) {
+	if relative == "." || resourcetype.Excludes(s.Exclude, relative) {
 		return ""
 	}
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Unless maxSize is declared, an archive may unpack to maxRatio times its own size, but always to alwaysAllowed bytes
@@ -28,7 +28,7 @@ const (
 	maxRatio       = 100
 )
 
-func maxSize(a collection.Archive) int64 { return cmp.Or(int64(a.MaxSize)<<20, defaultMaxSize) }
+func maxSize(a resourcetype.Archive) int64 { return cmp.Or(int64(a.MaxSize)<<20, defaultMaxSize) }
 
 // newHash returns the hash function of a checksum.
 func newHash(checksum string) hash.Hash {
@@ -44,8 +44,8 @@ func checksumOf(h hash.Hash) string { return fmt.Sprintf("sha%d:%x", 8*h.Size(),
 // identify returns the checksum of the desired archive. That is the declared checksum, or else the hash of the source
 // file. It reuses the manifest's checksum if the file is unchanged or was deleted after unpacking. The second result is
 // the stamp by which the next call can recognize an unchanged file.
-func (c *Collection) identify(
-	ctx context.Context, a collection.Archive, have *manifest,
+func (c *Type) identify(
+	ctx context.Context, a resourcetype.Archive, have *manifest,
 ) (checksum string, _ stamp, _ error) {
 	if a.Checksum != "" {
 		// Normalize the checksum to "sha256:..." or "sha512:...". Each hex digit has four bits.
@@ -79,7 +79,7 @@ func (c *Collection) identify(
 
 // obtain copies or downloads the archive into the store and verifies its checksum, unless the store already has it. In
 // the store, no user can change it between its validation and its use.
-func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, checksum string) error {
+func (c *Type) obtain(ctx context.Context, s store, a resourcetype.Archive, checksum string) error {
 	if _, err := os.Stat(s.path(checksum)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -110,7 +110,7 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 
 // download passes the content at the URL a.Source to consume. It uses curl, or wget if curl is not installed. A URL
 // that may contain a secret is passed on standard input, because every user can see a program's arguments.
-func (c *Collection) download(ctx context.Context, a collection.Archive, consume func(io.Reader) error) error {
+func (c *Type) download(ctx context.Context, a resourcetype.Archive, consume func(io.Reader) error) error {
 	u, err := url.Parse(a.Source)
 	if err != nil {
 		return errors.New("it is not a URL")
@@ -152,7 +152,7 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 // stream runs a program and passes its standard output to consume. If the program fails, the reader returns that error
 // in place of io.EOF, so that consume cannot mistake truncated output for a complete one. The program is stopped when
 // consume returns.
-func (c *Collection) stream(ctx context.Context, command sys.Command, consume func(io.Reader) error) error {
+func (c *Type) stream(ctx context.Context, command sys.Command, consume func(io.Reader) error) error {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 }
 
 // runChecked runs a program, and returns an error if its exit status is not zero.
-func (c *Collection) runChecked(ctx context.Context, command sys.Command) error {
+func (c *Type) runChecked(ctx context.Context, command sys.Command) error {
 	result, err := c.sys.Run(ctx, command)
 	if err != nil || result.ExitCode == 0 {
 		return err

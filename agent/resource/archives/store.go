@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // member describes a file, directory or link that an archive has unpacked, or the original that it has replaced.
@@ -45,9 +45,9 @@ func stampOf(i sys.Info) stamp { return stamp{i.Modified.UnixNano(), i.Changed.U
 // manifest records what an archive has put on the machine. A member is listed before it is written.
 type manifest struct {
 	ID          string
-	Stated      collection.Archive // without credentials and URL
-	Checksum    string             // of the archive, and its name in the store
-	Previous    string             // the archive before it, to which a risky change may return
+	Stated      resourcetype.Archive // without credentials and URL
+	Checksum    string               // of the archive, and its name in the store
+	Previous    string               // the archive before it, to which a risky change may return
 	SourceStamp stamp
 	Complete    bool
 	Members     map[string]*member // by path
@@ -61,7 +61,7 @@ type store string
 
 const manifestFile = "manifest.json"
 
-func (c *Collection) storeOf(id string) store {
+func (c *Type) storeOf(id string) store {
 	return store(filepath.Join(c.dir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(id)))))
 }
 

@@ -19,7 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // manyFiles is the number of members from which syncing the whole file system once is faster than syncing each file.
@@ -297,7 +297,7 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 			continue
 		}
 
-		if collection.Excludes(ch.want.Exclude, strings.TrimPrefix(name, ch.want.Path+"/")) {
+		if resourcetype.Excludes(ch.want.Exclude, strings.TrimPrefix(name, ch.want.Path+"/")) {
 			if how, err := ch.differenceOf(ctx, name, m); err != nil {
 				return err
 			} else if how == "content" {

@@ -1,5 +1,5 @@
 // Package commands manages resources that consist of two scripts: a check, and a script that runs when the check fails.
-// collection.Command describes the attributes.
+// resourcetype.Command describes the attributes.
 package commands
 
 import (
@@ -15,25 +15,25 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxOutput is how many bytes of each output of a script are kept, from the beginning and the end.
 const maxOutput = 4 << 10
 
-// Collection implements resource.Collection, Actor, Scheduler, Intrusive and Restorer.
-type Collection struct{ programs *executables.Collection }
+// Type implements resource.Type, Actor, Scheduler, Intrusive and Restorer.
+type Type struct{ programs *executables.Type }
 
 // New returns the collection for a machine.
-func New(s executables.System) *Collection {
-	return &Collection{executables.New(s, executables.Options{Limit: maxOutput})}
+func New(s executables.System) *Type {
+	return &Type{executables.New(s, executables.Options{Limit: maxOutput})}
 }
 
 // Name returns "commands".
-func (*Collection) Name() string { return collection.Commands }
+func (*Type) Name() string { return resourcetype.Commands }
 
-func decode(id string, want json.RawMessage) (w collection.Command, err error) {
-	err = collection.Decode(id, want, &w)
+func decode(id string, want json.RawMessage) (w resourcetype.Command, err error) {
+	err = resourcetype.Decode(id, want, &w)
 	return w, wrapError(id, err)
 }
 
@@ -51,12 +51,12 @@ func seconds(declared *int, byDefault int) time.Duration {
 }
 
 // run runs one of the scripts of a command.
-func (c *Collection) run(ctx context.Context, w collection.Command, attribute, script string) (resource.Output, error) {
+func (c *Type) run(ctx context.Context, w resourcetype.Command, attribute, script string) (resource.Output, error) {
 	out, err := c.programs.RunScript(ctx, script, executables.Args{
 		Cwd:     w.Directory,
 		Env:     w.Environment,
 		User:    w.User,
-		Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
+		Timeout: seconds(w.Timeout, resourcetype.DefaultCommandTimeout).Seconds(),
 	})
 
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
@@ -70,7 +70,7 @@ func (c *Collection) run(ctx context.Context, w collection.Command, attribute, s
 }
 
 // runReadOnly is like run, but keeps the script from writing to file systems where the machine supports that.
-func (c *Collection) runReadOnly(ctx context.Context, w collection.Command, attribute, script string) error {
+func (c *Type) runReadOnly(ctx context.Context, w resourcetype.Command, attribute, script string) error {
 	return sys.WithReadOnlyMounts(func(tempDir string) error {
 		environment := map[string]string{"TMPDIR": tempDir}
 		maps.Copy(environment, w.Environment)
@@ -82,7 +82,7 @@ func (c *Collection) runReadOnly(ctx context.Context, w collection.Command, attr
 
 // check runs the check script if there is one, or the script of a guard. A nonzero exit status is a difference. A
 // timeout or a failure to start is an error.
-func (c *Collection) check(ctx context.Context, w collection.Command) (d resource.Diff, err error) {
+func (c *Type) check(ctx context.Context, w resourcetype.Command) (d resource.Diff, err error) {
 	switch {
 	case w.Guard:
 		err = c.runReadOnly(ctx, w, "guard", w.Run)
@@ -93,7 +93,7 @@ func (c *Collection) check(ctx context.Context, w collection.Command) (d resourc
 	}
 
 	if _, ended := errors.AsType[*resource.ExitError](err); ended {
-		d.Add(collection.Differs, false, err.Error())
+		d.Add(resourcetype.Differs, false, err.Error())
 		return d, nil
 	}
 
@@ -101,7 +101,7 @@ func (c *Collection) check(ctx context.Context, w collection.Command) (d resourc
 }
 
 // execute runs the command, after which its check must pass.
-func (c *Collection) execute(ctx context.Context, w collection.Command) (resource.Output, error) {
+func (c *Type) execute(ctx context.Context, w resourcetype.Command) (resource.Output, error) {
 	out, err := c.run(ctx, w, "script", w.Run)
 	if err != nil {
 		return out, err
@@ -113,19 +113,19 @@ func (c *Collection) execute(ctx context.Context, w collection.Command) (resourc
 	}
 
 	if !d.Empty() {
-		return out, fmt.Errorf("it ran, but then %v", d.Observed[collection.Differs])
+		return out, fmt.Errorf("it ran, but then %v", d.Observed[resourcetype.Differs])
 	}
 
 	return out, nil
 }
 
 // Read returns an error: only the check of a command knows its state.
-func (*Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (*Type) Read(_ context.Context, id string) (resource.State, error) {
 	return nil, wrapError(id, errors.New("it has no state to read: the drift of the host shows whether its check passes"))
 }
 
 // Check runs the check.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	w, err := decode(id, want)
 	if err != nil {
 		return resource.Diff{}, err
@@ -136,13 +136,13 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 }
 
 // IsIntrusive implements resource.Intrusive. A check may do anything, unless it is declared as read-only.
-func (*Collection) IsIntrusive(want json.RawMessage) bool {
-	var w collection.Command
+func (*Type) IsIntrusive(want json.RawMessage) bool {
+	var w resourcetype.Command
 	return json.Unmarshal(want, &w) != nil || (w.Check != "" && !w.ReadOnly)
 }
 
 // Apply runs the command if its check fails. It returns an error if a guard fails.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	w, err := decode(id, want)
 	if err != nil {
 		return resource.Diff{}, err
@@ -152,7 +152,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	switch {
 	case err != nil || d.Empty():
 	case w.Guard:
-		err = fmt.Errorf("%v", d.Observed[collection.Differs])
+		err = fmt.Errorf("%v", d.Observed[resourcetype.Differs])
 	default:
 		_, err = c.execute(ctx, w)
 	}
@@ -166,7 +166,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 
 // Act runs the command regardless of its check. The action's arguments are the command's attributes. Their secrets are
 // masked in the output and in errors.
-func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+func (c *Type) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	if a.Verb != executables.Run {
 		return resource.Output{}, wrapError(id,
 			fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
@@ -176,7 +176,7 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 		return resource.Output{}, wrapError(id, errors.New("the machine does not have it: reapply the host"))
 	}
 
-	want, secrets := collection.CutSecrets(a.Args)
+	want, secrets := resourcetype.CutSecrets(a.Args)
 	w, err := decode(id, want)
 	if err != nil {
 		return resource.Output{}, secrets.MaskError(err)
@@ -189,26 +189,26 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 }
 
 // Done always returns resource.ErrOutcomeUnknown.
-func (*Collection) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
+func (*Type) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
 	return false, wrapError(id, resource.ErrOutcomeUnknown)
 }
 
 // Schedule implements resource.Scheduler.
-func (*Collection) Schedule(want json.RawMessage) (interval, timeout time.Duration) {
-	var w collection.Command
+func (*Type) Schedule(want json.RawMessage) (interval, timeout time.Duration) {
+	var w resourcetype.Command
 	_ = json.Unmarshal(want, &w) // Check reports the mistakes
-	return seconds(w.Interval, collection.DefaultCommandInterval), seconds(w.Timeout, collection.DefaultCommandTimeout)
+	return seconds(w.Interval, resourcetype.DefaultCommandInterval), seconds(w.Timeout, resourcetype.DefaultCommandTimeout)
 }
 
 // Record implements resource.Restorer. It runs nothing: a check that fails does not prove that something was missing.
-func (*Collection) Record(context.Context, string, json.RawMessage, resource.Copies) (resource.Original, error) {
+func (*Type) Record(context.Context, string, json.RawMessage, resource.Copies) (resource.Original, error) {
 	return resource.Original{Exists: true}, nil
 }
 
 // Restore implements resource.Restorer. It plans to run the command's undo script, but only for a purge.
-func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	stays := resource.Plan{Effect: resource.Stays, Detail: "it has no undo", Lost: "what a command did cannot be put back"}
-	want, _ := collection.CutSecrets(r.Applied)
+	want, _ := resourcetype.CutSecrets(r.Applied)
 	w, err := decode(id, want)
 	if err != nil || w.Undo == "" {
 		return stays, nil //nolint:nilerr // a command that was never applied has no attributes to decode

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
@@ -38,12 +38,12 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 			failure: "its script exited with status 3: bad ***",
 		},
 	} {
-		id := (&collection.Command{Run: test.run}).ID("c")
+		id := (&resourcetype.Command{Run: test.run}).ID("c")
 		want := fmt.Appendf(nil,
 			`{"check": %q, "run": %q, "environment": {"PW": "sesame-street"}, "_secret": {"attributes": ["environment"]}}`,
 			test.check, test.run)
 		d, err := resource.Check(t.Context(), c, id, want)
-		if text, _ := d.Observed[collection.Differs].(string); err != nil || d.Empty() != (test.differs == "") ||
+		if text, _ := d.Observed[resourcetype.Differs].(string); err != nil || d.Empty() != (test.differs == "") ||
 			!strings.Contains(text, test.differs) {
 			t.Errorf("check %s: %v, %v", test.check, d, err)
 		}
@@ -54,7 +54,7 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 		}
 	}
 
-	_, err = c.Apply(t.Context(), (&collection.Command{Run: "touch ran"}).ID("c"),
+	_, err = c.Apply(t.Context(), (&resourcetype.Command{Run: "touch ran"}).ID("c"),
 		[]byte(`{"check": "sleep 600", "run": "touch ran", "timeout": 1}`))
 	if _, ran := m.Lstat("/ran"); !errors.Is(err, context.DeadlineExceeded) || ran == nil {
 		t.Errorf("a check that times out must be an error, and run nothing: %v", err)
@@ -75,7 +75,7 @@ func TestGuardAndReadOnlyCheckCannotWrite(t *testing.T) {
 	defer m.Close()
 
 	const script = "mktemp; touch made"
-	for _, w := range []collection.Command{{Run: script, Guard: true}, {Run: "true", Check: script, ReadOnly: true}} {
+	for _, w := range []resourcetype.Command{{Run: script, Guard: true}, {Run: "true", Check: script, ReadOnly: true}} {
 		want, _ := json.Marshal(w) // it has only strings and booleans
 		d, err := resource.Check(t.Context(), New(m), w.ID("c"), want)
 		if text := fmt.Sprint(d.Observed); err != nil || !strings.Contains(text, "'made': Read-only file system") {

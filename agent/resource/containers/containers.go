@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/firewall"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Units is the part of the services collection that observes systemd.
@@ -24,22 +24,22 @@ type Units interface {
 	resource.BootObserver
 }
 
-// Collection implements resource.Collection, Watcher, Previewer, Restorer and FileOwner.
-type Collection struct {
+// Type implements resource.Type, Watcher, Previewer, Restorer and FileOwner.
+type Type struct {
 	editor *textfile.Editor
 	units  Units
 	paths  resource.Paths
 }
 
 // New returns the collection. It keeps its records among the notes of the editor.
-func New(editor *textfile.Editor, units Units) *Collection {
-	return &Collection{editor: editor, units: units}
+func New(editor *textfile.Editor, units Units) *Type {
+	return &Type{editor: editor, units: units}
 }
 
 // Name returns "containers".
-func (c *Collection) Name() string { return collection.Containers }
+func (c *Type) Name() string { return resourcetype.Containers }
 
-func (c *Collection) checkAvailable() error {
+func (c *Type) checkAvailable() error {
 	if c.editor.Machine.Confined() {
 		return fmt.Errorf("%s: %w", c.Name(), resource.ErrUnavailable)
 	}
@@ -48,9 +48,9 @@ func (c *Collection) checkAvailable() error {
 }
 
 // open validates the desired attributes of a container, and loads its record.
-func (c *Collection) open(id string, raw json.RawMessage) (*container, *collection.Container, error) {
-	want := new(collection.Container)
-	if err := collection.Decode(id, raw, want); err != nil {
+func (c *Type) open(id string, raw json.RawMessage) (*container, *resourcetype.Container, error) {
+	want := new(resourcetype.Container)
+	if err := resourcetype.Decode(id, raw, want); err != nil {
 		return nil, nil, err
 	}
 
@@ -58,8 +58,8 @@ func (c *Collection) open(id string, raw json.RawMessage) (*container, *collecti
 	return ct, want, err
 }
 
-// Read implements resource.Collection. It never returns the container's variables.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+// Read implements resource.Type. It never returns the container's variables.
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	ct, err := c.load(id)
 	if err != nil {
 		return nil, err
@@ -86,8 +86,8 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	return state, nil
 }
 
-// Check implements resource.Collection. It contacts no registry and runs nothing in the container.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+// Check implements resource.Type. It contacts no registry and runs nothing in the container.
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	ct, want, err := c.open(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -101,7 +101,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 }
 
 // Preview implements resource.Previewer.
-func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
+func (c *Type) Preview(ctx context.Context, id string, raw json.RawMessage) error {
 	ct, want, err := c.open(id, raw)
 	if err != nil || want.Ensure == resource.Absent {
 		return err
@@ -115,9 +115,9 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 	return nil
 }
 
-// Apply implements resource.Collection. If a new image or configuration doesn't work, Apply restores the previous one
+// Apply implements resource.Type. If a new image or configuration doesn't work, Apply restores the previous one
 // and returns an error.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	ct, want, err := c.open(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -154,7 +154,7 @@ func (ct *container) removeOwn(ctx context.Context) error {
 
 // Watch implements resource.Watcher. It watches the containers' units, their files and the kernel's NAT rules. A
 // container that turns unhealthy is killed, which changes the state of its unit.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if err := c.checkAvailable(); err != nil {
 		return err
 	}
@@ -184,9 +184,9 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
 
 // Files implements resource.FileOwner.
-func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
 	return []string{quadletPath(id), environmentPath(id)}, nil
 }

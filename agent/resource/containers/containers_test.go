@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Whatever passes validation adds exactly one line for each value, and nothing that systemd would expand.
@@ -16,7 +16,7 @@ func FuzzQuadlet(f *testing.F) {
 	f.Add("a.org/b:1", "1:2", "net", "0.0.0.0:1:2", "/a:/b:ro", "x\nPodmanArgs=--privileged\\", "%n \"$A\"\n[Service]\\")
 	f.Add("a.org/b:1", "", "", "0.0.0.0:1:2", "a:/b", "/b/%n\nPodmanArgs=--privileged\\", "")
 	f.Fuzz(func(t *testing.T, name, user, network, port, volume, word, health string) {
-		want := &collection.Container{
+		want := &resourcetype.Container{
 			Image: name, User: user, Network: network, Ports: []string{port}, Volumes: []string{volume},
 			Command: []string{word}, Health: health,
 		}
@@ -48,20 +48,20 @@ func TestQuadletAvoidsTheTrapsOfPodman(t *testing.T) {
 	database := image{Volumes: []string{"/db/data/"}}
 	const ignoresVolumes = "PodmanArgs=--image-volume=ignore"
 	for _, c := range []struct {
-		attributes collection.Container
+		attributes resourcetype.Container
 		img        image
 		line       string
 		isWanted   bool
 	}{
-		{collection.Container{User: "shop:staff"}, image{}, "PodmanArgs=--user=shop:staff", true},
-		{collection.Container{Volumes: []string{"a:/db/:U"}}, database, ignoresVolumes, true},
-		{collection.Container{Volumes: []string{"a:/db/data", "b:/d"}}, database, ignoresVolumes, false},
-		{collection.Container{}, checked("CMD", "/check"), "HealthCmd=CMD /check", true},
-		{collection.Container{}, checked("CMD", "/check", "a b"), `HealthCmd=["/check","a b"]`, true},
-		{collection.Container{}, checked("CMD-SHELL", "test $A"), `HealthCmd=["CMD-SHELL","test $$A"]`, true},
-		{collection.Container{}, checked("CMD", "/check"), "HealthRetries=7", true},
-		{collection.Container{}, checked("NONE"), "HealthOnFailure=kill", false},
-		{collection.Container{Health: "true"}, checked("CMD", "/check"), `HealthCmd=["CMD-SHELL","true"]`, true},
+		{resourcetype.Container{User: "shop:staff"}, image{}, "PodmanArgs=--user=shop:staff", true},
+		{resourcetype.Container{Volumes: []string{"a:/db/:U"}}, database, ignoresVolumes, true},
+		{resourcetype.Container{Volumes: []string{"a:/db/data", "b:/d"}}, database, ignoresVolumes, false},
+		{resourcetype.Container{}, checked("CMD", "/check"), "HealthCmd=CMD /check", true},
+		{resourcetype.Container{}, checked("CMD", "/check", "a b"), `HealthCmd=["/check","a b"]`, true},
+		{resourcetype.Container{}, checked("CMD-SHELL", "test $A"), `HealthCmd=["CMD-SHELL","test $$A"]`, true},
+		{resourcetype.Container{}, checked("CMD", "/check"), "HealthRetries=7", true},
+		{resourcetype.Container{}, checked("NONE"), "HealthOnFailure=kill", false},
+		{resourcetype.Container{Health: "true"}, checked("CMD", "/check"), `HealthCmd=["CMD-SHELL","true"]`, true},
 	} {
 		text := quadletFor("shop", &c.attributes, c.img)
 		if strings.Contains(text, "\n"+c.line+"\n") != c.isWanted {
@@ -104,8 +104,8 @@ func TestQuotedOutputHasNoPartialLines(t *testing.T) {
 func TestDifferenceShowsNoVariables(t *testing.T) {
 	t.Parallel()
 	diff := compareAttributes(
-		collection.Container{Image: "a.org/b:2", Environment: map[string]string{"A": "public"}},
-		collection.Container{Image: "a.org/b:1", Environment: map[string]string{"A": "hunter2"}, User: "shop"})
+		resourcetype.Container{Image: "a.org/b:2", Environment: map[string]string{"A": "public"}},
+		resourcetype.Container{Image: "a.org/b:1", Environment: map[string]string{"A": "hunter2"}, User: "shop"})
 	got, _ := json.Marshal(diff.Observed)
 	if want := `{"environment":"***","image":"a.org/b:1","user":"shop"}`; string(got) != want {
 		t.Errorf("the observed state is %s, want %s", got, want)
@@ -114,7 +114,7 @@ func TestDifferenceShowsNoVariables(t *testing.T) {
 
 func TestErrorsShowNoFormerVariables(t *testing.T) {
 	t.Parallel()
-	old := &version{Attributes: collection.Container{Environment: map[string]string{"PW": "hunter2", "HOST": "db1"}}}
+	old := &version{Attributes: resourcetype.Container{Environment: map[string]string{"PW": "hunter2", "HOST": "db1"}}}
 	err := old.maskVariables(errors.New("db1 refuses hunter2"), map[string]string{"PW": "new", "HOST": "db1"})
 	if got := err.Error(); got != "db1 refuses ***" {
 		t.Errorf("the error is %q", got)

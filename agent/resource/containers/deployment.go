@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/system"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 // deploy starts or restarts the container with the attributes want. Everything that can fail without touching the
 // running container happens first.
-func (ct *container) deploy(ctx context.Context, want *collection.Container) error {
+func (ct *container) deploy(ctx context.Context, want *resourcetype.Container) error {
 	next, err := ct.prepare(ctx, want)
 	if err != nil && ct.Current != nil {
 		return fmt.Errorf("%w; the container was left as it is", err)
@@ -58,7 +58,7 @@ func (ct *container) deploy(ctx context.Context, want *collection.Container) err
 }
 
 // prepare returns the version for want, with its image on the machine. That is ct.Current if no attribute has changed.
-func (ct *container) prepare(ctx context.Context, want *collection.Container) (*version, error) {
+func (ct *container) prepare(ctx context.Context, want *resourcetype.Container) (*version, error) {
 	if err := ct.checkPodman(ctx); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (ct *container) prepare(ctx context.Context, want *collection.Container) (*
 
 // rollBack returns to the current version after another one has failed, or removes the container if it is new. It
 // returns an error with the failure and the outcome.
-func (ct *container) rollBack(ctx context.Context, want *collection.Container, failure error) error {
+func (ct *container) rollBack(ctx context.Context, want *resourcetype.Container, failure error) error {
 	if ct.Current == nil {
 		if err := ct.remove(ctx); err != nil {
 			return fmt.Errorf("it failed and could not be removed (%w): %w", err, failure)
@@ -105,7 +105,7 @@ func (ct *container) rollBack(ctx context.Context, want *collection.Container, f
 	return fmt.Errorf("rolled back to the previous version, because the new one failed: %w", failure)
 }
 
-func (ct *container) switchBack(ctx context.Context, want *collection.Container) error {
+func (ct *container) switchBack(ctx context.Context, want *resourcetype.Container) error {
 	if err := ct.ensureImage(ctx, ct.Current, want); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // How long a transitional state may last before it is drift.
@@ -43,12 +43,12 @@ type finding struct {
 
 // differs returns a finding that no attribute can express.
 func differs(format string, args ...any) (f finding) {
-	f.Add(collection.Differs, false, fmt.Sprintf(format, args...))
+	f.Add(resourcetype.Differs, false, fmt.Sprintf(format, args...))
 	return f
 }
 
 // compare returns the first way in which the container differs from want: in its attributes, its files or its state.
-func (ct *container) compare(ctx context.Context, want *collection.Container) (finding, error) {
+func (ct *container) compare(ctx context.Context, want *resourcetype.Container) (finding, error) {
 	switch {
 	case ct.Current == nil:
 		return ct.compareUnrecorded(ctx, want)
@@ -72,7 +72,7 @@ func (ct *container) compare(ctx context.Context, want *collection.Container) (f
 }
 
 // compareUnrecorded is compare for a container of which no version has worked yet.
-func (ct *container) compareUnrecorded(ctx context.Context, want *collection.Container) (finding, error) {
+func (ct *container) compareUnrecorded(ctx context.Context, want *resourcetype.Container) (finding, error) {
 	live, err := ct.inspectIfSetUp(ctx)
 	switch {
 	case err == nil && ct.isForeign(live):
@@ -102,10 +102,10 @@ func (ct *container) inspectIfSetUp(ctx context.Context) (*liveState, error) {
 
 // compareAttributes returns the attributes that differ. It shows no variables, because the current ones may be secret
 // although the wanted ones are not.
-func compareAttributes(want, current collection.Container) (diff resource.Diff) {
-	asObject := func(attributes collection.Container) map[string]any {
-		data, _ := json.Marshal(attributes)       // it was decoded from JSON
-		object, _ := collection.ParseObject(data) // and is an object
+func compareAttributes(want, current resourcetype.Container) (diff resource.Diff) {
+	asObject := func(attributes resourcetype.Container) map[string]any {
+		data, _ := json.Marshal(attributes)         // it was decoded from JSON
+		object, _ := resourcetype.ParseObject(data) // and is an object
 		return object
 	}
 
@@ -115,7 +115,7 @@ func compareAttributes(want, current collection.Container) (diff resource.Diff) 
 		switch {
 		case reflect.DeepEqual(wanted[name], observed[name]):
 		case name == "environment":
-			diff.Add(name, collection.Mask, collection.Mask)
+			diff.Add(name, resourcetype.Mask, resourcetype.Mask)
 		default:
 			diff.Add(name, wanted[name], observed[name])
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Secrets are masked later, and those from mounted files only if they are complete. So lines are omitted, but never
@@ -119,7 +119,7 @@ func (v *version) maskVariables(err error, wanted map[string]string) error {
 		return err
 	}
 
-	var former collection.Secrets
+	var former resourcetype.Secrets
 	for name, value := range v.Attributes.Environment {
 		// Masking a value such as 1 or on would garble the message.
 		if value != wanted[name] && len(value) >= minSecretBytes {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
-	versions "github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	versions "github.com/muster-hq/muster/internal/resourcetype/version"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -26,11 +26,11 @@ const maxOutput = 4 << 20
 const foreignText = "the machine has a container with this name that Muster did not start"
 
 // run runs a program and returns its standard output. A status other than 0 is a *resource.ExitError.
-func (c *Collection) run(ctx context.Context, argv ...string) (string, error) {
+func (c *Type) run(ctx context.Context, argv ...string) (string, error) {
 	return c.runCommand(ctx, sys.Command{Argv: argv})
 }
 
-func (c *Collection) runCommand(ctx context.Context, command sys.Command) (string, error) {
+func (c *Type) runCommand(ctx context.Context, command sys.Command) (string, error) {
 	command.Limit = maxOutput
 	result, err := c.editor.Machine.Run(ctx, command)
 	if err != nil {
@@ -58,7 +58,7 @@ func isMissing(err error) bool {
 
 // checkPodman returns an error unless the machine can run containers. The error wraps fs.ErrNotExist if Podman is not
 // installed.
-func (c *Collection) checkPodman(ctx context.Context) error {
+func (c *Type) checkPodman(ctx context.Context) error {
 	if _, err := c.editor.Machine.Lstat("/run/systemd/system"); err != nil {
 		return errors.New("containers need systemd, which does not run on this machine")
 	}
@@ -99,7 +99,7 @@ type healthCheck struct {
 func (h healthCheck) exists() bool { return len(h.Test) > 0 && !strings.EqualFold(h.Test[0], "none") }
 
 // inspectImage describes a local image by its name or ID. name is the name in the container's attributes.
-func (c *Collection) inspectImage(ctx context.Context, nameOrID, name string) (image, error) {
+func (c *Type) inspectImage(ctx context.Context, nameOrID, name string) (image, error) {
 	out, err := c.run(ctx, "podman", "image", "inspect", "--", nameOrID)
 	if err != nil {
 		return image{}, err
@@ -141,7 +141,7 @@ func registryOf(name string) string {
 }
 
 // resolve returns the image that the name in want refers to now, and pulls it if necessary.
-func (c *Collection) resolve(ctx context.Context, want *collection.Container) (image, error) {
+func (c *Type) resolve(ctx context.Context, want *resourcetype.Container) (image, error) {
 	// A digest cannot move, and Podman names the images that were built or loaded on the machine localhost/NAME.
 	if want.HasDigest() || registryOf(want.Image) == "localhost" {
 		if img, err := c.inspectImage(ctx, want.Image, want.Image); !isMissing(err) {
@@ -158,7 +158,7 @@ func (c *Collection) resolve(ctx context.Context, want *collection.Container) (i
 }
 
 // ensureImage pulls a version's image again if someone has removed it. It doesn't follow the tag, which may have moved.
-func (c *Collection) ensureImage(ctx context.Context, v *version, want *collection.Container) error {
+func (c *Type) ensureImage(ctx context.Context, v *version, want *resourcetype.Container) error {
 	if _, err := c.inspectImage(ctx, v.Image.ID, v.Image.Pinned); !isMissing(err) {
 		return err
 	}
@@ -168,7 +168,7 @@ func (c *Collection) ensureImage(ctx context.Context, v *version, want *collecti
 }
 
 // pull downloads an image and returns its ID. It uses the login in want only for the registry of want's own image.
-func (c *Collection) pull(ctx context.Context, name string, want *collection.Container) (string, error) {
+func (c *Type) pull(ctx context.Context, name string, want *resourcetype.Container) (string, error) {
 	command := sys.Command{Argv: []string{"podman", "pull", "--quiet"}, Env: sys.ProxyEnvironment()}
 	if want.RegistryLogin != "" {
 		// The login reaches Podman in a file that exists only in memory. JSON encodes bytes as base64, as it expects.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -38,12 +38,12 @@ func quadletPath(name string) string     { return quadletDir + unitPrefix + name
 func environmentPath(name string) string { return quadletDir + unitPrefix + name + ".env" }
 
 // newVersion returns the version that runs an image with the attributes want.
-func newVersion(name string, want *collection.Container, img image) *version {
+func newVersion(name string, want *resourcetype.Container, img image) *version {
 	return &version{Attributes: configurationOf(want), Image: img, Quadlet: quadletFor(name, want, img)}
 }
 
 // configurationOf returns the attributes whose change requires a restart.
-func configurationOf(want *collection.Container) collection.Container {
+func configurationOf(want *resourcetype.Container) resourcetype.Container {
 	configuration := *want
 	configuration.Ensure = ""
 	configuration.RegistryLogin = ""
@@ -51,7 +51,7 @@ func configurationOf(want *collection.Container) collection.Container {
 }
 
 // quadletFor returns the content of a container's Quadlet file. want must be valid.
-func quadletFor(name string, want *collection.Container, img image) string {
+func quadletFor(name string, want *resourcetype.Container, img image) string {
 	lines := []string{
 		header + "[Unit]",
 		"Description=Container " + name + " from " + want.Image,
@@ -112,7 +112,7 @@ func quadletFor(name string, want *collection.Container, img image) string {
 }
 
 // podmanOptions returns the options of podman run for which Quadlet has no suitable key.
-func podmanOptions(want *collection.Container, img image) (options []string) {
+func podmanOptions(want *resourcetype.Container, img image) (options []string) {
 	// Early versions of Quadlet take a name in the key User for 0, and so run the container as root.
 	if want.User != "" {
 		options = append(options, "--user="+want.User)

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxUsed is how many images, volumes and networks of a container are remembered for a purge.
@@ -15,7 +15,7 @@ const maxUsed = 100
 
 // container is one managed container with its record.
 type container struct {
-	*Collection
+	*Type
 	name string
 	record
 }
@@ -37,8 +37,8 @@ type record struct {
 
 // version is a configuration of a container together with the image that its name resolved to.
 type version struct {
-	Attributes collection.Container `json:"attributes"`
-	Image      image                `json:"image"`
+	Attributes resourcetype.Container `json:"attributes"`
+	Image      image                  `json:"image"`
 	// Quadlet is the content of the file. It is stored, so that an agent that writes it differently reports no drift.
 	Quadlet string `json:"quadlet"`
 }
@@ -51,16 +51,16 @@ func recordPart(name string) textfile.Part {
 }
 
 // load returns a container with its record, which is empty if the agent doesn't know the container.
-func (c *Collection) load(name string) (*container, error) {
+func (c *Type) load(name string) (*container, error) {
 	if err := c.checkAvailable(); err != nil {
 		return nil, err
 	}
 
-	if err := collection.CheckContainerName(name); err != nil {
+	if err := resourcetype.CheckContainerName(name); err != nil {
 		return nil, err
 	}
 
-	ct := &container{Collection: c, name: name}
+	ct := &container{Type: c, name: name}
 	file, err := c.editor.Get(recordPart(name))
 	if err != nil {
 		return nil, fmt.Errorf("read the record of container %s: %w", name, err)

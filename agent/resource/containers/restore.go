@@ -15,7 +15,7 @@ import (
 )
 
 // Record implements resource.Restorer. It saves the current version, to which the rollback of a risky change returns.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	ct, err := c.load(id)
@@ -38,7 +38,7 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. It removes the container, or returns it to the recorded version. Only a purge
 // removes volumes, images and networks.
-func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	ct, err := c.load(id)
 	if err != nil {
 		return resource.Plan{}, err

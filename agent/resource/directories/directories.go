@@ -34,18 +34,18 @@ type System interface {
 // Options configures New.
 type Options struct{}
 
-// Collection implements resource.Collection and resource.Watcher. It never removes a directory that is not
+// Type implements resource.Type and resource.Watcher. It never removes a directory that is not
 // empty.
-type Collection struct {
+type Type struct {
 	sys      System
 	packages *dpkg.Database
 }
 
 // New returns the collection for a machine.
-func New(s System, _ Options) *Collection { return &Collection{sys: s, packages: dpkg.New(s)} }
+func New(s System, _ Options) *Type { return &Type{sys: s, packages: dpkg.New(s)} }
 
 // Name returns "directories".
-func (c *Collection) Name() string { return "directories" }
+func (c *Type) Name() string { return "directories" }
 
 // defaultPerm is the mode of a new directory if none is declared.
 const defaultPerm = 0o755
@@ -75,7 +75,7 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	return w, err
 }
 
-func (c *Collection) resolve(
+func (c *Type) resolve(
 	ctx context.Context, id string, raw json.RawMessage,
 ) (absent bool, declared posix.Declared, err error) {
 	w, err := parse(id, raw)
@@ -93,7 +93,7 @@ func (c *Collection) resolve(
 	return w.Ensure == resource.Absent, declared, nil
 }
 
-func (c *Collection) lstat(id string) (sys.Info, bool, error) {
+func (c *Type) lstat(id string) (sys.Info, bool, error) {
 	i, err := c.sys.Lstat(id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -111,7 +111,7 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 }
 
 // Read returns owner, group, mode and times.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("directory: %w", err)
 	}
@@ -129,7 +129,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 }
 
 // Check compares the declared attributes with the directory.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	absent, declared, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -139,7 +139,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return d, err
 }
 
-func (c *Collection) compare(id string, absent bool, declared posix.Declared) (resource.Diff, sys.Info, error) {
+func (c *Type) compare(id string, absent bool, declared posix.Declared) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
 	i, exists, err := c.lstat(id)
 	switch {
@@ -155,7 +155,7 @@ func (c *Collection) compare(id string, absent bool, declared posix.Declared) (r
 
 // Apply creates, corrects or removes the directory, and returns what differed. It creates missing parents with mode
 // 0755. Removing a directory that is not empty is an error.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	absent, declared, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -188,7 +188,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return diff, nil
 }
 
-func (c *Collection) create(id string, declared posix.Declared) error {
+func (c *Type) create(id string, declared posix.Declared) error {
 	if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (c *Collection) create(id string, declared posix.Declared) error {
 	return c.sys.Mkdir(id, declared.Attr(defaultPerm))
 }
 
-func (c *Collection) remove(id string) error {
+func (c *Type) remove(id string) error {
 	err := c.sys.Remove(id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -209,14 +209,14 @@ func (c *Collection) remove(id string) error {
 }
 
 // Watch uses inotify on the parent directories.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.sys.Watch(ctx, ids, changed)
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner.
-func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
 	return []string{id}, nil
 }

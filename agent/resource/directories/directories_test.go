@@ -15,9 +15,9 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-var _ resource.Watcher = (*directories.Collection)(nil)
+var _ resource.Watcher = (*directories.Type)(nil)
 
-func collection(t *testing.T, o sys.Options) (*directories.Collection, string) {
+func resourceType(t *testing.T, o sys.Options) (*directories.Type, string) {
 	t.Helper()
 	o.Root = t.TempDir()
 	m, err := sys.New(o)
@@ -51,7 +51,7 @@ func tree(t *testing.T, dir string) string {
 func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 
 func suite(t *testing.T, run resourcetest.Runner) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	run(t, c, resourcetest.Case{
 		ID:     "/srv/www/site",
 		Want:   `{"mode":"750"}`,
@@ -73,7 +73,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 }
 
 func TestApplyRefusesOtherFileTypesAndFullDirectories(t *testing.T) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	if err := errors.Join(os.MkdirAll(dir+"/full/x", 0o755), os.WriteFile(dir+"/file", nil, 0o600),
 		os.Symlink("full", dir+"/link")); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestApplySucceedsAfterFailedCall(t *testing.T) {
 	boom := errors.New("boom")
 	for _, op := range []sys.Op{sys.OpMkdir, sys.OpChmod} {
 		fail := true
-		c, _ := collection(t, sys.Options{Before: func(o sys.Op, name string) error {
+		c, _ := resourceType(t, sys.Options{Before: func(o sys.Op, name string) error {
 			if fail && o == op && name == "/d" {
 				return boom
 			}

@@ -18,10 +18,10 @@ import (
 )
 
 // Canonical implements resource.Aliaser.
-func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+func (c *Type) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (o resource.Original, err error) {
 	if err := sys.CheckPath(id); err != nil {
@@ -43,7 +43,7 @@ func (c *Collection) Record(
 // stays, even in a purge.
 //
 // The agent calls it to release a directory, that is, when no application declares it any more.
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Plan{}, err
 	}
@@ -80,7 +80,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 // declared them. It returns unchanged if there is nothing to restore.
 //
 // r describes the directory as the agent first found it, and which attributes applications have declared since.
-func (c *Collection) planAttributes(
+func (c *Type) planAttributes(
 	id string, r resource.Release, info sys.Info, unchanged resource.Plan,
 ) (resource.Plan, error) {
 	// The application made this directory, and its permissions still protect the data in it.
@@ -124,7 +124,7 @@ func (c *Collection) planAttributes(
 }
 
 // planCreation plans to recreate a directory that the agent removed.
-func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) planCreation(id string, r resource.Release) (resource.Plan, error) {
 	var old sys.Attr
 	err := r.Decode(&old)
 	return resource.Plan{
@@ -142,7 +142,7 @@ func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan,
 
 // planRemoval plans to remove a directory, unless it is still needed after the change: it belongs to a package or is
 // the home of a user that stays, a file system stays mounted on it, or it contains data.
-func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) planRemoval(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	owners, err := c.packages.Owners(ctx, r.Change, id)
 	if err != nil {
 		return resource.Plan{}, err
@@ -168,7 +168,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 		}
 	}
 
-	finder := search{Collection: c, Release: r, top: id}
+	finder := search{Type: c, Release: r, top: id}
 	if finder.packaged, err = c.packages.RemovedPaths(ctx, r); err != nil {
 		return resource.Plan{}, err
 	}
@@ -195,7 +195,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 
 // removeEach removes files and empty directories in order, and skips those that are already gone. With skipNonEmpty it
 // also skips directories that have entries.
-func (c *Collection) removeEach(names []string, skipNonEmpty bool) error {
+func (c *Type) removeEach(names []string, skipNonEmpty bool) error {
 	for _, name := range names {
 		err := c.sys.Remove(name)
 		if errors.Is(err, fs.ErrNotExist) || (skipNonEmpty && isNotEmpty(err)) {
@@ -215,7 +215,7 @@ const skeletonDir = "/etc/skel"
 
 // search looks for data in a directory that should be removed.
 type search struct {
-	*Collection
+	*Type
 	resource.Release
 	top      string
 	packaged func(name string) bool // reports whether a path goes away with a package
@@ -246,7 +246,7 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 // /etc/skel. Such copies are added to s.skeleton for removal.
 func (s *search) findDataAt(ctx context.Context, rel string) (string, error) {
 	name := path.Join(s.top, rel)
-	isRemovedBy := func(collection string) bool { return s.Change.Effect(ctx, collection, name).Gone() }
+	isRemovedBy := func(resourceType string) bool { return s.Change.Effect(ctx, resourceType, name).Gone() }
 	if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, isRemovedBy) {
 		return "", nil
 	}
@@ -284,10 +284,10 @@ func (s *search) isSkeletonCopy(ctx context.Context, rel string, i sys.Info) boo
 		return false
 	}
 
-	for _, collection := range []string{"files", "directories"} {
-		if slices.Contains(s.Change.Recorded(collection), name) {
-			return slices.Contains(s.Change.Unwanted(collection), name) &&
-				s.Change.Effect(ctx, collection, name) == resource.Restored
+	for _, resourceType := range []string{"files", "directories"} {
+		if slices.Contains(s.Change.Recorded(resourceType), name) {
+			return slices.Contains(s.Change.Unwanted(resourceType), name) &&
+				s.Change.Effect(ctx, resourceType, name) == resource.Restored
 		}
 	}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 type blocks struct{ editor *textfile.Editor }
@@ -20,7 +20,7 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 	// begin is the index of the begin marker that still lacks its end, or -1.
 	begin := -1
 	for i, line := range lines {
-		switch markerName, begins := collection.ParseMarker(line); {
+		switch markerName, begins := resourcetype.ParseMarker(line); {
 		case markerName == "":
 		case markerName == name && !begins && begin >= 0:
 			for ; begin <= i; begin++ {
@@ -55,14 +55,14 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 
 // placeBlock returns the index at which a block starts, or at which to insert it if it is missing. It never returns a
 // position inside another block.
-func placeBlock(lines []string, name string, a *collection.Block) int {
+func placeBlock(lines []string, name string, a *resourcetype.Block) int {
 	if own, _ := findBlock(lines, name); len(own) > 0 {
 		return own[0]
 	}
 
-	at := placeLine(lines, &collection.Line{After: a.After, Before: a.Before})
+	at := placeLine(lines, &resourcetype.Line{After: a.After, Before: a.Before})
 	for i := at; i < len(lines); i++ {
-		if other, begins := collection.ParseMarker(lines[i]); begins {
+		if other, begins := resourcetype.ParseMarker(lines[i]); begins {
 			break
 		} else if other != "" && a.Before == "" {
 			return i + 1
@@ -75,7 +75,7 @@ func placeBlock(lines []string, name string, a *collection.Block) int {
 	return at
 }
 
-func (k blocks) part(id string, a *collection.Block) (p textfile.Part, name string) {
+func (k blocks) part(id string, a *resourcetype.Block) (p textfile.Part, name string) {
 	file, name, _ := strings.Cut(id, "#")
 	return textfile.Part{
 		Path:     file,
@@ -89,14 +89,14 @@ func (k blocks) part(id string, a *collection.Block) (p textfile.Part, name stri
 	}, name
 }
 
-func (k blocks) Parts(_ context.Context, id string, a *collection.Block) ([]textfile.Part, error) {
+func (k blocks) Parts(_ context.Context, id string, a *resourcetype.Block) ([]textfile.Part, error) {
 	p, _ := k.part(id, a)
 	return []textfile.Part{p}, nil
 }
 
 // Read reports only whether the block exists, because its text may be secret.
 func (k blocks) Read(_ context.Context, id string) (resource.State, error) {
-	p, _ := k.part(id, new(collection.Block))
+	p, _ := k.part(id, new(resourcetype.Block))
 	found, err := k.editor.Lines(p)
 	return resource.State{"present": len(found) > 0}, err
 }
@@ -104,7 +104,7 @@ func (k blocks) Read(_ context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. It compares the lines between the block's begin and end markers with the declared
 // content, and returns the difference and a function that removes it. If a marker has no partner, that function refuses
 // to edit the file, because the extent of the block is unknown.
-func (k blocks) Plan(ctx context.Context, id string, block *collection.Block) (resource.Diff, func() error, error) {
+func (k blocks) Plan(ctx context.Context, id string, block *resourcetype.Block) (resource.Diff, func() error, error) {
 	part, name := k.part(id, block)
 	fileLines, err := k.editor.Lines(textfile.AllLines(part.Path))
 	if err != nil {
@@ -147,7 +147,7 @@ func compareBlock(found, want []string, content string) (d resource.Diff) {
 	inner := found[1 : len(found)-1]
 	switch {
 	case slices.ContainsFunc(inner, func(line string) bool {
-		name, _ := collection.ParseMarker(line)
+		name, _ := resourcetype.ParseMarker(line)
 		return name != ""
 	}):
 		return textfile.Ineffective("the file has the block more than once")

@@ -16,14 +16,14 @@ import (
 )
 
 // New returns the collections.
-func New(e *textfile.Editor) []resource.Collection {
+func New(e *textfile.Editor) []resource.Type {
 	keys := sshKeys{e}
-	return []resource.Collection{
+	return []resource.Type{
 		textfile.New(e, lines{e}, textfile.Options{Name: "lines", Access: true}),
 		textfile.New(e, blocks{e}, textfile.Options{Name: "blocks", Access: true}),
 		textfile.New(e, ini{e}, textfile.Options{Name: "ini", Access: true}),
 		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
-		keyCollection{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
+		keyType{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
 	}
 }
 

@@ -63,7 +63,7 @@ func (r rig) expect(t *testing.T, content string) {
 	}
 }
 
-type edit struct{ name, collection, want, before, after string }
+type edit struct{ name, resourceType, want, before, after string }
 
 func block(name, content string) string {
 	return fmt.Sprintf("# BEGIN muster %q\n%s# END muster %[1]q\n", name, content)
@@ -114,7 +114,7 @@ func testEdits(t *testing.T, edits []edit) {
 	for _, c := range edits {
 		t.Run(c.name, func(t *testing.T) {
 			r := newRig(t, c.before)
-			installed := r.Install(t, c.collection, "x", c.want)
+			installed := r.Install(t, c.resourceType, "x", c.want)
 			r.expect(t, c.after)
 			installed.Release(t)
 			r.expect(t, c.before)
@@ -132,8 +132,8 @@ func FuzzFiles(f *testing.F) {
 	f.Fuzz(func(t *testing.T, i uint8, content string) {
 		c := all[int(i)%len(all)]
 		content = "#\n" + content[:min(len(content), 4096)] + "\n#\n"
-		if !errors.Is(newRig(t, content).Try(t, c.collection, c.want), errAmbiguous) {
-			newRig(t, content).Install(t, c.collection, "x", c.want).Release(t)
+		if !errors.Is(newRig(t, content).Try(t, c.resourceType, c.want), errAmbiguous) {
+			newRig(t, content).Install(t, c.resourceType, "x", c.want).Release(t)
 		}
 	})
 }
@@ -178,13 +178,13 @@ func TestReleaseKeepsLaterEdits(t *testing.T) {
 
 func TestReleaseKeepsWhatOthersHaveAddedBesideTheEntry(t *testing.T) {
 	const db = `{"name":"db","addresses":["10.0.0.2"]}`
-	for _, c := range []struct{ collection, want, before, edited, after string }{
+	for _, c := range []struct{ resourceType, want, before, edited, after string }{
 		{"hosts", db, "::1 localhost\n", "::1 localhost db # c\n10.0.0.2 db sql\n", "::1\tlocalhost # c\n"},
 		{"hosts", db, "10.0.0.1 db\n", "10.0.0.2 db\n10.0.0.3 web db\n", "10.0.0.1 db\n10.0.0.3\tweb\n"},
 		{"lines", `{"path":"/f","line":"x"}`, "x\n", "x\n[s]\nx\n", "x\n[s]\nx\n"},
 	} {
 		r := newRig(t, c.before)
-		installed := r.Install(t, c.collection, "x", c.want)
+		installed := r.Install(t, c.resourceType, "x", c.want)
 		r.write(t, c.edited)
 		installed.Release(t)
 		r.expect(t, c.after)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const hostsFile = "/etc/hosts"
@@ -92,7 +92,7 @@ func hostsPart(name string) textfile.Part {
 	}
 }
 
-func (k hosts) Parts(_ context.Context, id string, _ *collection.HostsEntry) ([]textfile.Part, error) {
+func (k hosts) Parts(_ context.Context, id string, _ *resourcetype.HostsEntry) ([]textfile.Part, error) {
 	return []textfile.Part{hostsPart(id)}, nil
 }
 
@@ -122,7 +122,7 @@ func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 // are declared. It returns the difference and a function that removes it. Declared aliases are exclusive: that function
 // takes them off the lines of other hosts, and gives back the ones that are no longer declared. If no aliases are
 // declared, the existing ones are preserved.
-func (k hosts) Plan(ctx context.Context, id string, entry *collection.HostsEntry) (resource.Diff, func() error, error) {
+func (k hosts) Plan(ctx context.Context, id string, entry *resourcetype.HostsEntry) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
 	if err != nil {
 		return resource.Diff{}, nil, err

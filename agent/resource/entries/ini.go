@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 type ini struct{ editor *textfile.Editor }
@@ -92,7 +92,7 @@ func separator(lines []string) string {
 	return "="
 }
 
-func (k ini) Parts(_ context.Context, id string, _ *collection.INIKey) ([]textfile.Part, error) {
+func (k ini) Parts(_ context.Context, id string, _ *resourcetype.INIKey) ([]textfile.Part, error) {
 	return []textfile.Part{iniPart(id)}, nil
 }
 
@@ -147,7 +147,7 @@ func checkExtent(file string, all, changed []statement) error {
 // and returns the difference and a function that removes it. INI dialects differ, so that function refuses an edit
 // whose meaning depends on the reader: if the key exists only in another spelling, has several different values, or has
 // a value whose end is unclear.
-func (k ini) Plan(ctx context.Context, id string, want *collection.INIKey) (resource.Diff, func() error, error) {
+func (k ini) Plan(ctx context.Context, id string, want *resourcetype.INIKey) (resource.Diff, func() error, error) {
 	part := iniPart(id)
 	value := strings.TrimSpace(*cmp.Or(want.Value, new(string)))
 	part.Validate = validator(k.editor, want.Validator, value)
@@ -212,7 +212,7 @@ func refuse(reason string, err error) (resource.Diff, func() error, error) {
 }
 
 // findOverrides returns the indexes of the lines because of which a shell would not get the declared value.
-func findOverrides(lines []string, want *collection.INIKey, assignments []statement) []int {
+func findOverrides(lines []string, want *resourcetype.INIKey, assignments []statement) []int {
 	switch {
 	case want.Section != "":
 		return nil
@@ -252,7 +252,7 @@ func rewriteKey(lines []string, found []statement, kept int, value string) (rewr
 // add inserts a key that the file does not have yet, copying the indentation of the preceding key and the file's
 // spacing around "=". It refuses if the preceding line ends with a backslash, because the new line would continue that
 // value.
-func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lines []string, value string) error {
+func (k ini) add(ctx context.Context, p textfile.Part, a *resourcetype.INIKey, lines []string, value string) error {
 	if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
 		return err
 	}

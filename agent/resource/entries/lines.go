@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 type lines struct{ editor *textfile.Editor }
@@ -18,7 +18,7 @@ type lines struct{ editor *textfile.Editor }
 // loads the claims, the agent's record of which resource added which line. id is FILE#NAME, or FILE#~PATTERN for a
 // resource that replaces all lines that match the pattern. An anchor (the attribute "after" or "before") restricts the
 // set to a region of the file.
-func (k lines) set(id string, want *collection.Line) (*lineSet, error) {
+func (k lines) set(id string, want *resourcetype.Line) (*lineSet, error) {
 	file, name, _ := strings.Cut(id, "#")
 	s := &lineSet{
 		editor: k.editor,
@@ -73,7 +73,7 @@ func (k lines) set(id string, want *collection.Line) (*lineSet, error) {
 	return s, s.load(id)
 }
 
-func placeLine(lines []string, a *collection.Line) int {
+func placeLine(lines []string, a *resourcetype.Line) int {
 	if a.After == "" && a.Before == "" {
 		return len(lines)
 	}
@@ -89,7 +89,7 @@ func placeLine(lines []string, a *collection.Line) int {
 	return found[len(found)-1] + 1
 }
 
-func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfile.Part, error) {
+func (k lines) Parts(_ context.Context, id string, a *resourcetype.Line) ([]textfile.Part, error) {
 	s, err := k.set(id, a)
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfi
 // Read reports only whether the line exists, because its text may be secret. It ignores the pattern in the id, with
 // which a caller could otherwise guess the content of any file.
 func (k lines) Read(_ context.Context, id string) (resource.State, error) {
-	s, err := k.set(id, new(collection.Line))
+	s, err := k.set(id, new(resourcetype.Line))
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. It returns how a line of a text file differs from its desired state, and a function
 // that removes the difference. The line differs if it is missing, if another line has to be replaced by it, or if it is
 // on the wrong side of its anchor (the line that the attribute "after" or "before" matches).
-func (k lines) Plan(ctx context.Context, id string, want *collection.Line) (resource.Diff, func() error, error) {
+func (k lines) Plan(ctx context.Context, id string, want *resourcetype.Line) (resource.Diff, func() error, error) {
 	set, err := k.set(id, want)
 	if err != nil {
 		return resource.Diff{}, nil, err
@@ -157,7 +157,7 @@ func (k lines) Plan(ctx context.Context, id string, want *collection.Line) (reso
 // the file, and indexes are the lines that the resource selects in it.
 //
 // A block is a section of the file, or a Match or Host block of OpenSSH. The same line means something else in each.
-func checkUnambiguous(s *lineSet, want *collection.Line, all []string, indexes []int) error {
+func checkUnambiguous(s *lineSet, want *resourcetype.Line, all []string, indexes []int) error {
 	if s.absent {
 		return nil
 	}

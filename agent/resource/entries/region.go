@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // blockStart matches a line that changes the meaning of all lines up to the next such line: a section, or Match and
@@ -30,7 +30,7 @@ func (r region) contains(i int) bool { return r.from <= i && i < r.to }
 // findRegion returns the part of the file in which the line a must be, according to its anchor. Lines that it replaces
 // do not count as anchors. If the anchor matches the line itself, the region is the whole file, because two such lines
 // could not both come first.
-func findRegion(lines []string, a *collection.Line, replaced func(line string) bool) region {
+func findRegion(lines []string, a *resourcetype.Line, replaced func(line string) bool) region {
 	r := region{to: len(lines)}
 	pattern := regexp.MustCompile(a.After + a.Before) // one is empty, the other valid
 	if pattern.MatchString(a.Line) {
@@ -71,7 +71,7 @@ func spansBlocks(lines []string, indexes []int) bool {
 // findUnintendedBlock detects that a new line would be appended to the file's last block by accident. That is the case
 // if its "after" anchor matches nothing, or if it has none and the block is a conditional Match block of sshd. It
 // returns the index of the block's first line, or -1.
-func findUnintendedBlock(lines []string, a *collection.Line) int {
+func findUnintendedBlock(lines []string, a *resourcetype.Line) int {
 	if isComment(a.Line) || blockStart().MatchString(a.Line) || placeLine(lines, a) < len(lines) {
 		return -1
 	}

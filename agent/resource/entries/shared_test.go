@@ -61,7 +61,7 @@ func TestDroppedEntryGivesNoAccessBack(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := newRig(t, c.before)
-			r.Install(t, c.collection, "x", c.want).Drop(t)
+			r.Install(t, c.resourceType, "x", c.want).Drop(t)
 			r.expect(t, c.after)
 		})
 	}

@@ -12,21 +12,21 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 type sshKeys struct{ editor *textfile.Editor }
 
-type keyCollection struct {
-	*textfile.Collection[*collection.SSHKeys]
+type keyType struct {
+	*textfile.Type[*resourcetype.SSHKeys]
 	kind sshKeys
 }
 
 // Claim implements resource.Claimer. It records a set's claims even if its keys are already in the file, so that an
 // exclusive set does not remove them.
-func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessage) error {
-	var a collection.SSHKeys
-	if err := collection.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
+func (c keyType) Claim(ctx context.Context, id string, want json.RawMessage) error {
+	var a resourcetype.SSHKeys
+	if err := resourcetype.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
 		return err
 	}
 
@@ -39,8 +39,8 @@ func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessag
 }
 
 // Files implements resource.FileOwner. It adds the directory .ssh, which sshd must be allowed to search.
-func (c keyCollection) Files(ctx context.Context, id string, want json.RawMessage) ([]string, error) {
-	names, err := c.Collection.Files(ctx, id, want)
+func (c keyType) Files(ctx context.Context, id string, want json.RawMessage) ([]string, error) {
+	names, err := c.Type.Files(ctx, id, want)
 	if len(names) > 0 && path.Base(path.Dir(names[0])) == ".ssh" {
 		names = append(names, path.Dir(names[0]))
 	}
@@ -64,7 +64,7 @@ func (k sshKeys) triggers(id string) []string {
 // set returns the set of keys in a user's authorized_keys, or nil if the user does not exist or has no home. An id of
 // the form USER#NAME manages only its own keys. A plain USER is exclusive, and also removes every key that no other set
 // claims.
-func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*lineSet, error) {
+func (k sshKeys) set(ctx context.Context, id string, a *resourcetype.SSHKeys) (*lineSet, error) {
 	name, _, named := strings.Cut(id, "#")
 	user, found, err := k.editor.Machine.LookupUser(ctx, name)
 	if err != nil || !found || !path.IsAbs(user.Home) {
@@ -85,7 +85,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*li
 		},
 		// Lines with the same key data are the same entry, whatever their options and comment.
 		identity: func(line string) string {
-			key, _ := collection.ParseAuthorizedKey(line)
+			key, _ := resourcetype.ParseAuthorizedKey(line)
 			return key.Data
 		},
 		replaces: func(line string) bool { // also lines that only sshd can read
@@ -103,8 +103,8 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*li
 }
 
 func sameKey(declared, line string) bool {
-	wanted, _ := collection.ParseAuthorizedKey(declared)
-	found, _ := collection.ParseAuthorizedKey(line)
+	wanted, _ := resourcetype.ParseAuthorizedKey(declared)
+	found, _ := resourcetype.ParseAuthorizedKey(line)
 	if wanted.Comment == "" {
 		found.Comment = ""
 	}
@@ -118,7 +118,7 @@ func reportedKeys(lines []string) []string {
 	return strings.FieldsFunc(textfile.Clip(strings.Join(lines, "\n")), func(r rune) bool { return r == '\n' })
 }
 
-func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([]textfile.Part, error) {
+func (k sshKeys) Parts(ctx context.Context, id string, a *resourcetype.SSHKeys) ([]textfile.Part, error) {
 	s, err := k.set(ctx, id, a)
 	if err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([
 }
 
 func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
-	s, err := k.set(ctx, id, new(collection.SSHKeys))
+	s, err := k.set(ctx, id, new(resourcetype.SSHKeys))
 	if err != nil || s == nil {
 		return resource.State{"present": false}, err
 	}
@@ -145,7 +145,7 @@ func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. Besides the keys, it checks the owners and modes that would make sshd ignore the file.
 // The returned function fixes the modes and writes the keys. If an obstacle remains that it cannot fix, it still writes
 // the keys and then returns the obstacle as its error.
-func (k sshKeys) Plan(ctx context.Context, id string, want *collection.SSHKeys) (resource.Diff, func() error, error) {
+func (k sshKeys) Plan(ctx context.Context, id string, want *resourcetype.SSHKeys) (resource.Diff, func() error, error) {
 	set, err := k.set(ctx, id, want)
 
 	// A missing user has no keys. That is only an error once keys have to be written.

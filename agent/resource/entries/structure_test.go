@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func anchoredEdits() []edit {
@@ -72,7 +72,7 @@ func TestResetAloneStaysInDropIn(t *testing.T) {
 
 func TestAmbiguousEditIsRefusedAndNamesTheLines(t *testing.T) {
 	const key = `{"path":"/f","section":"s","key":"a_b","value":"2"}`
-	for _, c := range []struct{ collection, want, content, message string }{
+	for _, c := range []struct{ resourceType, want, content, message string }{
 		{"lines", `{"path":"/f","match":"^#?x","line":"x2"}`, "#x\nMatch User a\nx2\n", "lines 1, 3 of /f match"},
 		{"lines", `{"path":"/f","line":"x"}`, "a\nMatch User a\n b\n", "block that starts in line 2 of /f"},
 		{"lines", `{"path":"/f","line":"x","after":"^\\[b"}`, "[a]\n", "block that starts in line 1 of /f"},
@@ -87,7 +87,7 @@ func TestAmbiguousEditIsRefusedAndNamesTheLines(t *testing.T) {
 		{"ini", `{"path":"/f","key":"A","value":"2"}`, "a=1\nexport A=1\n", "line 2 of /f may be this key"},
 	} {
 		r := newRig(t, c.content)
-		r.Refuse(t, c.collection, c.want, c.message)
+		r.Refuse(t, c.resourceType, c.want, c.message)
 		r.expect(t, c.content)
 	}
 }
@@ -140,7 +140,7 @@ func TestDriftThatNoDescriptionCanStateIsIncomplete(t *testing.T) {
 			r := newRig(t, "")
 			installed := r.Install(t, name, "x", attributes)
 			r.write(t, content)
-			if d := installed.Check(t); d.Empty() || (d.Context[collection.Incomplete] == true) != want {
+			if d := installed.Check(t); d.Empty() || (d.Context[resourcetype.Incomplete] == true) != want {
 				t.Errorf("%s in %q: the drift is %v, want incomplete = %t", name, content, d, want)
 			}
 		}

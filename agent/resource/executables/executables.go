@@ -38,21 +38,21 @@ type Options struct {
 // stopGrace is the time between SIGTERM and SIGKILL for a program that owns its process.
 const stopGrace = 10 * time.Second
 
-// Collection implements resource.Collection and resource.Actor. The id is a name for the log, or the path of
+// Type implements resource.Type and resource.Actor. The id is a name for the log, or the path of
 // the program if the action has no argv.
-type Collection struct {
+type Type struct {
 	sys         System
 	limit       int
 	ownsProcess bool
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection {
-	return &Collection{sys: s, limit: o.Limit, ownsProcess: o.OwnsProcess}
+func New(s System, o Options) *Type {
+	return &Type{sys: s, limit: o.Limit, ownsProcess: o.OwnsProcess}
 }
 
 // Name returns "executables".
-func (c *Collection) Name() string { return "executables" }
+func (c *Type) Name() string { return "executables" }
 
 // Args are the arguments of the action "run".
 type Args struct {
@@ -76,7 +76,7 @@ const Run = "run"
 const stderrTail = 2 << 10
 
 // Read reports whether the program with this absolute path exists.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("executable: %w", err)
 	}
@@ -90,19 +90,19 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 }
 
 // Check returns an error: a program has no state to compare.
-func (c *Collection) Check(_ context.Context, id string, _ json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(_ context.Context, id string, _ json.RawMessage) (resource.Diff, error) {
 	return resource.Diff{}, fmt.Errorf("executable %s: it can only be run; use the action %q", id, Run)
 }
 
 // Apply returns an error, as Check does.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	return c.Check(ctx, id, want)
 }
 
 // Act runs the program and waits for it. The program and its process group are killed when ctx or the timeout
 // ends, the program also when the agent dies. An exit status other than 0 is a *resource.ExitError; the Output
 // is valid with it. Processes that the program leaves in the background continue, also without the agent.
-func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+func (c *Type) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	out, err := c.act(ctx, id, a)
 	if err != nil {
 		return out, fmt.Errorf("executable %s: %w", id, err)
@@ -111,7 +111,7 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 	return out, nil
 }
 
-func (c *Collection) act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+func (c *Type) act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	args, err := parse(id, a)
 	if err != nil {
 		return resource.Output{}, err
@@ -128,7 +128,7 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 }
 
 // RunScript is like Act, but runs a script with "sh -e". It ignores args.Argv.
-func (c *Collection) RunScript(ctx context.Context, script string, args Args) (resource.Output, error) {
+func (c *Type) RunScript(ctx context.Context, script string, args Args) (resource.Output, error) {
 	cmd, err := c.command(ctx, args)
 	if err != nil {
 		return resource.Output{}, err
@@ -141,7 +141,7 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 
 // Stream runs a program like Act, and copies its standard output and standard error to live. It reports a nonzero exit
 // status in the result, not as an error.
-func (c *Collection) Stream(
+func (c *Type) Stream(
 	ctx context.Context, argv []string, account, script string, live io.Writer,
 ) (sys.Result, error) {
 	cmd, err := c.command(ctx, Args{Argv: argv, User: account})
@@ -161,7 +161,7 @@ func (c *Collection) Stream(
 
 // run runs cmd with the timeout in args. For a nonzero exit status it returns the output together with a
 // *resource.ExitError that holds the end of standard error.
-func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resource.Output, error) {
+func (c *Type) run(ctx context.Context, cmd sys.Command, args Args) (resource.Output, error) {
 	if args.Timeout > 0 {
 		limit := time.Duration(args.Timeout * float64(time.Second))
 		var cancel context.CancelFunc
@@ -241,7 +241,7 @@ func parse(id string, a resource.Action) (Args, error) {
 
 // command builds the command for args, with the credentials and environment variables of args.User if that is set. It
 // returns an error if the user does not exist, or if switching to it requires root and the agent is not root.
-func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error) {
+func (c *Type) command(ctx context.Context, args Args) (sys.Command, error) {
 	cmd := sys.Command{Argv: args.Argv, Dir: args.Cwd, Limit: c.limit, StartsDaemons: true}
 	if args.User != "" {
 		user, ok, err := c.sys.LookupUser(ctx, args.User)
@@ -277,7 +277,7 @@ func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error
 }
 
 // credential returns the ids of a user, with the groups from /etc/group and from directory services.
-func (c *Collection) credential(ctx context.Context, user sys.User) (*sys.Credential, error) {
+func (c *Type) credential(ctx context.Context, user sys.User) (*sys.Credential, error) {
 	groups, err := c.sys.Groups()
 	if err != nil {
 		return nil, err
@@ -306,6 +306,6 @@ func (c *Collection) credential(ctx context.Context, user sys.User) (*sys.Creden
 }
 
 // Done always returns resource.ErrOutcomeUnknown.
-func (c *Collection) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
+func (c *Type) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
 	return false, fmt.Errorf("executable %s: %w", id, resource.ErrOutcomeUnknown)
 }

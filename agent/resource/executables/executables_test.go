@@ -17,9 +17,9 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-var _ resource.Actor = (*executables.Collection)(nil)
+var _ resource.Actor = (*executables.Type)(nil)
 
-func collection(t *testing.T, script string) (*executables.Collection, string) {
+func resourceType(t *testing.T, script string) (*executables.Type, string) {
 	t.Helper()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
@@ -40,13 +40,13 @@ func collection(t *testing.T, script string) (*executables.Collection, string) {
 	return executables.New(m, executables.Options{}), dir
 }
 
-func run(t *testing.T, c *executables.Collection, args string) (resource.Output, error) {
+func run(t *testing.T, c *executables.Type, args string) (resource.Output, error) {
 	t.Helper()
 	return c.Act(t.Context(), "/srv/run.sh", resource.Action{Verb: "run", Args: json.RawMessage(args)})
 }
 
 func TestRunBelowRoot(t *testing.T) {
-	c, dir := collection(t, `pwd; echo "$0 $1 $GREETING"; echo x >> ran`)
+	c, dir := resourceType(t, `pwd; echo "$0 $1 $GREETING"; echo x >> ran`)
 	out, err := run(t, c, `{"argv":["/srv/run.sh","a;b $HOME"],"env":{"GREETING":"hello"}}`)
 	if want := dir + "\n" + dir + "/srv/run.sh a;b $HOME hello\n"; err != nil || out.Stdout != want || out.ExitCode != 0 {
 		t.Errorf("Act = %+v, %v, want %q", out, err, want)
@@ -62,7 +62,7 @@ func TestRunBelowRoot(t *testing.T) {
 }
 
 func TestNonZeroExitReturnsExitErrorAndOutput(t *testing.T) {
-	c, _ := collection(t, "echo out; seq 1 3000 >&2; echo last words >&2; exit 3")
+	c, _ := resourceType(t, "echo out; seq 1 3000 >&2; echo last words >&2; exit 3")
 	out, err := run(t, c, "")
 	var exit *resource.ExitError
 	if !errors.As(err, &exit) || exit.Code != 3 ||
@@ -76,7 +76,7 @@ func TestNonZeroExitReturnsExitErrorAndOutput(t *testing.T) {
 }
 
 func TestTimeout(t *testing.T) {
-	c, _ := collection(t, "echo begun; sleep 1000")
+	c, _ := resourceType(t, "echo begun; sleep 1000")
 	var exit *resource.ExitError
 	for limit := 300 * time.Millisecond; ; limit *= 4 { // a busy machine may not reach the first line in time
 		start := time.Now()
@@ -101,7 +101,7 @@ func TestTimeout(t *testing.T) {
 }
 
 func TestInvalidArgumentsAreRefused(t *testing.T) {
-	c, dir := collection(t, "touch ran")
+	c, dir := resourceType(t, "touch ran")
 	for args, text := range map[string]string{
 		`{"shell":"x"}`:                      "unknown attribute",
 		`{"argv":"/srv/run.sh"}`:             `"argv" cannot be a string`,
@@ -138,7 +138,7 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 }
 
 func TestDoneReturnsErrOutcomeUnknown(t *testing.T) {
-	c, _ := collection(t, "")
+	c, _ := resourceType(t, "")
 	if _, err := c.Done(t.Context(), "/srv/run.sh", resource.Action{Verb: "run"},
 		1); !errors.Is(err, resource.ErrOutcomeUnknown) {
 		t.Errorf("Done = %v", err)

@@ -44,7 +44,7 @@ func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
 		t.Skip("needs root to mount a file system")
 	}
 
-	c, dir := collection(t, "")
+	c, dir := resourceType(t, "")
 	if err := os.Mkdir(dir+"/noexec", 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 
 // ReadContent implements resource.ContentReader. It follows links. It returns resource.ErrPrivate for files in the
 // agent's private directories, and for the files in /proc that expose the memory or environment of processes.
-func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, limit int) (resource.Part, error) {
+func (c *Type) ReadContent(ctx context.Context, id string, offset int64, limit int) (resource.Part, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Part{}, fmt.Errorf("%w: %w", resource.ErrInvalidName, err)
 	}
@@ -68,7 +68,7 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 }
 
 // isPrivate reports whether a path, with all links resolved, must not be read.
-func (c *Collection) isPrivate(real string) bool {
+func (c *Type) isPrivate(real string) bool {
 	if rest, ok := strings.CutPrefix(real, "/proc/"); ok {
 		first, _, _ := strings.Cut(rest, "/")
 		if strings.Trim(first, "0123456789") == "" || first == "kcore" || first == "kmsg" {

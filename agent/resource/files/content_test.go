@@ -16,10 +16,10 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-var _ resource.ContentReader = (*files.Collection)(nil)
+var _ resource.ContentReader = (*files.Type)(nil)
 
 // readAll reads a file part by part.
-func readAll(t *testing.T, c *files.Collection, id string, limit int) ([]byte, error) {
+func readAll(t *testing.T, c *files.Type, id string, limit int) ([]byte, error) {
 	t.Helper()
 	var out []byte
 	for {

@@ -48,11 +48,11 @@ type Options struct {
 	Validate func(ctx context.Context, argv []string, name string, content []byte) error
 }
 
-// Collection implements resource.Collection, resource.Watcher and resource.ContentReader.
+// Type implements resource.Type, resource.Watcher and resource.ContentReader.
 //
 // Files are replaced atomically. Missing parent directories are created with mode 0755. A link at the path is
 // replaced by the file; anything else that is not a regular file is an error.
-type Collection struct {
+type Type struct {
 	sys         System
 	privateDirs []string
 	contents    func(digest string) ([]byte, error)
@@ -61,12 +61,12 @@ type Collection struct {
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection {
-	return &Collection{s, o.Private, o.Contents, o.Validate, dpkg.New(s)}
+func New(s System, o Options) *Type {
+	return &Type{s, o.Private, o.Contents, o.Validate, dpkg.New(s)}
 }
 
 // Name returns "files".
-func (c *Collection) Name() string { return "files" }
+func (c *Type) Name() string { return "files" }
 
 // defaultPerm is the mode of a new file if none is declared.
 const defaultPerm = 0o644
@@ -146,7 +146,7 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 
 // resolve parses the attributes, looks up the owner and group, and computes the digest of inline content. With
 // keepContent it omits the content if the file exists, so that only owner, group and mode are managed.
-func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage) (wanted, error) {
+func (c *Type) resolve(ctx context.Context, id string, raw json.RawMessage) (wanted, error) {
 	want, content, err := parse(id, raw)
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
@@ -177,7 +177,7 @@ func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage
 }
 
 // lstat reports whether there is a regular file or a link. Other types of files are an error.
-func (c *Collection) lstat(id string) (sys.Info, bool, error) {
+func (c *Type) lstat(id string) (sys.Info, bool, error) {
 	i, err := c.sys.Lstat(id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -195,7 +195,7 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 
 // Read returns a file's owner, group, mode and times, and the SHA-256 of its content as "digest". The digest is omitted
 // for a link and for a file that is too large to hash.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("file: %w", err)
 	}
@@ -228,7 +228,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 
 // Check compares the declared attributes with the file. The Diff shows the SHA-256 of the content, never the content
 // itself.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -244,7 +244,7 @@ const maxShown = 64 << 20
 // compare returns how the file differs from w, and the file's current metadata. A missing or unwanted file differs only
 // in "present", and a link only in "type". Otherwise it compares owner, group, mode and the digest of the content, as
 // far as they are declared.
-func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource.Diff, sys.Info, error) {
+func (c *Type) compare(ctx context.Context, id string, w wanted) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
 
 	// Fast path: most files exist and are small.
@@ -294,7 +294,7 @@ func (w wanted) compareDigest(digest string, d *resource.Diff) {
 
 // observedDigest returns the SHA-256 of a file. For a file that is too large to be worth hashing, it returns a note
 // with the size instead, which equals no digest.
-func (c *Collection) observedDigest(ctx context.Context, id string, w wanted, size int64) (string, error) {
+func (c *Type) observedDigest(ctx context.Context, id string, w wanted, size int64) (string, error) {
 	mustDiffer := w.content != nil && size != int64(len(w.content))
 	if !mustDiffer || size <= maxShown {
 		digest, err := c.sys.Digest(ctx, id)
@@ -308,7 +308,7 @@ func (c *Collection) observedDigest(ctx context.Context, id string, w wanted, si
 
 // Apply brings the file into the desired state. If no content is declared, a new file is empty and an existing file
 // keeps its content.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.resolve(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -332,7 +332,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 
 // change removes the difference d, which compare returned together with info. New content must pass the validator
 // before anything is written.
-func (c *Collection) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
+func (c *Type) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
 	if w.absent {
 		if err := c.sys.Remove(id); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -375,7 +375,7 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 }
 
 // loadContent fills in the content of a file that is declared only by its digest.
-func (c *Collection) loadContent(w *wanted) (err error) {
+func (c *Type) loadContent(w *wanted) (err error) {
 	if w.digest == "" || w.content != nil {
 		return nil
 	}
@@ -390,7 +390,7 @@ func (c *Collection) loadContent(w *wanted) (err error) {
 
 // updateExisting corrects an existing regular file. If only its owner, group or mode differ, it changes them in place
 // where that is safe.
-func (c *Collection) updateExisting(id string, w wanted, info sys.Info, contentDiffers bool) error {
+func (c *Type) updateExisting(id string, w wanted, info sys.Info, contentDiffers bool) error {
 	attr := c.inheritedAttr(id, w.declared, info)
 
 	// A user who loses a file may still have it open, or may have set an ACL on it, so replace the file.
@@ -412,7 +412,7 @@ func (c *Collection) updateExisting(id string, w wanted, info sys.Info, contentD
 // the others are inherited from the file. The exception is anything that would let an unprivileged user gain access by
 // planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
 // for another account.
-func (c *Collection) inheritedAttr(id string, declared posix.Declared, i sys.Info) sys.Attr {
+func (c *Type) inheritedAttr(id string, declared posix.Declared, i sys.Info) sys.Attr {
 	attr := declared.Attr(i.Perm)
 
 	// An agent that is not root sets no owners.
@@ -459,19 +459,19 @@ func (c *Collection) inheritedAttr(id string, declared posix.Declared, i sys.Inf
 }
 
 // Watch uses inotify on the directories of the files.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.sys.Watch(ctx, ids, changed)
 }
 
 // WatchAccounts implements resource.AccountWatcher.
-func (c *Collection) WatchAccounts(ctx context.Context, changed func()) error {
+func (c *Type) WatchAccounts(ctx context.Context, changed func()) error {
 	return c.sys.Watch(ctx, []string{"/etc/passwd", "/etc/group"}, func(string) { changed() })
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner.
-func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
 	return []string{id}, nil
 }

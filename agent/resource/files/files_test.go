@@ -21,9 +21,9 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-var _ resource.Watcher = (*files.Collection)(nil)
+var _ resource.Watcher = (*files.Type)(nil)
 
-func collection(t *testing.T, o sys.Options) (*files.Collection, string) {
+func resourceType(t *testing.T, o sys.Options) (*files.Type, string) {
 	t.Helper()
 	o.Root = t.TempDir()
 	m, err := sys.New(o)
@@ -62,7 +62,7 @@ func tree(t *testing.T, dir string) string {
 func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 
 func suite(t *testing.T, run resourcetest.Runner) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	run(t, c, resourcetest.Case{
 		ID:     "/etc/app/conf",
 		Want:   `{"content":"a\n","mode":"640"}`,
@@ -82,7 +82,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 	})
 }
 
-func apply(t *testing.T, c *files.Collection, id, want string) resource.Diff {
+func apply(t *testing.T, c *files.Type, id, want string) resource.Diff {
 	t.Helper()
 	d, err := c.Apply(t.Context(), id, json.RawMessage(want))
 	if err != nil {
@@ -93,7 +93,7 @@ func apply(t *testing.T, c *files.Collection, id, want string) resource.Diff {
 }
 
 func TestDiffShowsDigestNotContent(t *testing.T) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	if err := os.WriteFile(dir+"/f", []byte("old secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestDiffShowsDigestNotContent(t *testing.T) {
 }
 
 func TestBinaryAndEmptyContent(t *testing.T) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	blob := []byte{0, 255, '\n', 128}
 	apply(t, c, "/b", `{"contentBase64":"`+base64.StdEncoding.EncodeToString(blob)+`"}`)
 	if got, _ := os.ReadFile(dir + "/b"); string(got) != string(blob) {
@@ -147,7 +147,7 @@ func TestBinaryAndEmptyContent(t *testing.T) {
 }
 
 func TestOtherFileTypeInTheWay(t *testing.T) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	if err := errors.Join(os.Mkdir(dir+"/d", 0o755), syscall.Mkfifo(dir+"/pipe", 0o600), os.Symlink("d", dir+"/l"),
 		os.WriteFile(dir+"/plain", nil, 0o600), os.Symlink(t.TempDir(), dir+"/out")); err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 	boom := errors.New("boom")
 	for _, op := range []sys.Op{sys.OpWrite, sys.OpChmod, sys.OpSync, sys.OpRename} {
 		var on atomic.Bool
-		c, dir := collection(t, sys.Options{Before: func(o sys.Op, _ string) error {
+		c, dir := resourceType(t, sys.Options{Before: func(o sys.Op, _ string) error {
 			if o == op && on.Load() {
 				return boom
 			}
@@ -215,7 +215,7 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 }
 
 func TestWatchReportsManualEdit(t *testing.T) {
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	apply(t, c, "/etc/f", `{"content":"a"}`)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()

@@ -24,7 +24,7 @@ func TestOwners(t *testing.T) {
 		t.Skip("it needs root")
 	}
 
-	c, dir := collection(t, sys.Options{})
+	c, dir := resourceType(t, sys.Options{})
 	owner := func() (int, int) {
 		var st syscall.Stat_t
 		if err := syscall.Stat(dir+"/f", &st); err != nil {
@@ -63,7 +63,7 @@ func TestOwners(t *testing.T) {
 		t.Error("a new owner cleared the setuid that root had set")
 	}
 
-	u, _ := collection(t, sys.Options{Unprivileged: true})
+	u, _ := resourceType(t, sys.Options{Unprivileged: true})
 	apply(t, u, "/f", `{"content":"x","owner":"1234"}`)
 	if d, err := u.Check(t.Context(), "/f", json.RawMessage(`{"owner":"1234"}`)); err != nil || !d.Empty() {
 		t.Errorf("unprivileged Check = %v, %v", d, err)

@@ -21,7 +21,7 @@ const maxCounted = 1 << 20
 // Explain implements resource.Explainer. If the content of a text file differs, it adds two counts to observed:
 // "linesAdded" for lines that only the machine's file has, and "linesRemoved" for lines that the file lacks. It adds
 // nothing for large or binary files.
-func (c *Collection) Explain(ctx context.Context, id string, raw json.RawMessage, observed resource.State) {
+func (c *Type) Explain(ctx context.Context, id string, raw json.RawMessage, observed resource.State) {
 	if observed["content"] == nil {
 		return
 	}

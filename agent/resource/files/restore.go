@@ -38,7 +38,7 @@ type version struct {
 // inspect returns the attributes and the MD5 of a file, or the target of a link. It passes a file's content to consume,
 // which must read all of it for the MD5 to be right. For a file larger than maxCopy it returns the attributes together
 // with sys.ErrTooLarge.
-func (c *Collection) inspect(name string, consume func(io.Reader) error) (version, error) {
+func (c *Type) inspect(name string, consume func(io.Reader) error) (version, error) {
 	f, err := c.sys.Open(name)
 
 	// Open does not follow a link, and reports one as ELOOP.
@@ -77,12 +77,12 @@ func discard(r io.Reader) error {
 }
 
 // Canonical implements resource.Aliaser.
-func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+func (c *Type) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It stores a copy of the existing file, and notes whether that is an unmodified
 // configuration file of a package. A file that is too large to copy is an error, unless keepContent guarantees that its
 // content stays untouched.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	if err := sys.CheckPath(id); err != nil {
@@ -129,7 +129,7 @@ func (c *Collection) Record(
 
 // restoration plans the release of one file. It holds the file as it was recorded and as it is now.
 type restoration struct {
-	*Collection
+	*Type
 	resource.Release
 	id                string
 	recorded, current version
@@ -142,8 +142,8 @@ type restoration struct {
 //
 // The agent calls it to release a file, that is, when no application declares it any more. A purge also deletes a file
 // that existed before.
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
-	r := restoration{Collection: c, Release: release, id: id}
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+	r := restoration{Type: c, Release: release, id: id}
 	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.recorded)); err != nil {
 		return resource.Plan{}, err
 	}
@@ -192,7 +192,7 @@ func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
 
 		return resource.Plan{
 			Effect: resource.Removed,
-			Do:     resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent}),
+			Do:     resource.Applying(r.Type, r.id, resource.State{"ensure": resource.Absent}),
 		}, nil
 	}
 
@@ -249,7 +249,7 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 
 	return resource.Plan{
 		Effect: resource.Removed,
-		Do:     resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent}),
+		Do:     resource.Applying(r.Type, r.id, resource.State{"ensure": resource.Absent}),
 	}, nil
 }
 

@@ -22,7 +22,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -48,8 +48,8 @@ func bootJob() sys.BootJob {
 	return sys.BootJob{Name: "muster-firewall", Argv: []string{"nft", "-f", scriptFile}, Unit: unit, Early: true}
 }
 
-// Collection implements resource.Collection, Watcher, Restorer and Coupler. An id is the name of a set.
-type Collection struct {
+// Type implements resource.Type, Watcher, Restorer and Coupler. An id is the name of a set.
+type Type struct {
 	sys *sys.Machine
 
 	mu              sync.Mutex // all sets share the table
@@ -58,14 +58,14 @@ type Collection struct {
 }
 
 // New returns the collection for a machine.
-func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
+func New(m *sys.Machine) *Type { return &Type{sys: m} }
 
 // Name returns "firewall".
-func (c *Collection) Name() string { return "firewall" }
+func (c *Type) Name() string { return "firewall" }
 
 // Coupled returns true, because Apply replaces the whole table. Loading only part of it is not safe, because one set
 // may allow what another drops.
-func (c *Collection) Coupled() bool { return true }
+func (c *Type) Coupled() bool { return true }
 
 // snapshot is the state of the machine's firewall: the stored rule sets and script, and the live table.
 type snapshot struct {
@@ -74,7 +74,7 @@ type snapshot struct {
 	listing string // "" if there is no table
 }
 
-func (c *Collection) run(ctx context.Context, input string, argv ...string) (string, error) {
+func (c *Type) run(ctx context.Context, input string, argv ...string) (string, error) {
 	r, err := c.sys.Run(ctx, sys.Command{Argv: argv, Stdin: []byte(input), Limit: maxListing})
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && argv[0] == "nft":
@@ -92,7 +92,7 @@ func (c *Collection) run(ctx context.Context, input string, argv ...string) (str
 
 // withSnapshot reads the stored rule sets and the live table, and calls do with them. Meanwhile it holds c.mu against
 // other calls, and a lock on the directory, if that exists, against other agent processes.
-func (c *Collection) withSnapshot(ctx context.Context, do func(snap snapshot) error) error {
+func (c *Type) withSnapshot(ctx context.Context, do func(snap snapshot) error) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("firewall: %w", resource.ErrUnavailable)
 	}
@@ -149,7 +149,7 @@ func lockAndReadScript() (lock *os.File, script []byte, err error) {
 
 // expectedListing returns what nft would list after loading script, which it finds out in an empty network namespace.
 // It caches the last result. The caller must hold c.mu.
-func (c *Collection) expectedListing(ctx context.Context, script string) (string, error) {
+func (c *Type) expectedListing(ctx context.Context, script string) (string, error) {
 	if script != c.script {
 		listing, err := c.run(ctx, script, "unshare", "-n", "sh", "-c",
 			"nft -f - && exec nft --stateless --numeric-protocol list "+table)
@@ -165,7 +165,7 @@ func (c *Collection) expectedListing(ctx context.Context, script string) (string
 }
 
 // Read returns the rules of a set that are in force, as nft lists them.
-func (c *Collection) Read(ctx context.Context, id string) (state resource.State, err error) {
+func (c *Type) Read(ctx context.Context, id string) (state resource.State, err error) {
 	err = c.withSnapshot(ctx, func(f snapshot) error {
 		_, stored := f.sets[id]
 		own := slices.DeleteFunc(linesOf(f.listing), func(line string) bool { return !strings.HasSuffix(line, comment(id)) })
@@ -176,23 +176,23 @@ func (c *Collection) Read(ctx context.Context, id string) (state resource.State,
 	return state, err
 }
 
-// Check implements resource.Collection.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+// Check implements resource.Type.
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	return c.converge(ctx, id, want, false)
 }
 
 // Apply replaces the whole table in one transaction.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	return c.converge(ctx, id, want, true)
 }
 
 // converge implements Check and Apply. It compares the rule set id with its attributes, and with apply also removes the
 // difference.
-func (c *Collection) converge(
+func (c *Type) converge(
 	ctx context.Context, id string, raw json.RawMessage, apply bool,
 ) (d resource.Diff, err error) {
-	want := &collection.Firewall{}
-	if err := collection.Decode(id, raw, want); err != nil {
+	want := &resourcetype.Firewall{}
+	if err := resourcetype.Decode(id, raw, want); err != nil {
 		return d, fmt.Errorf("firewall rule set %s: %w", id, err)
 	}
 
@@ -213,8 +213,8 @@ func (c *Collection) converge(
 
 // compareSet compares the rule set id with want, which is nil if the set should be absent. It compares three things:
 // the stored set with want, the live table with the stored sets, and whether the rules will be loaded at boot.
-func (c *Collection) compareSet(
-	ctx context.Context, snap snapshot, id string, want *collection.Firewall,
+func (c *Type) compareSet(
+	ctx context.Context, snap snapshot, id string, want *resourcetype.Firewall,
 ) (diff resource.Diff, err error) {
 	current, stored := snap.sets[id]
 	if want == nil {
@@ -276,7 +276,7 @@ func summarize(lines []string) string {
 //
 // The file is written last. An interrupted call therefore leaves a difference, and rules that the kernel rejects are
 // never loaded at boot.
-func (c *Collection) write(ctx context.Context, all sets, id string, set *collection.Firewall, load string) error {
+func (c *Type) write(ctx context.Context, all sets, id string, set *resourcetype.Firewall, load string) error {
 	delete(all, id)
 	if set != nil {
 		all[id] = *set
@@ -310,7 +310,7 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 
 // LoadAfterBoot loads the stored rules if the table is missing at the first call after a boot. Without systemd, the
 // boot job may come after the agent, or never.
-func (c *Collection) LoadAfterBoot(ctx context.Context) error {
+func (c *Type) LoadAfterBoot(ctx context.Context) error {
 	last, err := os.ReadFile(bootFile)
 	if err != nil || string(last) == sys.BootID() || c.sys.Confined() {
 		return nil //nolint:nilerr // Check reports a missing table
@@ -329,7 +329,7 @@ func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 
 // Record implements resource.Restorer. Besides the rule set, it stores a copy of the whole live table, which an undo
 // reloads.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (o resource.Original, err error) {
 	err = c.withSnapshot(ctx, func(f snapshot) (err error) {
@@ -349,9 +349,9 @@ func (c *Collection) Record(
 // Restore implements resource.Restorer. It plans to restore the recorded rule set, or to remove the set if there was
 // none. Undoing a risky change reloads the whole recorded table, including manual edits, because these may be what kept
 // the machine reachable.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (plan resource.Plan, err error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (plan resource.Plan, err error) {
 	// old stays nil if the set is to be removed: none was recorded, or the release is a purge.
-	var old *collection.Firewall
+	var old *resourcetype.Firewall
 	var recordedTable []byte
 	if r.Undo {
 		recordedTable, err = r.Copies.Copy(r.Copy)
@@ -396,9 +396,9 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner. It returns the files that load the rules at boot.
-func (c *Collection) Files(context.Context, string, json.RawMessage) ([]string, error) {
+func (c *Type) Files(context.Context, string, json.RawMessage) ([]string, error) {
 	return append(bootJob().Paths(), scriptFile), nil
 }

@@ -28,7 +28,7 @@ func sh(t *testing.T, script string) string {
 	return string(out)
 }
 
-func apply(t *testing.T, c *Collection, id, want string) {
+func apply(t *testing.T, c *Type, id, want string) {
 	t.Helper()
 	if _, err := c.Apply(t.Context(), id, json.RawMessage(want)); err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestFirewallInGuest(t *testing.T) {
 	}
 }
 
-func testEdits(t *testing.T, c *Collection) {
+func testEdits(t *testing.T, c *Type) {
 	const want = `{"rules":[{"action":"drop","ports":[1,1,"1-5","4-9"],"sources":["10.0.0.0/8","10.1.2.3/16","10.0.0.1"],"interface":"eth*"}]}`
 	for edit, shown := range map[string]string{
 		"nft flush chain inet muster input":                  "dport",
@@ -132,7 +132,7 @@ func testEdits(t *testing.T, c *Collection) {
 	}
 }
 
-func testTraffic(t *testing.T, c *Collection) {
+func testTraffic(t *testing.T, c *Type) {
 	sh(t, `ip netns add peer; ip link add near type veth peer name far netns peer
 		ip addr add 192.0.2.1/24 dev near; ip addr add 2001:db8::1/64 dev near nodad; ip link set near up
 		ip -n peer addr add 192.0.2.2/24 dev far; ip -n peer addr add 2001:db8::2/64 dev far nodad; ip -n peer link set far up`)

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 )
 
 // sets are the rule sets of a machine by name.
-type sets map[string]collection.Firewall
+type sets map[string]resourcetype.Firewall
 
 // parseScript returns the valid sets of a script. The others count as missing, and are written again when they are
 // applied.
@@ -34,8 +34,8 @@ func parseScript(script string) sets {
 	_ = json.Unmarshal([]byte(line), &raw)
 	all := sets{}
 	for name, want := range raw {
-		var set collection.Firewall
-		if collection.Decode(name, want, &set) == nil {
+		var set resourcetype.Firewall
+		if resourcetype.Decode(name, want, &set) == nil {
 			all[name] = set
 		}
 	}
@@ -43,7 +43,7 @@ func parseScript(script string) sets {
 	return all
 }
 
-func orderOf(set collection.Firewall) int { return *cmp.Or(set.Order, new(defaultOrder)) }
+func orderOf(set resourcetype.Firewall) int { return *cmp.Or(set.Order, new(defaultOrder)) }
 
 // script returns the commands of nft that replace the table in one transaction.
 func (all sets) script() string {
@@ -85,7 +85,7 @@ func (all sets) chain(direction string) []string {
 			}
 		}
 
-		p := cmp.Or(all[name].Policy, &collection.FirewallPolicy{})
+		p := cmp.Or(all[name].Policy, &resourcetype.FirewallPolicy{})
 		if action := map[string]string{
 			"input":   p.Input,
 			"output":  p.Output,
@@ -118,7 +118,7 @@ func (all sets) chain(direction string) []string {
 // becomes one line for each IP version that it can match.
 //
 // The rule was validated when it was decoded, so errors from parsing its ports and networks are ignored.
-func render(r collection.FirewallRule) (lines []string) {
+func render(r resourcetype.FirewallRule) (lines []string) {
 	var device, protocol string
 	if r.Interface != "" {
 		device = `iifname "` + r.Interface + `" `
@@ -129,7 +129,7 @@ func render(r collection.FirewallRule) (lines []string) {
 
 	var ports []string
 	for _, entry := range r.Ports {
-		first, last, _ := collection.ParsePorts(entry)
+		first, last, _ := resourcetype.ParsePorts(entry)
 		text := strconv.Itoa(first)
 		if last > first {
 			text += "-" + strconv.Itoa(last)
@@ -166,8 +166,8 @@ func render(r collection.FirewallRule) (lines []string) {
 		}
 	}
 
-	from4, from6, _ := collection.ParseNetworks(r.Sources)
-	to4, to6, _ := collection.ParseNetworks(r.Destinations)
+	from4, from6, _ := resourcetype.ParseNetworks(r.Sources)
+	to4, to6, _ := resourcetype.ParseNetworks(r.Destinations)
 	add("ip", from4, to4)
 	add("ip6", from6, to6)
 	return lines

@@ -15,7 +15,7 @@ import (
 
 // Watch implements resource.Watcher, with the kernel's notifications about the table and inotify for what loads it at
 // boot.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.sys.Confined() {
 		return resource.ErrUnavailable
 	}

@@ -17,7 +17,7 @@ import (
 // clone creates the checkout. It uses git init and a fetch instead of git clone, because the directory may be a mount
 // point or already hold files of the application. If it fails before writing any file, it removes the repository that
 // it created, and the directory if that is new.
-func (c *Collection) clone(ctx context.Context, ch *change) error {
+func (c *Type) clone(ctx context.Context, ch *change) error {
 	if err := c.makeDirectory(ctx, ch); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (ch *change) initAndMove(ctx context.Context) error {
 // makeDirectory creates the directory of a new checkout, or takes over an existing one, and sets ch.repository. Without
 // a declared owner, the checkout belongs to the owner of the nearest existing directory. It refuses to put a checkout
 // of one user into the directory of another unprivileged user.
-func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
+func (c *Type) makeDirectory(ctx context.Context, ch *change) error {
 	dir := ch.want.Path
 	nearest, err := c.sys.Lstat(dir)
 	for above := path.Dir(dir); isMissing(err); above = path.Dir(above) {
@@ -103,7 +103,7 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 
 // update brings an existing checkout to the desired owner and revision. If git is killed, the fetching marker stays, so
 // that the next call removes git's stale locks.
-func (c *Collection) update(ctx context.Context, ch *change) error {
+func (c *Type) update(ctx context.Context, ch *change) error {
 	if err := ch.recover(ctx); err != nil {
 		return err
 	}

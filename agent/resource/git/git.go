@@ -13,23 +13,23 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Collection implements resource.Collection, Watcher, Previewer and Restorer.
-type Collection struct {
+// Type implements resource.Type, Watcher, Previewer and Restorer.
+type Type struct {
 	sys     *sys.Machine
 	watched resource.Paths
 }
 
 // New returns the collection for a machine.
-func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
+func New(m *sys.Machine) *Type { return &Type{sys: m} }
 
 // Name returns "git".
-func (c *Collection) Name() string { return "git" }
+func (c *Type) Name() string { return "git" }
 
 // Read returns the checkout's URL, revision, owner and local edits.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	co, err := c.inspect(ctx, id)
 	if err != nil || !co.present {
 		return resource.State{"present": false, "path": id}, err
@@ -49,7 +49,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 // change holds a checkout's current state, its desired state and their difference.
 type change struct {
 	*checkout
-	want collection.Checkout
+	want resourcetype.Checkout
 	diff resource.Diff
 }
 
@@ -70,8 +70,8 @@ func checkSecrets(ctx context.Context) error {
 
 // compare decodes the attributes, inspects the checkout at id, and returns both with their difference. It also updates
 // the list of files to watch. It does not contact the remote repository.
-func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
-	if err := collection.Decode(id, want, &ch.want); err != nil {
+func (c *Type) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
+	if err := resourcetype.Decode(id, want, &ch.want); err != nil {
 		return ch, err
 	}
 
@@ -102,7 +102,7 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 
 // compareAttributes adds the differences of an existing checkout to ch.diff: its owner, URL, local work, submodules and
 // revision.
-func (c *Collection) compareAttributes(ctx context.Context, ch *change) error {
+func (c *Type) compareAttributes(ctx context.Context, ch *change) error {
 	owner, err := posix.Resolve(ctx, c.sys, ch.want.Owner, "", "")
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (co *checkout) hasRepository() bool {
 
 // Check compares the checkout with the attributes, and its files with its commit. It does not ask the remote
 // repository.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	return ch.diff, err
 }
@@ -169,7 +169,7 @@ func (ch *change) refusal(ctx context.Context) (err error) {
 }
 
 // Preview implements resource.Previewer.
-func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessage) error {
+func (c *Type) Preview(ctx context.Context, id string, want json.RawMessage) error {
 	ch, err := c.compare(ctx, id, want)
 	if err != nil {
 		return checkSecrets(ctx) // for other errors, an earlier step may bring git or the owner
@@ -180,7 +180,7 @@ func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessag
 
 // Apply clones, switches, resets or removes the checkout, and then checks the result. It refuses to discard local work
 // unless force is set.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	if err != nil || ch.diff.Empty() {
 		return resource.Diff{}, err
@@ -210,7 +210,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 }
 
 // verify checks the result, and thereby learns which files to watch.
-func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage) error {
+func (c *Type) verify(ctx context.Context, id string, want json.RawMessage) error {
 	d, err := c.Check(ctx, id, want)
 	if err != nil {
 		return err
@@ -224,17 +224,17 @@ func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage
 }
 
 // Watch uses inotify on the tracked files, HEAD, the branch, the index and the configuration.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.watched.Watch(ctx, c.sys, ids, changed)
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner. It returns the watched files, their directories, and git's own files. What git
 // creates inherits the label of its directory, but the policy may specify another label for names such as cgi-bin or
 // logs.
-func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, _ json.RawMessage) ([]string, error) {
 	names := append(c.listMetadata(id), id)
 	for _, name := range c.watched.Get(id) {
 		for ; strings.HasPrefix(name, id+"/"); name = path.Dir(name) {
@@ -248,7 +248,7 @@ func (c *Collection) Files(_ context.Context, id string, _ json.RawMessage) ([]s
 
 // listMetadata returns up to resource.MaxPaths paths in a checkout's .git. It omits the objects, which are
 // numerous and have no meaningful names.
-func (c *Collection) listMetadata(id string) []string {
+func (c *Type) listMetadata(id string) []string {
 	names := []string{id + "/.git"}
 	for i := 0; i < len(names) && len(names) < resource.MaxPaths; i++ {
 		if path.Base(names[i]) == "objects" {

@@ -16,7 +16,7 @@ import (
 func start(t *testing.T) *resourcetest.Directory {
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "$D/app")
-	d.Collection = New(d.Machine)
+	d.Type = New(d.Machine)
 	d.Sh(`printf '[user]\nname=t\nemail=t@example.org\n[protocol]\nallow=always\n[maintenance]\nauto=false\n' > .gitconfig
 		git init -qb main origin; cd origin; echo 1 > file; echo new > .gitignore; git add .; git commit -qm 1; git tag -am 1 v1
 		echo 2 > file; mkdir new; touch new/file; git add -f .; git commit -qm 2`)
@@ -47,7 +47,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 		invalid[d.Expand(from(url, ""))] = "url must"
 	}
 
-	run(t, d.Collection, resourcetest.Case{
+	run(t, d.Type, resourcetest.Case{
 		ID:       d.ID,
 		Want:     d.Expand(at("main", force)),
 		Other:    d.Expand(at("v1")),
@@ -207,8 +207,8 @@ func TestSecretThatWouldBeAnArgumentIsRefused(t *testing.T) {
 	d := start(t)
 	for _, attribute := range []string{"url", "revision"} {
 		want := []byte(d.Expand(at("v1", `"_secret":{"attributes":["`+attribute+`"]}`)))
-		_, checkErr := resource.Check(t.Context(), d.Collection, d.ID, want)
-		_, applyErr := resource.Apply(t.Context(), d.Collection, d.ID, want)
+		_, checkErr := resource.Check(t.Context(), d.Type, d.ID, want)
+		_, applyErr := resource.Apply(t.Context(), d.Type, d.ID, want)
 		for _, err := range []error{checkErr, applyErr, resource.Preview(t.Context(), New(d.Machine), d.ID, want)} {
 			if err == nil || !strings.Contains(err.Error(), attribute+" contains a secret") {
 				t.Errorf("a secret in %s: error %v", attribute, err)

@@ -73,7 +73,7 @@ func (co *checkout) hasMarker(marker string) bool { return slices.Contains(co.in
 
 // inspect describes the checkout at dir, running git as the directory's owner. A missing directory, a directory without
 // a repository and an unfinished clone are all reported as not present. It writes nothing and needs no network.
-func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error) {
+func (c *Type) inspect(ctx context.Context, dir string) (*checkout, error) {
 	// files lists the paths to watch for changes. readFiles adds the tracked files.
 	co := &checkout{files: []string{dir + "/.git", dir + "/.git/HEAD", dir + "/.git/config", dir + "/.git/index"}}
 	if err := sys.CheckPath(dir); err != nil {

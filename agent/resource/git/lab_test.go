@@ -93,7 +93,7 @@ func TestProxyPasswordGoesOnlyToRoot(t *testing.T) {
 	defer proxy.Close()
 
 	d := resourcetest.NewDirectory(t, "$D/app")
-	d.Collection = New(d.Machine)
+	d.Type = New(d.Machine)
 	for _, scheme := range []string{"http://", ""} {
 		t.Setenv("http_proxy", scheme+"agent:sesame@"+proxy.Listener.Addr().String())
 		d.Refuses(from("http://git.invalid/a", "", `"owner":"root"`), "error: 410")

@@ -30,7 +30,7 @@ type repository struct {
 
 // open returns a repository that runs git in dir as the user owner, with that user's groups. An unprivileged agent runs
 // git as itself, but the user must still exist.
-func (c *Collection) open(ctx context.Context, dir, owner string) (r repository, err error) {
+func (c *Type) open(ctx context.Context, dir, owner string) (r repository, err error) {
 	user, known, err := c.sys.LookupUser(ctx, owner)
 	if err != nil {
 		return repository{}, err

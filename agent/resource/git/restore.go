@@ -24,10 +24,10 @@ type original struct {
 }
 
 // Canonical implements resource.Aliaser.
-func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+func (c *Type) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	co, err := c.inspect(ctx, id)
@@ -47,7 +47,7 @@ func (c *Collection) Record(
 }
 
 // Restore implements resource.Restorer. It needs no network, and discards no local work.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	var old original
 	co, err := c.inspect(ctx, id)
 	err = errors.Join(err, r.Decode(&old))

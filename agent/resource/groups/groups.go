@@ -28,14 +28,14 @@ type System interface {
 // Options configures New.
 type Options struct{}
 
-// Collection implements resource.Collection, resource.Watcher and resource.Lister.
-type Collection struct{ sys System }
+// Type implements resource.Type, resource.Watcher and resource.Lister.
+type Type struct{ sys System }
 
 // New returns the collection for a machine.
-func New(s System, _ Options) *Collection { return &Collection{sys: s} }
+func New(s System, _ Options) *Type { return &Type{sys: s} }
 
 // Name returns "groups".
-func (c *Collection) Name() string { return "groups" }
+func (c *Type) Name() string { return "groups" }
 
 // Want holds the attributes that an application can declare.
 type Want struct {
@@ -90,7 +90,7 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	return w, nil
 }
 
-func (c *Collection) want(id string, raw json.RawMessage) (Want, error) {
+func (c *Type) want(id string, raw json.RawMessage) (Want, error) {
 	if c.sys.Confined() {
 		return Want{}, fmt.Errorf("group %s: %w", id, resource.ErrUnavailable)
 	}
@@ -103,7 +103,7 @@ func (c *Collection) want(id string, raw json.RawMessage) (Want, error) {
 	return w, nil
 }
 
-func (c *Collection) observe(id string) (sys.Group, bool, error) {
+func (c *Type) observe(id string) (sys.Group, bool, error) {
 	all, err := c.sys.Groups()
 	if err != nil {
 		return sys.Group{}, false, fmt.Errorf("group %s: %w", id, err)
@@ -117,7 +117,7 @@ func (c *Collection) observe(id string) (sys.Group, bool, error) {
 }
 
 // Read returns name, gid and members.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	if _, err := c.want(id, nil); err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 }
 
 // Check compares the declared attributes with /etc/group.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -144,7 +144,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return c.compare(ctx, id, w)
 }
 
-func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
+func (c *Type) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	var d resource.Diff
 	g, exists, err := c.observe(id)
 	if err != nil {
@@ -181,7 +181,7 @@ func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.D
 }
 
 // currentMembers returns the sorted members of a group, including the unwanted ones that only /etc/gshadow lists.
-func (c *Collection) currentMembers(g sys.Group, wanted []string) ([]string, error) {
+func (c *Type) currentMembers(g sys.Group, wanted []string) ([]string, error) {
 	shadowMembers, err := accounts.ShadowMembers(c.sys)
 	unwanted := slices.DeleteFunc(shadowMembers[g.Name], func(name string) bool { return slices.Contains(wanted, name) })
 	return sortedNames(slices.Concat(g.Members, unwanted)), err
@@ -193,7 +193,7 @@ func sortedNames(names []string) []string {
 }
 
 // resolveMembers returns the sorted members that the group must have now, and one of them that does not exist, or "".
-func (c *Collection) resolveMembers(ctx context.Context, w Want) (members []string, missing string, err error) {
+func (c *Type) resolveMembers(ctx context.Context, w Want) (members []string, missing string, err error) {
 	members = []string{}
 	for _, name := range sortedNames(w.Members) {
 		_, exists, err := c.sys.LookupUser(ctx, name)
@@ -215,7 +215,7 @@ func (c *Collection) resolveMembers(ctx context.Context, w Want) (members []stri
 
 // setMembers makes members the only members of a group. It removes the others first, so that a failure leaves no access
 // behind. The caller holds the accounts lock.
-func (c *Collection) setMembers(ctx context.Context, id string, members []string) error {
+func (c *Type) setMembers(ctx context.Context, id string, members []string) error {
 	g, _, err := c.observe(id)
 	busyBox, toolsErr := accounts.OnlyBusyBox()
 	if err := errors.Join(err, toolsErr); err != nil {
@@ -257,7 +257,7 @@ func (c *Collection) setMembers(ctx context.Context, id string, members []string
 
 // Apply creates, renumbers or removes the group, and sets its members. Files that belong to the old number are not
 // changed.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -283,7 +283,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 }
 
 // Provider implements resource.Detector.
-func (c *Collection) Provider(context.Context) resource.Provider {
+func (c *Type) Provider(context.Context) resource.Provider {
 	return accounts.Provider(c.sys.Confined())
 }
 
@@ -323,7 +323,7 @@ func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 }
 
 // change removes the difference d. The caller holds the accounts lock.
-func (c *Collection) change(ctx context.Context, id string, w Want, d resource.Diff) error {
+func (c *Type) change(ctx context.Context, id string, w Want, d resource.Diff) error {
 	managesMembers := w.Members != nil && w.Ensure != resource.Absent
 	members, missing, err := c.resolveMembers(ctx, w)
 	if err != nil {
@@ -349,7 +349,7 @@ func (c *Collection) change(ctx context.Context, id string, w Want, d resource.D
 }
 
 // changeGroup creates, renumbers or removes the group. A number that it frees is never chosen for another group.
-func (c *Collection) changeGroup(ctx context.Context, id string, w Want, d resource.Diff) error {
+func (c *Type) changeGroup(ctx context.Context, id string, w Want, d resource.Diff) error {
 	old, exists, err := c.observe(id)
 	if err != nil {
 		return err
@@ -374,7 +374,7 @@ func (c *Collection) changeGroup(ctx context.Context, id string, w Want, d resou
 }
 
 // Watch reports every id whenever /etc/group was replaced.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("groups: %w", resource.ErrUnavailable)
 	}
@@ -387,7 +387,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // List returns the groups in /etc/group.
-func (c *Collection) List(context.Context) ([]string, error) {
+func (c *Type) List(context.Context) ([]string, error) {
 	if c.sys.Confined() {
 		return nil, fmt.Errorf("groups: %w", resource.ErrUnavailable)
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	_ resource.Watcher = (*groups.Collection)(nil)
-	_ resource.Lister  = (*groups.Collection)(nil)
+	_ resource.Watcher = (*groups.Type)(nil)
+	_ resource.Lister  = (*groups.Type)(nil)
 )
 
 func TestUnavailableUnderRoot(t *testing.T) {

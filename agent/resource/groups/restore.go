@@ -14,7 +14,7 @@ import (
 )
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	if _, err := c.want(id, nil); err != nil {
@@ -31,7 +31,7 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. A group that existed before is never removed: it gets its GID and members back,
 // or is recreated if the agent removed it. A group that the agent added is removed unless it is still in use.
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	group, exists, err := c.observe(id)
 
 	// old becomes the group as it was recorded. If nothing was recorded, it keeps the current GID.
@@ -67,7 +67,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 
 // planAttributes plans to restore the number and the members of a group, as far as applications have declared them. If
 // an edit dropped the resource, members that it removed don't return.
-func (c *Collection) planAttributes(
+func (c *Type) planAttributes(
 	ctx context.Context, r resource.Release, old, current sys.Group,
 ) (resource.Plan, error) {
 	want := resource.State{}
@@ -106,7 +106,7 @@ func (c *Collection) planAttributes(
 
 // planRemoval plans to remove a group that the agent added. The group stays while it has users. Unless it is purged, it
 // also stays while managed files belong to it, because the next group with its number would get access to them.
-func (c *Collection) planRemoval(
+func (c *Type) planRemoval(
 	ctx context.Context, id string, group sys.Group, r resource.Release,
 ) (resource.Plan, error) {
 	users, err := c.sys.Users()
@@ -146,7 +146,7 @@ func (c *Collection) planRemoval(
 
 // recreate recreates a removed group with its original GID, and adds the original members whose accounts exist. It
 // skips what is already done, so it can be repeated after an interruption.
-func (c *Collection) recreate(ctx context.Context, id string, old sys.Group) error {
+func (c *Type) recreate(ctx context.Context, id string, old sys.Group) error {
 	// Apply takes the accounts lock itself, so call it before locking.
 	if err := resource.Applying(c, id, resource.State{"gid": old.GID})(ctx); err != nil {
 		return err

@@ -13,20 +13,20 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Collection implements resource.Collection, Watcher, Previewer and Restorer.
-type Collection struct {
+// Type implements resource.Type, Watcher, Previewer and Restorer.
+type Type struct {
 	sys     *sys.Machine
 	targets resource.Paths
 }
 
 // New returns the collection for a machine.
-func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
+func New(m *sys.Machine) *Type { return &Type{sys: m} }
 
 // Name returns "links".
-func (c *Collection) Name() string { return "links" }
+func (c *Type) Name() string { return "links" }
 
 // entry is what is at a path.
 type entry struct {
@@ -38,7 +38,7 @@ type entry struct {
 // hasData reports whether the entry exists and is not a symbolic link.
 func (e entry) hasData() bool { return e.exists && e.target == "" }
 
-func (c *Collection) inspect(name string) (e entry, err error) {
+func (c *Type) inspect(name string) (e entry, err error) {
 	if err := sys.CheckPath(name); err != nil {
 		return e, err
 	}
@@ -52,7 +52,7 @@ func (c *Collection) inspect(name string) (e entry, err error) {
 	return e, err
 }
 
-func (c *Collection) readEntry(name string) (e entry, err error) {
+func (c *Type) readEntry(name string) (e entry, err error) {
 	e.Info, err = c.sys.Lstat(name)
 	if err != nil || e.Type != fs.ModeSymlink {
 		return e, err
@@ -63,7 +63,7 @@ func (c *Collection) readEntry(name string) (e entry, err error) {
 }
 
 // Read returns the type, and the target of a symbolic link.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	switch e, err := c.inspect(id); {
 	case err != nil:
 		return nil, err
@@ -85,7 +85,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 
 // change holds a link's desired state, what is at its path, and their difference.
 type change struct {
-	collection.Link
+	resourcetype.Link
 	owner     posix.Declared
 	found     entry
 	linkable  bool // the target of a hard link is a regular file
@@ -96,8 +96,8 @@ type change struct {
 
 // compare decodes the attributes and compares them with what is at the path id. Besides the difference, the result says
 // whether a file is in the way and whether the link would form a loop.
-func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
-	if err := collection.Decode(id, want, &ch.Link); err != nil {
+func (c *Type) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
+	if err := resourcetype.Decode(id, want, &ch.Link); err != nil {
 		return ch, err
 	}
 
@@ -144,7 +144,7 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 
 // compareHardLink reports whether id and the target are the same file, and sets ch.linkable. It also adds the target to
 // the watched files, because replacing the target breaks a hard link.
-func (c *Collection) compareHardLink(id string, ch *change) (present bool, err error) {
+func (c *Type) compareHardLink(id string, ch *change) (present bool, err error) {
 	c.targets.Set(id, []string{ch.Target})
 	target, err := c.inspect(ch.Target)
 	if err != nil {
@@ -164,7 +164,7 @@ const maxLinks = 40
 
 // leadsBack reports whether a symbolic link at name would be part of the path to its own target. For example, a link
 // from /bin/sh to /usr/bin/sh is a loop if /bin is a link to /usr/bin.
-func (c *Collection) leadsBack(name, target string) bool {
+func (c *Type) leadsBack(name, target string) bool {
 	self := c.sys.RealPath(name)
 	link := self // the link whose target is being resolved
 	for n := 0; target != "" && n < maxLinks; n++ {
@@ -207,19 +207,19 @@ func (ch change) refusal() error {
 }
 
 // Check compares the declared attributes with the link.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	return ch.diff, err
 }
 
 // Preview implements resource.Previewer.
-func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessage) error {
+func (c *Type) Preview(ctx context.Context, id string, want json.RawMessage) error {
 	ch, _ := c.compare(ctx, id, want) // an earlier step may create the owner
 	return ch.refusal()
 }
 
 // Apply makes the link as wanted. It creates missing parents, and replaces another symbolic link atomically.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	if err != nil || ch.diff.Empty() {
 		return resource.Diff{}, err
@@ -240,7 +240,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 
 // create makes the link and its missing parent directories. With force, a file or directory in the way is moved aside
 // first, and moved back if the link cannot be made.
-func (c *Collection) create(ch change) error {
+func (c *Type) create(ch change) error {
 	if err := ch.refusal(); err != nil {
 		return err
 	}
@@ -283,7 +283,7 @@ func originalOf(id string) string { return posix.HiddenPath(id, "original") + "/
 // moveAside renames the file or directory that is in the way of a link, and returns its new path, or "" if it moved
 // nothing. Only the first original is kept at originalOf. After that, a file is left to be overwritten, and a directory
 // is moved to a random name.
-func (c *Collection) moveAside(ch change) (string, error) {
+func (c *Type) moveAside(ch change) (string, error) {
 	if !ch.displaces {
 		return "", nil
 	}
@@ -312,7 +312,7 @@ func (c *Collection) moveAside(ch change) (string, error) {
 }
 
 // moveBack undoes moveAside.
-func (c *Collection) moveBack(aside, name string) error {
+func (c *Type) moveBack(aside, name string) error {
 	if err := c.sys.Rename(aside, name); err != nil {
 		return err
 	}
@@ -321,17 +321,17 @@ func (c *Collection) moveBack(aside, name string) error {
 }
 
 // Watch uses inotify, also on the targets of hard links.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.targets.Watch(ctx, c.sys, ids, changed)
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner. A hard link is omitted, because it shares the label of its target.
-func (c *Collection) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
-	var link collection.Link
-	if err := collection.Decode(id, want, &link); err != nil || link.Hard() {
+func (c *Type) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
+	var link resourcetype.Link
+	if err := resourcetype.Decode(id, want, &link); err != nil || link.Hard() {
 		return nil, err
 	}
 

@@ -10,7 +10,7 @@ import (
 func start(t *testing.T) *resourcetest.Directory {
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "$D/link")
-	d.Collection = New(d.Machine)
+	d.Type = New(d.Machine)
 	return d
 }
 
@@ -22,7 +22,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 			d := start(t)
 			d.Sh("touch a")
 			want := d.Expand(`{"path":"$D/link","target":"$D/a","type":"` + kind + `"`)
-			run(t, d.Collection, resourcetest.Case{
+			run(t, d.Type, resourcetest.Case{
 				ID:     d.ID,
 				Want:   want + "}",
 				Other:  d.Expand(other),
@@ -96,7 +96,7 @@ func TestUndoKeepsWhatAnEarlierChangeReplaced(t *testing.T) {
 
 func TestUndoPutsBackFileThatFollowedTheOriginal(t *testing.T) {
 	d := start(t)
-	h := resourcetest.Host{d.Collection}
+	h := resourcetest.Host{d.Type}
 	forced := d.Expand(`{"path":"$D/link","target":"a","force":true}`)
 	d.Sh("echo data > link")
 	installed := h.Install(t, "links", "x", forced)

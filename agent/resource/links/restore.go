@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxCopy is the size in bytes of the largest file of which Record keeps a copy.
@@ -25,12 +25,12 @@ type original struct {
 }
 
 // Canonical implements resource.Aliaser.
-func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+func (c *Type) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It rarely needs to copy anything, because Apply moves the original aside instead
 // of deleting it. Only a file that appears after an original was moved aside gets overwritten, so Record copies such a
 // file if it is small enough.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	current, err := c.inspect(id)
@@ -41,10 +41,10 @@ func (c *Collection) Record(
 
 	old := original{Attr: posix.AttrOf(c.sys, current.Info), Symbolic: []byte(current.target)}
 	digest := ""
-	var l collection.Link
+	var l resourcetype.Link
 
 	// A hard link does not reveal its target, so take that from the declaration.
-	if collection.Decode(id, want, &l) == nil && l.Hard() && current.Linked {
+	if resourcetype.Decode(id, want, &l) == nil && l.Hard() && current.Linked {
 		old.Hard = l.Target
 	}
 
@@ -63,7 +63,7 @@ func (c *Collection) Record(
 }
 
 // keep stores a copy of a file, and returns its digest and attributes.
-func (c *Collection) keep(name string, copies resource.Copies) (string, sys.Attr, error) {
+func (c *Type) keep(name string, copies resource.Copies) (string, sys.Attr, error) {
 	f, err := c.sys.Open(name)
 	if err != nil {
 		return "", sys.Attr{}, err
@@ -85,7 +85,7 @@ func (c *Collection) keep(name string, copies resource.Copies) (string, sys.Attr
 //
 // A file or directory that the link displaced was moved aside to originalOf(id). In an undo, which rolls back a risky
 // change, the record is from just before that change.
-func (c *Collection) Restore(_ context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, id string, release resource.Release) (resource.Plan, error) {
 	var old original
 	current, err := c.inspect(id)
 	aside, asideErr := c.inspect(originalOf(id))
@@ -141,7 +141,7 @@ func (c *Collection) Restore(_ context.Context, id string, release resource.Rele
 
 // restoreOriginal moves the displaced original back to id. A directory cannot be renamed over a link, so removeLink
 // deletes the link first.
-func (c *Collection) restoreOriginal(id string, removeLink bool) error {
+func (c *Type) restoreOriginal(id string, removeLink bool) error {
 	if removeLink {
 		if err := c.sys.Remove(id); err != nil {
 			return err

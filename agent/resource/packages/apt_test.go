@@ -107,7 +107,7 @@ func installSlow(t *testing.T) {
 	t.Fatalf("it ended: %v", err)
 }
 
-func agentKilled(t *testing.T, c *packages.Collection) {
+func agentKilled(t *testing.T, c *packages.Type) {
 	agent := exec.Command(os.Args[0], "-test.run", "^TestApt$")
 	agent.Env = append(os.Environ(), installSlowVariable+"=1")
 	if err := agent.Start(); err != nil {
@@ -147,7 +147,7 @@ func agentKilled(t *testing.T, c *packages.Collection) {
 	}
 }
 
-func apply(t *testing.T, c *packages.Collection, id, want string) resource.Diff {
+func apply(t *testing.T, c *packages.Type, id, want string) resource.Diff {
 	t.Helper()
 	d, err := c.Apply(t.Context(), id, json.RawMessage(want))
 	if err != nil {
@@ -157,7 +157,7 @@ func apply(t *testing.T, c *packages.Collection, id, want string) resource.Diff 
 	return d
 }
 
-func latest(t *testing.T, c *packages.Collection) {
+func latest(t *testing.T, c *packages.Type) {
 	apply(t, c, "demo", `{"version":"1.0"}`)
 	if err := os.WriteFile("/etc/demo.conf", []byte("changed here\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -191,7 +191,7 @@ func recommends(m machine) {
 	m.hasState("installed", "idol")
 }
 
-func purged(t *testing.T, c *packages.Collection) {
+func purged(t *testing.T, c *packages.Type) {
 	apply(t, c, "demo", `{"ensure":"absent"}`)
 	if _, err := os.Stat("/etc/demo.conf"); err != nil {
 		t.Errorf("absent took the configuration file: %v", err)
@@ -207,7 +207,7 @@ func purged(t *testing.T, c *packages.Collection) {
 	}
 }
 
-func failures(t *testing.T, c *packages.Collection, snapshot func(*testing.T) string) {
+func failures(t *testing.T, c *packages.Type, snapshot func(*testing.T) string) {
 	before := snapshot(t)
 	for _, x := range []struct{ id, want, text string }{
 		{"no-such-package", `{}`, "does not exist in the machine's package sources"},
@@ -245,7 +245,7 @@ func failures(t *testing.T, c *packages.Collection, snapshot func(*testing.T) st
 	apply(t, c, "sulky", `{}`)
 }
 
-func cutOff(t *testing.T, c *packages.Collection) {
+func cutOff(t *testing.T, c *packages.Type) {
 	apply(t, c, "demo", `{"ensure":"purged"}`)
 
 	// apt takes this file as a sign of an interrupted dpkg.
@@ -265,7 +265,7 @@ func cutOff(t *testing.T, c *packages.Collection) {
 	}
 }
 
-func watches(t *testing.T, c *packages.Collection) {
+func watches(t *testing.T, c *packages.Type) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 

@@ -12,9 +12,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/patch"
-	"github.com/muster-hq/muster/internal/collection/version"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // offers implements updater. It returns the available updates by package name. It reads the candidates from apt-cache

@@ -24,7 +24,7 @@ const absent = `{"ensure":"absent"}`
 // machine is the collection inside a guest.
 type machine struct {
 	*testing.T
-	c   *packages.Collection
+	c   *packages.Type
 	ctx context.Context
 }
 

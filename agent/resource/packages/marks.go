@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // This file reads and sets the mark with which package managers tell dependencies ("automatic") from the packages that

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // withOptions returns a copy of the provider that passes w.Recommends and w.Repository to its tool when it installs. It

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // System is the part of the machine that the collection uses.
@@ -32,9 +32,9 @@ type Options struct {
 	Manager string
 }
 
-// Collection implements resource.Collection, resource.Previewer, resource.Watcher and resource.Lister.
+// Type implements resource.Type, resource.Previewer, resource.Watcher and resource.Lister.
 // Changes run one at a time.
-type Collection struct {
+type Type struct {
 	sys      System
 	options  Options
 	rpm      *rpmDatabase
@@ -43,16 +43,16 @@ type Collection struct {
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection {
+func New(s System, o Options) *Type {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute
 	}
 
-	return &Collection{sys: s, options: o, rpm: &rpmDatabase{sys: s}, changing: make(chan struct{}, 1)}
+	return &Type{sys: s, options: o, rpm: &rpmDatabase{sys: s}, changing: make(chan struct{}, 1)}
 }
 
 // Name returns "packages".
-func (c *Collection) Name() string { return "packages" }
+func (c *Type) Name() string { return "packages" }
 
 // Values of ensure beyond resource.Present and resource.Absent.
 const (
@@ -118,7 +118,7 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 	return w, nil
 }
 
-func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, err error) {
+func (c *Type) want(id string, raw json.RawMessage) (m manager, w Want, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("package %s: %w", id, err)
@@ -140,7 +140,7 @@ func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, er
 }
 
 // Read returns "installed" and, for an installed package, "version", "hold" and "architecture".
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	m, _, err := c.want(id, nil)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 }
 
 // Check compares with the database and, for "latest", with the current index, which it does not update.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	m, w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -187,7 +187,7 @@ const (
 
 // Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the
 // index, and an earlier step may add a repository.
-func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
+func (c *Type) Preview(ctx context.Context, id string, raw json.RawMessage) error {
 	m, w, err := c.want(id, raw)
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func (m manager) preview(ctx context.Context, id string, w Want) error {
 // Apply installs, upgrades or removes the package, and downgrades it only to a declared version. It keeps modified
 // configuration files. A name or version that the package index lacks is an error. So is a change that would remove
 // other packages, unless resource.PeersFrom lists them as removed.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	m, w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -232,7 +232,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return c.apply(ctx, m, id, w)
 }
 
-func (c *Collection) apply(ctx context.Context, m manager, id string, w Want) (resource.Diff, error) {
+func (c *Type) apply(ctx context.Context, m manager, id string, w Want) (resource.Diff, error) {
 	select {
 	case c.changing <- struct{}{}:
 		defer func() { <-c.changing }()
@@ -311,7 +311,7 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 }
 
 // Watch reports every id whenever the package manager has changed anything.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	m, err := c.manager()
 	if err != nil {
 		return fmt.Errorf("packages: %w", err)
@@ -335,7 +335,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // List returns the names of the installed packages.
-func (c *Collection) List(ctx context.Context) ([]string, error) {
+func (c *Type) List(ctx context.Context) ([]string, error) {
 	m, err := c.manager()
 	if err != nil {
 		return nil, fmt.Errorf("packages: %w", err)

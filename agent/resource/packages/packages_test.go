@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	_ resource.Watcher = (*packages.Collection)(nil)
-	_ resource.Lister  = (*packages.Collection)(nil)
+	_ resource.Watcher = (*packages.Type)(nil)
+	_ resource.Lister  = (*packages.Type)(nil)
 )
 
 // debian is a machine on which apt and its database exist.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // errShared says that a package is not removed because an application declares it under another name.

@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
-	"github.com/muster-hq/muster/internal/collection/version"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // provider drives one package manager. It only reads, simulates and commits. All decisions are made by manager, so that
@@ -83,7 +83,7 @@ type manager struct {
 	lockWait time.Duration
 }
 
-func (c *Collection) detect() (pkgmgr.Manager, error) {
+func (c *Type) detect() (pkgmgr.Manager, error) {
 	if c.sys.Confined() {
 		return pkgmgr.Manager{}, resource.ErrUnavailable
 	}
@@ -92,11 +92,11 @@ func (c *Collection) detect() (pkgmgr.Manager, error) {
 }
 
 // Provider implements resource.Detector.
-func (c *Collection) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
+func (c *Type) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
 
 // Canonical implements resource.Aliaser. It returns the name that the package has on this machine. All streams of a
 // module are values of one setting, so they share a name.
-func (c *Collection) Canonical(_ context.Context, id string) string {
+func (c *Type) Canonical(_ context.Context, id string) string {
 	found, err := c.detect()
 	if err != nil {
 		return id
@@ -110,7 +110,7 @@ func (c *Collection) Canonical(_ context.Context, id string) string {
 	return name
 }
 
-func (c *Collection) manager() (manager, error) {
+func (c *Type) manager() (manager, error) {
 	found, err := c.detect()
 	m := manager{name: found.Name, sys: c.sys, lockWait: c.options.LockWait}
 	switch found.Name {

@@ -22,7 +22,7 @@ type original struct {
 // Record implements resource.Restorer. A package counts as existing even if it is half installed or only provided by
 // another one. For a missing package, Record stores the names of all installed packages as the copy. Restore uses that
 // list to tell the dependencies that came with the package from packages that were already there.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, raw json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	m, w, err := c.want(id, raw)
@@ -85,7 +85,7 @@ func (m manager) recordPackage(
 //
 // The agent calls it when no application declares the package any more. r.Change is the set of steps that this removal
 // is part of.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	m, _, err := c.want(id, nil)
 	if err != nil {
 		return resource.Plan{}, err
@@ -168,7 +168,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 // planOriginal plans the release of a package that existed before. It reverts only what an application declared:
 // absence, a version or a hold. Ordinary upgrades stay. If the original version is no longer available, an installed
 // package keeps its version, and a removed one is reinstalled in the version that is available.
-func (c *Collection) planOriginal(
+func (c *Type) planOriginal(
 	ctx context.Context, m manager, id string, r resource.Release,
 ) (resource.Plan, error) {
 	var old original

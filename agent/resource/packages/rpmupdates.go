@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/pattern"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // dnfHasUpdates is the exit status of check-update if it lists any.

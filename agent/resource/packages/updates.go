@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/patch"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 )
 
 // updater is a provider that knows which updates are for security. keep is installed packages that must stay in their
@@ -76,7 +76,7 @@ type survey struct {
 	offered   map[string]offer
 }
 
-func (c *Collection) updater() (survey, error) {
+func (c *Type) updater() (survey, error) {
 	m, err := c.manager()
 	if err != nil {
 		return survey{}, err
@@ -227,7 +227,7 @@ func compareComplete(a, b string) int {
 }
 
 // exclusively runs f while no other change of packages runs.
-func (c *Collection) exclusively(ctx context.Context, m manager, f func() error) error {
+func (c *Type) exclusively(ctx context.Context, m manager, f func() error) error {
 	select {
 	case c.changing <- struct{}{}:
 		defer func() { <-c.changing }()
@@ -243,7 +243,7 @@ func (c *Collection) exclusively(ctx context.Context, m manager, f func() error)
 }
 
 // Refresh fetches the package index. One repository that cannot be read is an error.
-func (c *Collection) Refresh(ctx context.Context) error {
+func (c *Type) Refresh(ctx context.Context) error {
 	s, err := c.updater()
 	if err != nil {
 		return err
@@ -255,7 +255,7 @@ func (c *Collection) Refresh(ctx context.Context) error {
 // Updates returns the installed packages that have a newer version or a successor in the package index, or are only
 // partly installed, sorted by name. It does not refresh the index. A package that declared pins to a version is marked
 // as held. If there are updates, unclassified says why the index doesn't tell which of them are for security.
-func (c *Collection) Updates(
+func (c *Type) Updates(
 	ctx context.Context, declared Declared,
 ) (all []patch.Update, unclassified string, err error) {
 	s, err := c.updater()
@@ -304,7 +304,7 @@ func (s *survey) update(p status) patch.Update {
 }
 
 // CheckFinished waits for other package managers, and returns an error if a package is only partly installed.
-func (c *Collection) CheckFinished(ctx context.Context) error {
+func (c *Type) CheckFinished(ctx context.Context) error {
 	m, err := c.manager()
 	if err != nil {
 		return nil //nolint:nilerr // a machine without a package manager has no packages
@@ -346,7 +346,7 @@ func (s *survey) checkFinished() error {
 //
 // It calls begin with the expected changes before it changes anything. It returns the versions of the wanted packages
 // and of all that changed, even if the package manager failed.
-func (c *Collection) Upgrade(
+func (c *Type) Upgrade(
 	ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error,
 ) (done []patch.Upgrade, err error) {
 	survey, err := c.updater()

@@ -1,5 +1,5 @@
 // Package permissions manages the owner, group and mode of existing files and directories that match a pattern.
-// collection.Permissions describes the attributes.
+// resourcetype.Permissions describes the attributes.
 package permissions
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxListed is how many paths a difference names.
@@ -31,17 +31,17 @@ type System interface {
 	RealPath(name string) string
 }
 
-// Collection implements resource.Collection, Watcher and Restorer.
-type Collection struct {
+// Type implements resource.Type, Watcher and Restorer.
+type Type struct {
 	sys     System
 	watched resource.Paths
 }
 
 // New returns the collection for a machine.
-func New(s System) *Collection { return &Collection{sys: s} }
+func New(s System) *Type { return &Type{sys: s} }
 
 // Name returns "permissions".
-func (*Collection) Name() string { return collection.PermissionsName }
+func (*Type) Name() string { return resourcetype.PermissionsName }
 
 // change is a match and the attributes that it should have.
 type change struct {
@@ -50,13 +50,13 @@ type change struct {
 }
 
 // Read returns the number of paths that match the pattern itself, and the attributes of the first.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	pattern := strings.TrimSuffix(strings.TrimSuffix(id, "#file"), "#directory")
 	if err := sys.CheckPath(pattern); err != nil {
 		return nil, err
 	}
 
-	found, err := c.search(ctx, collection.Permissions{Path: pattern})
+	found, err := c.search(ctx, resourcetype.Permissions{Path: pattern})
 	if err != nil || len(found.matches) == 0 {
 		return resource.State{"present": false}, err
 	}
@@ -68,9 +68,9 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 
 // plan returns all matches of a resource with the attributes that they should have. The owner and group only have to
 // exist if something matches.
-func (c *Collection) plan(ctx context.Context, id string, want json.RawMessage) ([]change, error) {
-	var w collection.Permissions
-	if err := collection.Decode(id, want, &w); err != nil {
+func (c *Type) plan(ctx context.Context, id string, want json.RawMessage) ([]change, error) {
+	var w resourcetype.Permissions
+	if err := resourcetype.Decode(id, want, &w); err != nil {
 		return nil, err
 	}
 
@@ -113,12 +113,12 @@ func targetOf(attr sys.Attr, isDir bool, declared posix.Declared, mode string) s
 		target.Perm &^= 0o6000
 	}
 
-	target.Perm, _ = collection.ChangeMode(mode, target.Perm, isDir) // Decode has validated it
+	target.Perm, _ = resourcetype.ChangeMode(mode, target.Perm, isDir) // Decode has validated it
 	return target
 }
 
 // differing returns the changes that have something to do.
-func (c *Collection) differing(changes []change) (out []change) {
+func (c *Type) differing(changes []change) (out []change) {
 	for _, ch := range changes {
 		if posix.AttrOf(c.sys, ch.Info) != ch.target {
 			out = append(out, ch)
@@ -129,7 +129,7 @@ func (c *Collection) differing(changes []change) (out []change) {
 }
 
 // describe says what the first changes do.
-func (c *Collection) describe(changes []change) string {
+func (c *Type) describe(changes []change) string {
 	var parts []string
 	for _, ch := range changes[:min(len(changes), maxListed)] {
 		needs := posix.Changes(c.sys, posix.AttrOf(c.sys, ch.Info), ch.target)
@@ -144,7 +144,7 @@ func (c *Collection) describe(changes []change) string {
 }
 
 // compare returns the difference of a resource, and the changes that remove it.
-func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (resource.Diff, []change, error) {
+func (c *Type) compare(ctx context.Context, id string, want json.RawMessage) (resource.Diff, []change, error) {
 	var d resource.Diff
 	all, err := c.plan(ctx, id, want)
 	if err != nil {
@@ -153,20 +153,20 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 
 	changes := c.differing(all)
 	if len(changes) > 0 {
-		d.Add(collection.Differs, false, c.describe(changes))
+		d.Add(resourcetype.Differs, false, c.describe(changes))
 	}
 
 	return d, changes, nil
 }
 
 // Check names the matches whose attributes differ.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, _, err := c.compare(ctx, id, want)
 	return d, err
 }
 
 // Apply sets the attributes of all matches.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, changes, err := c.applyOnce(ctx, id, want)
 
 	// Some changes are safe only after the first pass has taken a directory away from its user.
@@ -182,7 +182,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 }
 
 // applyOnce makes one pass over the paths. It also returns how many of them needed a change.
-func (c *Collection) applyOnce(ctx context.Context, id string, want json.RawMessage) (resource.Diff, int, error) {
+func (c *Type) applyOnce(ctx context.Context, id string, want json.RawMessage) (resource.Diff, int, error) {
 	d, changes, err := c.compare(ctx, id, want)
 	if err != nil {
 		return d, len(changes), err
@@ -196,7 +196,7 @@ func (c *Collection) applyOnce(ctx context.Context, id string, want json.RawMess
 //
 // It goes from the last to the first, which visits a directory after its entries. The agent enters only the
 // directories of one user below that user's directory, so a new owner at the top would hide the entries.
-func (c *Collection) set(changes []change) (first error) {
+func (c *Type) set(changes []change) (first error) {
 	for _, ch := range slices.Backward(changes) {
 		declared := posix.Declared{UID: ch.target.UID, GID: ch.target.GID, Perm: &ch.target.Perm}
 		if err := declared.Set(c.sys, ch.path, ch.Info); err != nil && !errors.Is(err, fs.ErrNotExist) && first == nil {
@@ -208,6 +208,6 @@ func (c *Collection) set(changes []change) (first error) {
 }
 
 // Watch reports changes of the paths that match the pattern. The agent's timer finds the changes further down.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.watched.Watch(ctx, c.sys, ids, changed)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // newTree returns the collection for a directory with a few files, and a function that runs a script there.
-func newTree(t *testing.T) (*permissions.Collection, func(t *testing.T, script string) string) {
+func newTree(t *testing.T) (*permissions.Type, func(t *testing.T, script string) string) {
 	root := t.TempDir()
 	sh := func(t *testing.T, script string) string {
 		t.Helper()

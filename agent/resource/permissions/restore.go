@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxUnchanged is how many matches are recorded although they need no change yet. A later edit may change them.
@@ -23,11 +23,11 @@ type original struct {
 }
 
 // Record implements resource.Restorer. It needs no owner or group to exist yet, because an earlier step may create it.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, want json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
-	var w collection.Permissions
-	if err := collection.Decode(id, want, &w); err != nil {
+	var w resourcetype.Permissions
+	if err := resourcetype.Decode(id, want, &w); err != nil {
 		return resource.Original{}, fmt.Errorf("permissions of %s: %w", id, err)
 	}
 
@@ -50,7 +50,7 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. It plans to restore the attributes of the matches that Record has found. Paths
 // that appeared later stay as they are.
-func (c *Collection) Restore(_ context.Context, _ string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, _ string, r resource.Release) (resource.Plan, error) {
 	var originals []original
 	if err := r.Decode(&originals); err != nil {
 		return resource.Plan{}, err

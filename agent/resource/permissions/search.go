@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -30,7 +30,7 @@ type match struct {
 // search is the state and the result of looking for the matches of a resource.
 type search struct {
 	sys     System
-	want    collection.Permissions
+	want    resourcetype.Permissions
 	entries int
 	seen    map[string]bool
 	matches []match  // a directory precedes its entries
@@ -38,7 +38,7 @@ type search struct {
 }
 
 // search returns the matches of a resource.
-func (c *Collection) search(ctx context.Context, want collection.Permissions) (*search, error) {
+func (c *Type) search(ctx context.Context, want resourcetype.Permissions) (*search, error) {
 	s := &search{sys: c.sys, want: want, seen: map[string]bool{}}
 	return s, s.expand(ctx, "/", strings.Split(want.Path[1:], "/"))
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
 	"github.com/muster-hq/muster/internal/osrelease"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 	"github.com/muster-hq/muster/internal/systems"
 )
 

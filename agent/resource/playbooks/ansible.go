@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 //go:embed callback.py
@@ -51,7 +51,7 @@ type outcome struct {
 
 // run runs a playbook, in check mode if isCheck is set. It first restores the tree, so a run never depends on what
 // somebody has edited there. It returns an error if no task could run. The caller holds the slot.
-func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error) {
+func (c *Type) run(ctx context.Context, w *wanted, isCheck bool) (outcome, error) {
 	if err := c.syncTree(w); err != nil {
 		return outcome{}, fmt.Errorf("copy the tree to %s: %w", w.Directory, err)
 	}
@@ -67,7 +67,7 @@ func (c *Collection) run(ctx context.Context, w *wanted, isCheck bool) (outcome,
 		return outcome{}, err
 	}
 
-	timeout := seconds(w.Timeout, collection.DefaultPlaybookTimeout)
+	timeout := seconds(w.Timeout, resourcetype.DefaultPlaybookTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it took longer than its timeout of %s", timeout))
 	defer cancel()
 
@@ -174,7 +174,7 @@ func encodeVariables(vars map[string]json.RawMessage) (string, error) {
 		return "", fmt.Errorf("encode vars: %w", err)
 	}
 
-	marked := collection.MapTexts(plain, func(text string) any {
+	marked := resourcetype.MapTexts(plain, func(text string) any {
 		return map[string]string{"__ansible_unsafe": text}
 	}).(map[string]any)
 
@@ -220,8 +220,8 @@ func (w *wanted) inventories() (names []string) {
 		return []string{w.Inventory}
 	}
 
-	config, _ := os.ReadFile(path.Join(w.Directory, collection.AnsibleConfig)) // it is optional
-	for _, name := range collection.AnsibleOption(config, "inventory") {
+	config, _ := os.ReadFile(path.Join(w.Directory, resourcetype.AnsibleConfig)) // it is optional
+	for _, name := range resourcetype.AnsibleOption(config, "inventory") {
 		name = path.Clean(name)
 		if _, err := os.Stat(path.Join(w.Directory, name)); err == nil && fs.ValidPath(name) && name != "." {
 			names = append(names, name)
@@ -298,7 +298,7 @@ type verdict struct {
 
 // supervise runs a job below a supervisor, which is a new process of the agent's own binary. Killing ansible-playbook
 // alone would leave its workers and modules running. The supervisor stops all of them when ctx ends or the agent dies.
-func (c *Collection) supervise(ctx context.Context, j job) (sys.Result, error) {
+func (c *Type) supervise(ctx context.Context, j job) (sys.Result, error) {
 	input, err := json.Marshal(j)
 	if err != nil {
 		return sys.Result{}, err

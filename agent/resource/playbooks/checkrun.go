@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -62,7 +62,7 @@ func listFindings(r *record, w *wanted, tasks []task) (findings []finding) {
 	return slices.CompactFunc(findings, func(a, b finding) bool { return a.Source == b.Source && a.Path == b.Path })
 }
 
-func newFinding(t task, c call, secrets collection.Secrets) finding {
+func newFinding(t task, c call, secrets resourcetype.Secrets) finding {
 	f := finding{Source: t.Source, Task: secrets.MaskText(t.label()), Path: c.Path}
 	switch {
 	case c.Path == "":
@@ -114,7 +114,7 @@ func measureCoverage(r *record, w *wanted, ran, checked []task) (c coverage) {
 
 // calibrate runs the check that follows a good run. Whatever it would change now, it would always change, so those
 // tasks can never show drift. ran has the tasks of the run.
-func (c *Collection) calibrate(ctx context.Context, r *record, w *wanted, ran []task) {
+func (c *Type) calibrate(ctx context.Context, r *record, w *wanted, ran []task) {
 	hasEditedFiles := slices.ContainsFunc(r.Subjects, func(s subject) bool { return s.Fingerprint != "" })
 	if w.interval() == 0 && !hasEditedFiles {
 		r.Coverage = measureCoverage(r, w, ran, nil)
@@ -145,7 +145,7 @@ func (c *Collection) calibrate(ctx context.Context, r *record, w *wanted, ran []
 
 // observe makes the result of a check the basis of a playbook that only observes. Paths without a difference are
 // watched, and everything that the check would change is drift.
-func (c *Collection) observe(ctx context.Context, r *record, w *wanted, result outcome) error {
+func (c *Type) observe(ctx context.Context, r *record, w *wanted, result outcome) error {
 	if err := c.recordSubjects(ctx, r, w, result.tasks); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (c *Collection) observe(ctx context.Context, r *record, w *wanted, result o
 }
 
 // recordCheck stores the result of a check in r, and schedules the next one.
-func (c *Collection) recordCheck(ctx context.Context, r *record, w *wanted, result outcome) {
+func (c *Type) recordCheck(ctx context.Context, r *record, w *wanted, result outcome) {
 	findings := listFindings(r, w, result.tasks)
 	r.Findings = findings[:min(len(findings), maxFindings)]
 	r.Failure = ""
@@ -185,7 +185,7 @@ func (c *Collection) recordCheck(ctx context.Context, r *record, w *wanted, resu
 func (r *record) hasCheckResults() bool { return len(r.Findings) > 0 || r.Failure != "" }
 
 // recheck runs a check of a playbook in the background, and stores its result. The caller holds the slot.
-func (c *Collection) recheck(ctx context.Context, old *record, w *wanted) error {
+func (c *Type) recheck(ctx context.Context, old *record, w *wanted) error {
 	// The fingerprints are taken first, so that an edit during the check starts another one.
 	r := *old
 	r.Subjects = slices.Clone(old.Subjects)

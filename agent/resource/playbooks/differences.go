@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Limits in bytes.
@@ -44,7 +44,7 @@ type comparison struct {
 func (c comparison) digest() string { return digestOfBytes([]byte(summarize(c.differences))) }
 
 // compareSubjects compares the watched paths, packages and services with the machine. It starts no Ansible.
-func (c *Collection) compareSubjects(ctx context.Context, r *record, secrets collection.Secrets) (result comparison) {
+func (c *Type) compareSubjects(ctx context.Context, r *record, secrets resourcetype.Secrets) (result comparison) {
 	copies := sync.OnceValue(func() (texts map[string]string) {
 		_ = readJSON(c.stateFile(r.ID, copiesExtension), &texts) // without them, drift has no diffs
 		return texts
@@ -82,7 +82,7 @@ func (c *Collection) compareSubjects(ctx context.Context, r *record, secrets col
 }
 
 // checkSubject compares one subject with the machine.
-func (c *Collection) checkSubject(ctx context.Context, s subject) (d resource.Diff, err error) {
+func (c *Type) checkSubject(ctx context.Context, s subject) (d resource.Diff, err error) {
 	if s.IsAbsent {
 		if _, err := c.machine.Lstat(s.Name); err == nil {
 			d.Add("present", false, true)
@@ -91,7 +91,7 @@ func (c *Collection) checkSubject(ctx context.Context, s subject) (d resource.Di
 		return d, nil
 	}
 
-	if s.Collection == "" {
+	if s.Type == "" {
 		return d, nil
 	}
 
@@ -103,7 +103,7 @@ func (c *Collection) checkSubject(ctx context.Context, s subject) (d resource.Di
 			reason, _, _ = strings.Cut(rest, ";") // the advice is for the author of an application
 		}
 
-		d.Add(collection.Differs, false, reason)
+		d.Add(resourcetype.Differs, false, reason)
 		return d, nil
 	}
 
@@ -111,14 +111,14 @@ func (c *Collection) checkSubject(ctx context.Context, s subject) (d resource.Di
 }
 
 // describe puts the difference of a subject into words, with a diff if it concerns the content of a text file.
-func (c *Collection) describe(
-	s subject, d resource.Diff, copies func() map[string]string, secrets collection.Secrets,
+func (c *Type) describe(
+	s subject, d resource.Diff, copies func() map[string]string, secrets resourcetype.Secrets,
 ) difference {
-	found := difference{subject: resource.Ref{Collection: s.Collection, ID: s.Name}}
+	found := difference{subject: resource.Ref{Type: s.Type, ID: s.Name}}
 	name := s.Kind + " " + s.Name
 	if s.Kind == kindPath {
 		name = s.Name
-		found.subject.Collection = filesCollection
+		found.subject.Type = filesType
 	}
 
 	var phrases []string
@@ -153,7 +153,7 @@ func describeAttribute(attribute string, want, found any) string {
 		return phrases[attribute][flag]
 	case attribute == "content":
 		return "content differs"
-	case attribute == collection.Differs:
+	case attribute == resourcetype.Differs:
 		return fmt.Sprint(found)
 	}
 
@@ -189,7 +189,7 @@ func compareTexts(name, desired, actual string) (phrase, diff string) {
 func maskReplacedSecrets(lines []udiff.Line) {
 	var leads []string
 	for _, line := range lines {
-		if lead, _, hasSecret := strings.Cut(line.Content, collection.Mask); hasSecret && line.Kind == udiff.Delete {
+		if lead, _, hasSecret := strings.Cut(line.Content, resourcetype.Mask); hasSecret && line.Kind == udiff.Delete {
 			leads = append(leads, strings.Trim(lead, " \t=:\"'"))
 		}
 	}
@@ -197,7 +197,7 @@ func maskReplacedSecrets(lines []udiff.Line) {
 	for i, line := range lines {
 		for _, lead := range leads {
 			if start, _, ok := strings.Cut(line.Content, lead); ok && line.Kind == udiff.Insert {
-				lines[i].Content = strings.TrimPrefix(start+lead+" ", " ") + collection.Mask + "\n"
+				lines[i].Content = strings.TrimPrefix(start+lead+" ", " ") + resourcetype.Mask + "\n"
 			}
 		}
 	}
@@ -208,7 +208,7 @@ func findingsAsDifferences(r *record, known []difference) (differences []differe
 	for _, f := range r.Findings {
 		found := difference{text: f.Text + "; " + f.Task, diff: f.Diff}
 		if f.Path != "" {
-			found.subject = resource.Ref{Collection: filesCollection, ID: f.Path}
+			found.subject = resource.Ref{Type: filesType, ID: f.Path}
 			found.text = f.Path + ": " + found.text
 		}
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func TestDiffMasksWhatReplacesASecret(t *testing.T) {
@@ -23,7 +23,7 @@ func FuzzParseEvents(f *testing.F) {
 			return
 		}
 
-		w := &wanted{secrets: collection.Secrets{Texts: []string{"secret"}}}
+		w := &wanted{secrets: resourcetype.Secrets{Texts: []string{"secret"}}}
 		collectClaims(tasks)
 		listFindings(&record{}, w, tasks)
 		if c := measureCoverage(&record{}, w, tasks, tasks); c.Watched.Count > 0 {

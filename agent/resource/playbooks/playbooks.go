@@ -1,5 +1,5 @@
 // Package playbooks runs Ansible playbooks on the machine itself, and afterward watches the files, packages and
-// services that their tasks named. collection.Playbook describes the attributes, and DESIGN.md explains how it works.
+// services that their tasks named. resourcetype.Playbook describes the attributes, and DESIGN.md explains how it works.
 package playbooks
 
 import (
@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Options configures New.
@@ -24,17 +24,17 @@ type Options struct {
 	State string
 	// Contents looks up the manifest and the files of a tree by their SHA-256.
 	Contents func(digest string) ([]byte, error)
-	// Collections has at least files, directories, links, packages and services. They are only asked to read and watch.
-	Collections resource.Set
+	// Types has at least files, directories, links, packages and services. They are only asked to read and watch.
+	Types resource.Set
 	// Program is the name or the absolute path of ansible-playbook. The default is that name.
 	Program string
 	// EditDelay is the shortest time between two checks that edits of files start. The default is a minute.
 	EditDelay time.Duration
 }
 
-// Collection implements resource.Collection, Runner, Watcher, Locator, Corrector and Restorer. Only Apply and Watch
+// Type implements resource.Type, Runner, Watcher, Locator, Corrector and Restorer. Only Apply and Watch
 // start Ansible.
-type Collection struct {
+type Type struct {
 	machine *sys.Machine
 	options Options
 	slot    chan struct{}              // held while a playbook runs, is checked or is removed
@@ -55,11 +55,11 @@ type playbook struct {
 }
 
 // New returns the collection for a machine. The program must call Supervise if it is started with SupervisorCommand.
-func New(m *sys.Machine, o Options) *Collection {
+func New(m *sys.Machine, o Options) *Type {
 	removeStaleScratch()
 	o.Program = cmp.Or(o.Program, "ansible-playbook")
 	o.EditDelay = cmp.Or(o.EditDelay, defaultEditDelay)
-	return &Collection{
+	return &Type{
 		machine: m,
 		options: o,
 		slot:    make(chan struct{}, 1),
@@ -70,10 +70,10 @@ func New(m *sys.Machine, o Options) *Collection {
 }
 
 // Name returns "playbooks".
-func (*Collection) Name() string { return collection.Playbooks }
+func (*Type) Name() string { return resourcetype.Playbooks }
 
-// attributes lets a struct embed a collection.Playbook without hiding its field Playbook.
-type attributes = collection.Playbook
+// attributes lets a struct embed a resourcetype.Playbook without hiding its field Playbook.
+type attributes = resourcetype.Playbook
 
 // declaration is the desired state of a playbook: its attributes, and what the planner adds about its tree.
 type declaration struct {
@@ -87,18 +87,18 @@ type wanted struct {
 	declaration
 	id      string
 	input   string // digest of the declaration
-	secrets collection.Secrets
+	secrets resourcetype.Secrets
 }
 
 // decode validates the desired state of a playbook.
-func (c *Collection) decode(ctx context.Context, id string, want json.RawMessage) (*wanted, error) {
+func (c *Type) decode(ctx context.Context, id string, want json.RawMessage) (*wanted, error) {
 	// Ansible would change the real machine.
 	if c.machine.Confined() {
 		return nil, resource.ErrUnavailable
 	}
 
 	w := &wanted{id: id, secrets: resource.SecretsOf(ctx)}
-	if err := collection.Decode(id, want, &w.declaration); err != nil {
+	if err := resourcetype.Decode(id, want, &w.declaration); err != nil {
 		return nil, err
 	}
 
@@ -117,7 +117,7 @@ func seconds(declared *int, byDefault int) time.Duration {
 
 // interval returns the longest time between two checks, or 0 if there are no periodic checks.
 func (w *wanted) interval() time.Duration {
-	return seconds(w.Interval, collection.DefaultPlaybookInterval)
+	return seconds(w.Interval, resourcetype.DefaultPlaybookInterval)
 }
 
 // wrapError adds the playbook to an error, which may be nil.
@@ -130,7 +130,7 @@ func wrapError(id string, err error) error {
 }
 
 // takeSlot waits until no other playbook is running or being checked.
-func (c *Collection) takeSlot(ctx context.Context) (release func(), err error) {
+func (c *Type) takeSlot(ctx context.Context) (release func(), err error) {
 	select {
 	case c.slot <- struct{}{}:
 		return func() { <-c.slot }, nil
@@ -140,19 +140,19 @@ func (c *Collection) takeSlot(ctx context.Context) (release func(), err error) {
 }
 
 // TimeLimit implements resource.Runner. Apply may wait for a check, and then runs the playbook twice.
-func (*Collection) TimeLimit(want json.RawMessage) time.Duration {
-	var p collection.Playbook
+func (*Type) TimeLimit(want json.RawMessage) time.Duration {
+	var p resourcetype.Playbook
 	_ = json.Unmarshal(want, &p) // Apply reports the mistakes
-	waiting := collection.DefaultPlaybookTimeout * time.Second
-	return waiting + 3*seconds(p.Timeout, collection.DefaultPlaybookTimeout)
+	waiting := resourcetype.DefaultPlaybookTimeout * time.Second
+	return waiting + 3*seconds(p.Timeout, resourcetype.DefaultPlaybookTimeout)
 }
 
 // IsIntrusive reports that watching a playbook can change the machine: a check runs the tasks with check_mode: false.
-func (*Collection) IsIntrusive(json.RawMessage) bool { return true }
+func (*Type) IsIntrusive(json.RawMessage) bool { return true }
 
 // Check compares the machine with what the last good run left, and adds the findings of the last run with --check. It
 // returns an error if nothing differs but that run failed.
-func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {
+func (c *Type) Check(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {
 	w, err := c.decode(ctx, id, want)
 	if err != nil {
 		return d, wrapError(id, err)
@@ -160,7 +160,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 
 	r := c.load(id)
 	if r.Input != w.input {
-		d.Add(collection.Differs, false, "it has not run with this tree and these attributes")
+		d.Add(resourcetype.Differs, false, "it has not run with this tree and these attributes")
 		return d, nil
 	}
 
@@ -176,7 +176,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 
 	switch {
 	case len(differences) > 0:
-		d.Add(collection.Differs, false, summarize(differences))
+		d.Add(resourcetype.Differs, false, summarize(differences))
 		d.Subject = differences[0].subject
 		return d, nil
 	case r.Failure != "":
@@ -188,7 +188,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 
 // Apply runs the playbook, and replaces what is watched if the run succeeds. A playbook that only observes is run with
 // --check, and neither its differences nor a failing task fail the step.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	w, err := c.decode(ctx, id, want)
 	if err != nil {
 		return resource.Diff{}, wrapError(id, err)
@@ -206,7 +206,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 }
 
 // apply implements Apply. The caller holds the slot.
-func (c *Collection) apply(ctx context.Context, id string, w *wanted) (d resource.Diff, err error) {
+func (c *Type) apply(ctx context.Context, id string, w *wanted) (d resource.Diff, err error) {
 	// Note the directory first, so that uninstalling removes it even if no run ever succeeds.
 	old := *c.load(id)
 	if !slices.Contains(old.Trees, w.Directory) {
@@ -253,7 +253,7 @@ func (c *Collection) apply(ctx context.Context, id string, w *wanted) (d resourc
 }
 
 // recordRun completes and stores the record of a good run.
-func (c *Collection) recordRun(ctx context.Context, r *record, w *wanted, result outcome) error {
+func (c *Type) recordRun(ctx context.Context, r *record, w *wanted, result outcome) error {
 	if w.Observe {
 		if err := c.observe(ctx, r, w, result); err != nil {
 			return err
@@ -281,7 +281,7 @@ func (c *Collection) recordRun(ctx context.Context, r *record, w *wanted, result
 
 // Read returns when the playbook last ran and was checked, how its tasks are covered, how the machine differs, and the
 // diffs of the files among these differences.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	r := c.load(id)
 	if r.Input == "" {
 		return resource.State{"present": false}, nil
@@ -314,7 +314,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 }
 
 // secretsOf returns the secrets of a playbook's last good run, if they are known.
-func (c *Collection) secretsOf(id string) collection.Secrets {
+func (c *Type) secretsOf(id string) resourcetype.Secrets {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -322,17 +322,17 @@ func (c *Collection) secretsOf(id string) collection.Secrets {
 		return p.want.secrets
 	}
 
-	return collection.Secrets{}
+	return resourcetype.Secrets{}
 }
 
 // Paths implements resource.Locator. It returns the paths that the tasks of the last good run named.
-func (c *Collection) Paths(_ context.Context, id string) []string {
+func (c *Type) Paths(_ context.Context, id string) []string {
 	c.load(id)
 	return c.watched[kindPath].Get(id)
 }
 
 // CheckCorrection implements resource.Corrector. A playbook that only observes corrects nothing.
-func (c *Collection) CheckCorrection(_ context.Context, id string, _ resource.Original, _ resource.Copies) error {
+func (c *Type) CheckCorrection(_ context.Context, id string, _ resource.Original, _ resource.Copies) error {
 	if c.load(id).Observes {
 		return errors.New("the playbook only observes: deploy with your controller, or remove observe")
 	}
@@ -341,7 +341,7 @@ func (c *Collection) CheckCorrection(_ context.Context, id string, _ resource.Or
 }
 
 // Record implements resource.Restorer. It only notes whether the playbook has a tree on the machine.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	return resource.Original{Exists: len(c.load(id).Trees) > 0}, nil
@@ -349,7 +349,7 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. It plans to remove the tree and to stop watching. The changes of the tasks
 // stay.
-func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	const lost = "what a playbook did cannot be reverted"
 	if r.Undo && r.Exists {
 		return resource.Plan{Effect: resource.Stays, Detail: lost, Lost: lost}, nil
@@ -365,7 +365,7 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 
 		for _, dir := range c.load(id).Trees {
 			// If the application keeps the tree without the playbook, its files have become ordinary resources.
-			if r.Change != nil && slices.Contains(r.Change.Recorded(directoriesCollection), dir) {
+			if r.Change != nil && slices.Contains(r.Change.Recorded(directoriesType), dir) {
 				continue
 			}
 

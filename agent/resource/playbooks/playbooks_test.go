@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func TestWhatTasksNamedIsWatchedWithoutAnsible(t *testing.T) {
@@ -201,7 +201,7 @@ func TestVariablesAreDataAndSecretsStayHidden(t *testing.T) {
 	p.files["library/database.py"] = databaseModule
 	p.files["ansible.cfg"] = "[defaults]\nlog_path = " + p.dir + "/ansible.log\nvault_password_file = .vault_pass\n"
 	p.attributes["interval"] = 0
-	p.attributes[collection.SecretsMember] = collection.Secrets{
+	p.attributes[resourcetype.SecretsMember] = resourcetype.Secrets{
 		Attributes: []string{"vars"},
 		Listed:     []string{"vars"},
 		Texts:      []string{secret},
@@ -267,7 +267,7 @@ func TestTimeoutStopsEveryProcessOfARun(t *testing.T) {
 	// The end of the context takes the same path as the timeout, and doesn't depend on the speed of this machine.
 	result := make(chan error)
 	go func() {
-		_, err := resource.Apply(ctx, p.Collection, id, p.want())
+		_, err := resource.Apply(ctx, p.Type, id, p.want())
 		result <- err
 	}()
 

@@ -26,8 +26,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/playbooks"
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/test/lab/guest"
 )
 
@@ -48,7 +48,7 @@ const id = "site#project"
 // project is an Ansible project that the real ansible-playbook runs on this machine. Its tasks stay below dir, which
 // they know as the variable d. MUSTER_TEST_ANSIBLE may name another version of the program.
 type project struct {
-	*playbooks.Collection
+	*playbooks.Type
 	t          *testing.T
 	dir        string
 	files      map[string]string // of the tree; content that starts with "-> " is a link
@@ -101,7 +101,7 @@ func (p *project) must(err error) {
 func (p *project) restart() {
 	m, err := sys.New(sys.Options{})
 	p.must(err)
-	p.Collection = playbooks.New(m, playbooks.Options{
+	p.Type = playbooks.New(m, playbooks.Options{
 		State:     p.dir + "/state",
 		Program:   os.Getenv("MUSTER_TEST_ANSIBLE"),
 		EditDelay: time.Millisecond,
@@ -113,7 +113,7 @@ func (p *project) restart() {
 
 			return content.([]byte), nil
 		},
-		Collections: resource.Set{
+		Types: resource.Set{
 			"files":       files.New(m, files.Options{}),
 			"directories": directories.New(m, directories.Options{}),
 			"links":       links.New(m),
@@ -131,25 +131,25 @@ func (p *project) store(content []byte) string {
 
 // want returns the desired state as the agent receives it.
 func (p *project) want() json.RawMessage {
-	entries := map[string]collection.TreeEntry{}
+	entries := map[string]resourcetype.TreeEntry{}
 	for name, content := range p.files {
-		entry := collection.TreeEntry{Path: name, Mode: 0o644}
+		entry := resourcetype.TreeEntry{Path: name, Mode: 0o644}
 		if target, isLink := strings.CutPrefix(content, "-> "); isLink {
 			entry.Link = target
 		} else if strings.HasPrefix(content, "$ANSIBLE_VAULT") {
 			entry.Digest = "withheld"
-			entry.Vault = collection.VaultEncrypted
+			entry.Vault = resourcetype.VaultEncrypted
 		} else {
 			entry.Digest = p.store([]byte(content))
 		}
 
 		entries[name] = entry
 		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
-			entries[dir] = collection.TreeEntry{Path: dir, Mode: 0o755}
+			entries[dir] = resourcetype.TreeEntry{Path: dir, Mode: 0o755}
 		}
 	}
 
-	manifest, _ := json.Marshal(slices.SortedFunc(maps.Values(entries), func(a, b collection.TreeEntry) int {
+	manifest, _ := json.Marshal(slices.SortedFunc(maps.Values(entries), func(a, b resourcetype.TreeEntry) int {
 		return cmp.Compare(a.Path, b.Path)
 	}))
 
@@ -160,7 +160,7 @@ func (p *project) want() json.RawMessage {
 }
 
 func (p *project) tryApply() (resource.Diff, error) {
-	return resource.Apply(p.t.Context(), p.Collection, id, p.want())
+	return resource.Apply(p.t.Context(), p.Type, id, p.want())
 }
 
 // apply runs the playbook, and returns its summary.
@@ -184,12 +184,12 @@ func (p *project) applyFails() string {
 
 // driftOf returns what the agent would report for a desired state, or "".
 func (p *project) driftOf(want json.RawMessage) string {
-	d, err := resource.Check(context.Background(), p.Collection, id, want)
+	d, err := resource.Check(context.Background(), p.Type, id, want)
 	if err != nil {
 		return "cannot be checked: " + err.Error()
 	}
 
-	text, _ := d.Observed[collection.Differs].(string)
+	text, _ := d.Observed[resourcetype.Differs].(string)
 	return strings.ReplaceAll(text, p.dir, "")
 }
 

@@ -96,9 +96,9 @@ const (
 	notificationsExtension = ".notifications"
 )
 
-func (c *Collection) stateDir() string { return filepath.Join(c.options.State, "playbooks") }
+func (c *Type) stateDir() string { return filepath.Join(c.options.State, "playbooks") }
 
-func (c *Collection) stateFile(id, extension string) string {
+func (c *Type) stateFile(id, extension string) string {
 	return filepath.Join(c.stateDir(), digestOfBytes([]byte(id))[:32]+extension)
 }
 
@@ -114,7 +114,7 @@ func readJSON(name string, into any) error {
 	return json.Unmarshal(data, into)
 }
 
-func (c *Collection) writeJSON(name string, value any) error {
+func (c *Type) writeJSON(name string, value any) error {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (c *Collection) writeJSON(name string, value any) error {
 
 // load returns the record of a playbook. If it has never run, or its file is damaged, the record has only the id. The
 // playbook is then reported as not run, and the next run replaces the file.
-func (c *Collection) load(id string) *record {
+func (c *Type) load(id string) *record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -147,7 +147,7 @@ func (c *Collection) load(id string) *record {
 }
 
 // save stores a record, and starts watching its subjects. The caller holds the slot.
-func (c *Collection) save(r *record) error {
+func (c *Type) save(r *record) error {
 	if err := c.writeJSON(c.stateFile(r.ID, recordExtension), r); err != nil {
 		return fmt.Errorf("store what to watch: %w", err)
 	}
@@ -160,7 +160,7 @@ func (c *Collection) save(r *record) error {
 }
 
 // publish makes r the current record of its playbook. The caller holds mu.
-func (c *Collection) publish(r *record) {
+func (c *Type) publish(r *record) {
 	if c.known[r.ID] == nil {
 		c.known[r.ID] = &playbook{}
 	}
@@ -172,7 +172,7 @@ func (c *Collection) publish(r *record) {
 }
 
 // forget deletes everything about a playbook. The caller holds the slot.
-func (c *Collection) forget(id string) error {
+func (c *Type) forget(id string) error {
 	for _, extension := range []string{notificationsExtension, copiesExtension, recordExtension} {
 		if err := os.RemoveAll(c.stateFile(id, extension)); err != nil {
 			return err
@@ -188,7 +188,7 @@ func (c *Collection) forget(id string) error {
 }
 
 // isTreeShared reports whether a playbook other than id has copied its tree to dir.
-func (c *Collection) isTreeShared(dir, id string) bool {
+func (c *Type) isTreeShared(dir, id string) bool {
 	names, _ := filepath.Glob(filepath.Join(c.stateDir(), "*"+recordExtension)) // the pattern is valid
 	return slices.ContainsFunc(names, func(name string) bool {
 		var other record

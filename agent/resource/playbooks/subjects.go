@@ -15,16 +15,16 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The collections that watch what tasks name.
 const (
-	filesCollection       = "files"
-	directoriesCollection = "directories"
-	linksCollection       = "links"
-	packagesCollection    = "packages"
-	servicesCollection    = "services"
+	filesType       = "files"
+	directoriesType = "directories"
+	linksType       = "links"
+	packagesType    = "packages"
+	servicesType    = "services"
 )
 
 // Limits in bytes.
@@ -40,12 +40,12 @@ type subject struct {
 	Name string `json:"name"`
 	Task string `json:"task"` // label of the task that named it
 
-	// Want is the desired state for the resource Name of Collection. Both are empty for a path that must be absent, and
+	// Want is the desired state for the resource Name of Type. Both are empty for a path that must be absent, and
 	// for one that only a check can judge.
-	Collection string          `json:"collection,omitempty"`
-	Want       json.RawMessage `json:"want,omitempty"`
-	IsAbsent   bool            `json:"isAbsent,omitempty"`
-	Digest     string          `json:"digest,omitempty"` // of a file whose content is watched
+	Type     string          `json:"collection,omitempty"`
+	Want     json.RawMessage `json:"want,omitempty"`
+	IsAbsent bool            `json:"isAbsent,omitempty"`
+	Digest   string          `json:"digest,omitempty"` // of a file whose content is watched
 
 	// Fingerprint is set for a path whose changes only a check can judge, such as a file of which tasks edit some lines.
 	// It describes the path at the start of the last check.
@@ -56,15 +56,15 @@ func (s subject) key() claimKey { return claimKey{s.Kind, s.Name} }
 
 // snapshot turns claims into subjects, according to the current state of the machine.
 type snapshot struct {
-	*Collection
-	secrets   collection.Secrets
+	*Type
+	secrets   resourcetype.Secrets
 	copies    map[string]string // see copiesExtension
 	copyBytes int
 }
 
 // recordSubjects sets the subjects of r to what the tasks named, and stores the copies of their files.
-func (c *Collection) recordSubjects(ctx context.Context, r *record, w *wanted, tasks []task) error {
-	s := &snapshot{Collection: c, secrets: w.secrets, copies: map[string]string{}}
+func (c *Type) recordSubjects(ctx context.Context, r *record, w *wanted, tasks []task) error {
+	s := &snapshot{Type: c, secrets: w.secrets, copies: map[string]string{}}
 	r.Subjects = nil
 	r.Boot = sys.BootID()
 	for _, cl := range collectClaims(tasks) {
@@ -106,14 +106,14 @@ func (s *snapshot) subjectOf(ctx context.Context, cl *claim) (found subject, ok 
 func (s *snapshot) setWant(
 	ctx context.Context, found *subject, kind string, want resource.State,
 ) (resource.Diff, error) {
-	found.Collection = kind
+	found.Type = kind
 	found.Want, _ = json.Marshal(want) // it has only strings and booleans
 	return s.checkWant(ctx, *found)
 }
 
 // checkWant compares the desired state of a subject with the machine, by asking its collection.
-func (c *Collection) checkWant(ctx context.Context, s subject) (resource.Diff, error) {
-	d, err := c.options.Collections[s.Collection].Check(ctx, s.Name, s.Want)
+func (c *Type) checkWant(ctx context.Context, s subject) (resource.Diff, error) {
+	d, err := c.options.Types[s.Type].Check(ctx, s.Name, s.Want)
 
 	// Ansible is satisfied with a package that was installed as a dependency.
 	delete(d.Expected, "automatic")
@@ -128,14 +128,14 @@ func (s *snapshot) addPackage(ctx context.Context, cl *claim, found *subject) bo
 		want = resource.State{"ensure": resource.Absent}
 	}
 
-	d, err := s.setWant(ctx, found, packagesCollection, want)
+	d, err := s.setWant(ctx, found, packagesType, want)
 	return err == nil && (d.Empty() || cl.wouldChange)
 }
 
 // addService watches a service as the tasks specified it. It must run even if it doesn't now: a service that dies right
 // after its start is drift.
 func (s *snapshot) addService(ctx context.Context, cl *claim, found *subject) bool {
-	state, err := s.options.Collections[servicesCollection].Read(ctx, cl.name)
+	state, err := s.options.Types[servicesType].Read(ctx, cl.name)
 	if err != nil || (state["present"] != true && !cl.wouldChange) {
 		return false
 	}
@@ -151,7 +151,7 @@ func (s *snapshot) addService(ctx context.Context, cl *claim, found *subject) bo
 		delete(want, "running")
 	}
 
-	d, err := s.setWant(ctx, found, servicesCollection, want)
+	d, err := s.setWant(ctx, found, servicesType, want)
 	if err != nil {
 		return false
 	}
@@ -159,7 +159,7 @@ func (s *snapshot) addService(ctx context.Context, cl *claim, found *subject) bo
 	// Ansible accepts some units as enabled that the agent does not, such as ones that are enabled only until a reboot.
 	if d.Expected["enabled"] != nil && !cl.wouldChange {
 		delete(want, "enabled")
-		_, err = s.setWant(ctx, found, servicesCollection, want)
+		_, err = s.setWant(ctx, found, servicesType, want)
 	}
 
 	return err == nil
@@ -215,10 +215,10 @@ func (s *snapshot) describePath(
 
 	switch {
 	case info.Type.IsDir():
-		return directoriesCollection, want
+		return directoriesType, want
 	case info.Type == fs.ModeSymlink:
 		target, _, _ := s.machine.Readlink(cl.name) // the collection refuses an empty target
-		return linksCollection, resource.State{"path": cl.name, "target": target}
+		return linksType, resource.State{"path": cl.name, "target": target}
 	case !info.Type.IsRegular():
 		return "", nil
 	case cl.ownsContent && info.Size <= maxWatchedContent:
@@ -234,7 +234,7 @@ func (s *snapshot) describePath(
 		found.Fingerprint = s.fingerprint(ctx, cl.name)
 	}
 
-	return filesCollection, want
+	return filesType, want
 }
 
 // keepCopy keeps the masked text of a file for later diffs, if there is room.
@@ -247,7 +247,7 @@ func (s *snapshot) keepCopy(cl *claim, digest string) {
 }
 
 // readText returns the content of a small text file. It returns false for any other file.
-func (c *Collection) readText(name string) (string, bool) {
+func (c *Type) readText(name string) (string, bool) {
 	file, err := c.machine.Open(name)
 	if err != nil {
 		return "", false
@@ -261,7 +261,7 @@ func (c *Collection) readText(name string) (string, bool) {
 }
 
 // describeInode returns a string that changes with the type, owner, group and mode of a path. It is never empty.
-func (c *Collection) describeInode(name string) string {
+func (c *Type) describeInode(name string) string {
 	info, err := c.machine.Lstat(name)
 	if err != nil {
 		return "missing"
@@ -272,7 +272,7 @@ func (c *Collection) describeInode(name string) string {
 }
 
 // fingerprint is like describeInode, but also changes with the content of a file.
-func (c *Collection) fingerprint(ctx context.Context, name string) string {
+func (c *Type) fingerprint(ctx context.Context, name string) string {
 	digest, _ := c.machine.Digest(ctx, name) // only a regular file has one
 	return c.describeInode(name) + digest
 }

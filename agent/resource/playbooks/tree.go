@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // treeMarker is the file in a tree's directory that lists the entries that the agent has written. It also shows that
@@ -23,13 +23,13 @@ const treeMarker = ".muster-tree"
 // syncTree makes the directory of a playbook match its tree. It leaves files alone that were never part of the tree,
 // such as the passwords that Ansible's password lookup generates. Nothing is synced to disk, because every run compares
 // the files again.
-func (c *Collection) syncTree(w *wanted) error {
+func (c *Type) syncTree(w *wanted) error {
 	manifest, err := c.options.Contents(w.Digest)
 	if err != nil {
 		return err
 	}
 
-	entries, err := collection.ParseManifest(manifest)
+	entries, err := resourcetype.ParseManifest(manifest)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (c *Collection) syncTree(w *wanted) error {
 // openTree creates or opens the directory of a tree, and makes it private. It refuses a directory that unprivileged
 // users could replace, because root runs its files. It also refuses one that holds somebody else's files, because
 // the tree could overwrite them.
-func (c *Collection) openTree(dir string, entries []collection.TreeEntry) (*os.Root, error) {
+func (c *Type) openTree(dir string, entries []resourcetype.TreeEntry) (*os.Root, error) {
 	if err := c.machine.CheckProtected(dir); err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (c *Collection) openTree(dir string, entries []collection.TreeEntry) (*os.R
 
 // checkOnlyEntries returns an error if a directory has anything that is not an unchanged entry of the tree. Such
 // entries exist if the application had the tree before it had the playbook.
-func checkOnlyEntries(root *os.Root, entries []collection.TreeEntry) error {
+func checkOnlyEntries(root *os.Root, entries []resourcetype.TreeEntry) error {
 	byPath := indexEntries(entries)
 	return fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || name == "." {
@@ -117,8 +117,8 @@ func checkOnlyEntries(root *os.Root, entries []collection.TreeEntry) error {
 	})
 }
 
-func indexEntries(entries []collection.TreeEntry) map[string]collection.TreeEntry {
-	byPath := make(map[string]collection.TreeEntry, len(entries))
+func indexEntries(entries []resourcetype.TreeEntry) map[string]resourcetype.TreeEntry {
+	byPath := make(map[string]resourcetype.TreeEntry, len(entries))
 	for _, e := range entries {
 		byPath[e.Path] = e
 	}
@@ -128,9 +128,9 @@ func indexEntries(entries []collection.TreeEntry) map[string]collection.TreeEntr
 
 // removeFormerEntries removes what the previous version of the tree had and the new one lacks. A directory stays if
 // tasks have put files into it.
-func removeFormerEntries(root *os.Root, entries []collection.TreeEntry) error {
+func removeFormerEntries(root *os.Root, entries []resourcetype.TreeEntry) error {
 	manifest, _ := root.ReadFile(treeMarker) // a new directory has none
-	former, _ := collection.ParseManifest(manifest)
+	former, _ := resourcetype.ParseManifest(manifest)
 	byPath := indexEntries(entries)
 	for _, e := range slices.Backward(former) {
 		if _, isKept := byPath[e.Path]; isKept {
@@ -152,7 +152,7 @@ func removeFormerEntries(root *os.Root, entries []collection.TreeEntry) error {
 }
 
 // syncEntry creates or replaces one entry of a tree, unless it is already right.
-func (c *Collection) syncEntry(root *os.Root, e collection.TreeEntry) error {
+func (c *Type) syncEntry(root *os.Root, e resourcetype.TreeEntry) error {
 	info, err := root.Lstat(e.Path)
 	if err == nil && isCurrent(root, e, info) {
 		return nil
@@ -167,7 +167,7 @@ func (c *Collection) syncEntry(root *os.Root, e collection.TreeEntry) error {
 		return root.Mkdir(e.Path, e.Mode.Perm())
 	case e.Link != "":
 		return root.Symlink(e.Link, e.Path)
-	case e.Vault == collection.VaultEncrypted && mayBeIncludedVariables(e.Path):
+	case e.Vault == resourcetype.VaultEncrypted && mayBeIncludedVariables(e.Path):
 		return replaceFile(root, e.Path, []byte("{} # Muster sends no encrypted files to hosts.\n"), 0o600)
 	case e.Vault != "":
 		return nil
@@ -181,7 +181,7 @@ func (c *Collection) syncEntry(root *os.Root, e collection.TreeEntry) error {
 	return replaceFile(root, e.Path, content, e.Mode.Perm())
 }
 
-func isCurrent(root *os.Root, e collection.TreeEntry, info fs.FileInfo) bool {
+func isCurrent(root *os.Root, e resourcetype.TreeEntry, info fs.FileInfo) bool {
 	switch {
 	case e.IsDir():
 		return info.IsDir()
@@ -242,7 +242,7 @@ func digestOf(root *os.Root, name string) string {
 
 // removeTree removes the directory of a tree, unless the agent has not created it or another playbook uses it. id is
 // the playbook that no longer needs it. Files that tasks have put there stay, such as generated passwords.
-func (c *Collection) removeTree(dir, id string) error {
+func (c *Type) removeTree(dir, id string) error {
 	if _, err := c.machine.Lstat(path.Join(dir, treeMarker)); err != nil || c.isTreeShared(dir, id) {
 		return nil // a directory without a marker is not the agent's
 	}

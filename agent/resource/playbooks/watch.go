@@ -20,7 +20,7 @@ const (
 )
 
 // setWatched replaces the paths, packages and services whose events concern a playbook.
-func (c *Collection) setWatched(id string, subjects []subject) {
+func (c *Type) setWatched(id string, subjects []subject) {
 	names := map[string][]string{}
 	for _, s := range subjects {
 		names[s.Kind] = append(names[s.Kind], s.Name)
@@ -33,7 +33,7 @@ func (c *Collection) setWatched(id string, subjects []subject) {
 
 // Watch implements resource.Watcher with the events of the files, packages and services. It also runs the playbooks'
 // checks when they are due, so that a slow check never delays the report of other drift.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.machine.Confined() {
 		return resource.ErrUnavailable
 	}
@@ -66,7 +66,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 
 // eventSource watches the subjects of one kind.
 type eventSource struct {
-	*Collection
+	*Type
 	kind string
 }
 
@@ -80,9 +80,9 @@ func (s eventSource) Watch(ctx context.Context, names []string, changed func(nam
 
 	switch s.kind {
 	case kindPackage:
-		return s.options.Collections[packagesCollection].(resource.Watcher).Watch(ctx, names, changed)
+		return s.options.Types[packagesType].(resource.Watcher).Watch(ctx, names, changed)
 	case kindService:
-		return s.options.Collections[servicesCollection].(resource.Watcher).Watch(ctx, names, changed)
+		return s.options.Types[servicesType].(resource.Watcher).Watch(ctx, names, changed)
 	}
 
 	// Every event makes the agent compare all subjects of a playbook. A busy log that a task only touched must not do
@@ -98,7 +98,7 @@ func (s eventSource) Watch(ctx context.Context, names []string, changed func(nam
 }
 
 // watchesContent reports whether the content of a file matters to some playbook.
-func (c *Collection) watchesContent(name string) bool {
+func (c *Type) watchesContent(name string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -114,13 +114,13 @@ func (c *Collection) watchesContent(name string) bool {
 }
 
 // wakeScheduler makes every running schedule look at the playbooks again. The caller holds mu.
-func (c *Collection) wakeScheduler() {
+func (c *Type) wakeScheduler() {
 	close(c.wake)
 	c.wake = make(chan struct{})
 }
 
 // schedule runs the checks of the playbooks when they are due, until ctx ends.
-func (c *Collection) schedule(ctx context.Context, ids []string, changed func(id string)) {
+func (c *Type) schedule(ctx context.Context, ids []string, changed func(id string)) {
 	for ctx.Err() == nil {
 		id, wait, wake := c.nextCheck(ids)
 		if wait <= 0 && c.isBooting(ctx) { // tasks may need any service
@@ -145,14 +145,14 @@ func (c *Collection) schedule(ctx context.Context, ids []string, changed func(id
 	}
 }
 
-func (c *Collection) isBooting(ctx context.Context) bool {
-	observer, ok := c.options.Collections[servicesCollection].(resource.BootObserver)
+func (c *Type) isBooting(ctx context.Context) bool {
+	observer, ok := c.options.Types[servicesType].(resource.BootObserver)
 	return ok && observer.IsBootingOrStopping(ctx)
 }
 
 // nextCheck returns the playbook whose check is due first, and the time until then. The channel is closed when that may
 // have changed.
-func (c *Collection) nextCheck(ids []string) (id string, wait time.Duration, wake <-chan struct{}) {
+func (c *Type) nextCheck(ids []string) (id string, wait time.Duration, wake <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -169,7 +169,7 @@ func (c *Collection) nextCheck(ids []string) (id string, wait time.Duration, wak
 
 // timeToCheck returns the time until a playbook's next check, which is negative if it is overdue. p may be nil. The
 // caller holds mu.
-func (c *Collection) timeToCheck(p *playbook) time.Duration {
+func (c *Type) timeToCheck(p *playbook) time.Duration {
 	if p == nil || p.want == nil || p.want.input != p.record.Input {
 		return never
 	}
@@ -192,7 +192,7 @@ func (c *Collection) timeToCheck(p *playbook) time.Duration {
 }
 
 // checkIfDue waits for the slot, and then checks a playbook unless a run or another Watch has done so meanwhile.
-func (c *Collection) checkIfDue(ctx context.Context, id string) {
+func (c *Type) checkIfDue(ctx context.Context, id string) {
 	release, err := c.takeSlot(ctx)
 	if err != nil {
 		return
@@ -222,7 +222,7 @@ func (c *Collection) checkIfDue(ctx context.Context, id string) {
 
 // remember keeps the attributes of a playbook's last good run in memory, because a check needs them and the record has
 // no secrets. needsCheck asks for a check as soon as the limit allows.
-func (c *Collection) remember(r *record, w *wanted, needsCheck bool) {
+func (c *Type) remember(r *record, w *wanted, needsCheck bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

@@ -45,20 +45,20 @@ func Remaining(
 	attribute, account string,
 	number int,
 ) string {
-	for _, collection := range []string{"directories", "files"} {
-		for _, name := range c.Recorded(collection) {
+	for _, resourceType := range []string{"directories", "files"} {
+		for _, name := range c.Recorded(resourceType) {
 			i, err := lstat(name)
 			has := i.UID
 			if attribute == "group" {
 				has = i.GID
 			}
 
-			if err != nil || int(has) != number || c.Effect(ctx, collection, name) != resource.Stays {
+			if err != nil || int(has) != number || c.Effect(ctx, resourceType, name) != resource.Stays {
 				continue
 			}
 
 			// The file does not count if the same change assigns it to another account.
-			if to := c.Wanted(collection, name, attribute); to == "" || to == account || to == strconv.Itoa(number) {
+			if to := c.Wanted(resourceType, name, attribute); to == "" || to == account || to == strconv.Itoa(number) {
 				return name
 			}
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/files"
-	"github.com/muster-hq/muster/internal/collection/aptsource"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 const (

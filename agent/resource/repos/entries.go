@@ -15,8 +15,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/aptsource"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // entries is the provider for all managers but apt. A repository is an entry in a file that may have others.

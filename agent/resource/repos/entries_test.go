@@ -3,7 +3,7 @@ package repos
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
 func TestEntriesOfOthersShowNoPasswords(t *testing.T) {

@@ -124,7 +124,7 @@ func snapshot(t *testing.T) string {
 	return b.String()
 }
 
-func apply(t *testing.T, c resource.Collection, id, want string) resource.Diff {
+func apply(t *testing.T, c resource.Type, id, want string) resource.Diff {
 	t.Helper()
 	d, err := c.Apply(t.Context(), id, json.RawMessage(want))
 	if err != nil {
@@ -134,7 +134,7 @@ func apply(t *testing.T, c resource.Collection, id, want string) resource.Diff {
 	return d
 }
 
-func refused(t *testing.T, c *repos.Collection) {
+func refused(t *testing.T, c *repos.Type) {
 	before := snapshot(t)
 	for location, text := range map[string]string{
 		"[signed-by=/srv/wrong.asc] file:/srv/signed": "public key is not available",
@@ -161,7 +161,7 @@ func refused(t *testing.T, c *repos.Collection) {
 	}
 }
 
-func ownSources(t *testing.T, c *repos.Collection) {
+func ownSources(t *testing.T, c *repos.Type) {
 	const stanza = "Types: deb\nURIs: file:/srv/flat\nSuites: ./\nTrusted: yes\n"
 	own := filepath.Join(sources, "debian.sources")
 	if err := os.WriteFile(own, []byte(stanza+"Enabled: no\n\n"+stanza), 0o644); err != nil {
@@ -192,7 +192,7 @@ func ownSources(t *testing.T, c *repos.Collection) {
 	}
 }
 
-func installs(t *testing.T, m *sys.Machine, c *repos.Collection) {
+func installs(t *testing.T, m *sys.Machine, c *repos.Type) {
 	p := packages.New(m, packages.Options{LockWait: time.Minute})
 	for location, version := range map[string]string{trusted: "1", signed: "2"} {
 		apply(t, c, "new", want(location))
@@ -249,7 +249,7 @@ func cutOff(t *testing.T) {
 	}
 }
 
-func watches(t *testing.T, c *repos.Collection) {
+func watches(t *testing.T, c *repos.Type) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
 // keyring is a dialect that trusts keys for all its repositories, so that the agent must import and delete them.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/collection/aptsource"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
 // provider keeps the repositories of a package manager.
@@ -30,7 +30,7 @@ type provider interface {
 	restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error)
 }
 
-func (c *Collection) detect() (pkgmgr.Manager, error) {
+func (c *Type) detect() (pkgmgr.Manager, error) {
 	if c.sys.Confined() {
 		return pkgmgr.Manager{}, resource.ErrUnavailable
 	}
@@ -39,9 +39,9 @@ func (c *Collection) detect() (pkgmgr.Manager, error) {
 }
 
 // Provider implements resource.Detector.
-func (c *Collection) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
+func (c *Type) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
 
-func (c *Collection) providerOf(m pkgmgr.Manager) provider {
+func (c *Type) providerOf(m pkgmgr.Manager) provider {
 	e := entries{sys: c.sys, manager: m.Name, lockWait: c.options.LockWait}
 	switch m.Name {
 	case pkgname.Dnf:
@@ -68,7 +68,7 @@ type request struct {
 }
 
 // request detects the package manager, and parses the attributes and checks them against it.
-func (c *Collection) request(id string, raw json.RawMessage) (r request, err error) {
+func (c *Type) request(id string, raw json.RawMessage) (r request, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("repository %s: %w", id, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
 // System is the part of the machine that the collection uses.
@@ -38,23 +38,23 @@ type Options struct {
 	Manager string
 }
 
-// Collection implements resource.Collection and resource.Watcher.
-type Collection struct {
+// Type implements resource.Type and resource.Watcher.
+type Type struct {
 	sys     System
 	options Options
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection {
+func New(s System, o Options) *Type {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute
 	}
 
-	return &Collection{sys: s, options: o}
+	return &Type{sys: s, options: o}
 }
 
 // Name returns "repos".
-func (c *Collection) Name() string { return "repos" }
+func (c *Type) Name() string { return "repos" }
 
 // Want holds the attributes that an application can declare.
 type Want struct {
@@ -111,7 +111,7 @@ func parse(id string, raw json.RawMessage) (w Want, source aptsource.Source, err
 }
 
 // Read returns "present", "name" and, if the repository exists, "location" without credentials.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	r, err := c.request(id, nil)
 	if err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 }
 
 // Check compares the file. It runs no program and does not contact the repository's server.
-func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(_ context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	r, err := c.request(id, raw)
 	if err != nil || r.skip {
 		return resource.Diff{}, err
@@ -168,7 +168,7 @@ func (r request) compare(id string) (resource.Diff, error) {
 // Apply adds, changes or removes the repository. It tests a new source first, and changes nothing if the index cannot
 // be fetched or verified, because a bad source can break the manager for all packages. After Apply, packages can be
 // installed from the repository.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	r, err := c.request(id, raw)
 	if err != nil || r.skip {
 		return resource.Diff{}, err
@@ -188,7 +188,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
-func (c *Collection) change(ctx context.Context, id string, r request, d resource.Diff) error {
+func (c *Type) change(ctx context.Context, id string, r request, d resource.Diff) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func removeFile(s System, name string) error {
 }
 
 // Watch uses inotify on the files of the repositories.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	m, err := c.detect()
 	if err != nil {
 		return fmt.Errorf("repositories: %w", err)
@@ -243,10 +243,10 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection) SELinux() *sys.SELinux { return c.sys.SELinux() }
+func (c *Type) SELinux() *sys.SELinux { return c.sys.SELinux() }
 
 // Files implements resource.FileOwner.
-func (c *Collection) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
+func (c *Type) Files(_ context.Context, id string, want json.RawMessage) ([]string, error) {
 	r, err := c.request(id, want)
 	if err != nil || r.skip {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-var _ resource.Watcher = (*repos.Collection)(nil)
+var _ resource.Watcher = (*repos.Type)(nil)
 
 func TestUnavailableUnderRoot(t *testing.T) {
 	m, err := sys.New(sys.Options{Root: t.TempDir()})

@@ -8,7 +8,7 @@ import (
 )
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	r, err := c.request(id, nil)
@@ -20,7 +20,7 @@ func (c *Collection) Record(
 }
 
 // Restore implements resource.Restorer.
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r, err := c.request(id, nil)
 	if err != nil {
 		return resource.Plan{}, err

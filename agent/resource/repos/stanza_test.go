@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
 func TestRender(t *testing.T) {

@@ -15,14 +15,14 @@ import (
 // Directory tests one resource of a collection that needs only a temporary directory. In ids and attributes, $D stands
 // for its path.
 type Directory struct {
-	T          *testing.T
-	Path       string
-	Machine    *sys.Machine // the whole machine
-	Collection resource.Collection
-	ID         string
+	T       *testing.T
+	Path    string
+	Machine *sys.Machine // the whole machine
+	Type    resource.Type
+	ID      string
 }
 
-// NewDirectory returns a directory that all users can enter, without a Collection.
+// NewDirectory returns a directory that all users can enter, without a Type.
 func NewDirectory(t *testing.T, id string) *Directory {
 	t.Helper()
 	d := &Directory{T: t, Path: t.TempDir()}
@@ -71,7 +71,7 @@ func (d *Directory) Expect(script, want string) {
 // Apply applies attributes, and checks that nothing differs then.
 func (d *Directory) Apply(want string) {
 	d.T.Helper()
-	_, err := d.Collection.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
+	_, err := d.Type.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
 	d.Must(err)
 	d.Observes(want, "null")
 }
@@ -79,7 +79,7 @@ func (d *Directory) Apply(want string) {
 // Refuses checks that Apply fails with a message, and returns the whole error.
 func (d *Directory) Refuses(want, text string) string {
 	d.T.Helper()
-	_, err := d.Collection.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
+	_, err := d.Type.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
 	if err == nil || !strings.Contains(err.Error(), text) {
 		d.T.Fatalf("Apply(%s) = %v, want an error with %q", want, err, text)
 	}
@@ -90,7 +90,7 @@ func (d *Directory) Refuses(want, text string) string {
 // Observes checks the JSON of what Check observes, which is null if nothing differs.
 func (d *Directory) Observes(want, observed string) {
 	d.T.Helper()
-	diff, err := d.Collection.Check(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
+	diff, err := d.Type.Check(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
 	d.Must(err)
 	if got, _ := json.Marshal(diff.Observed); string(got) != observed {
 		d.T.Errorf("Check(%s) observed %s, want %s", want, got, observed)
@@ -101,7 +101,7 @@ func (d *Directory) Observes(want, observed string) {
 // the effect.
 func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
 	d.T.Helper()
-	restorer := d.Collection.(resource.Restorer)
+	restorer := d.Type.(resource.Restorer)
 	found, err := restorer.Record(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)), nil)
 	d.Must(err)
 	d.Apply(want)

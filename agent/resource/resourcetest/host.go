@@ -8,20 +8,20 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Host calls collections of package collection as the agent does. Its methods fail the test on any error.
-type Host []resource.Collection
+// Host calls collections of package resourcetype as the agent does. Its methods fail the test on any error.
+type Host []resource.Type
 
 // Get returns the collection with a name.
-func (h Host) Get(name string) resource.Collection {
-	return h[slices.IndexFunc(h, func(c resource.Collection) bool { return c.Name() == name })]
+func (h Host) Get(name string) resource.Type {
+	return h[slices.IndexFunc(h, func(c resource.Type) bool { return c.Name() == name })]
 }
 
 // Installed is an applied resource.
 type Installed struct {
-	col     resource.Collection
+	col     resource.Type
 	id      string
 	want    json.RawMessage
 	release resource.Release
@@ -29,9 +29,9 @@ type Installed struct {
 
 func (h Host) describe(t *testing.T, kind, name, want string) Installed {
 	t.Helper()
-	definition, _ := collection.Get(kind)
+	definition, _ := resourcetype.Get(kind)
 	attributes := definition.New()
-	if err := collection.Unmarshal([]byte(want), attributes); err != nil {
+	if err := resourcetype.Unmarshal([]byte(want), attributes); err != nil {
 		t.Fatal(err)
 	}
 
@@ -49,7 +49,7 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 		t.Fatalf("Record(%s): %v", want, err)
 	}
 
-	attributes, _ := collection.ParseObject(r.want)          // describe has decoded them
+	attributes, _ := resourcetype.ParseObject(r.want)        // describe has decoded them
 	r.release.Stated = slices.Collect(maps.Keys(attributes)) // (words:allow)
 	r.apply(t)
 	return r

@@ -89,16 +89,16 @@ func (c copies) Copy(digest string) ([]byte, error) {
 }
 
 // onlyRelease is a resource.Change that releases one resource and does nothing else.
-type onlyRelease struct{ collection, id string }
+type onlyRelease struct{ resourceType, id string }
 
 func (onlyRelease) Effect(context.Context, string, string) resource.Effect  { return resource.Stays }
 func (onlyRelease) Removed(context.Context, string) []string                { return nil }
 func (onlyRelease) Wanted(string, string, string) string                    { return "" }
 func (onlyRelease) Once(_ string, compute func() (any, error)) (any, error) { return compute() }
-func (r onlyRelease) Recorded(collection string) []string                   { return r.Unwanted(collection) }
+func (r onlyRelease) Recorded(resourceType string) []string                 { return r.Unwanted(resourceType) }
 
-func (r onlyRelease) Unwanted(collection string) []string {
-	if collection != r.collection {
+func (r onlyRelease) Unwanted(resourceType string) []string {
+	if resourceType != r.resourceType {
 		return nil
 	}
 

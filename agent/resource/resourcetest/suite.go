@@ -38,24 +38,24 @@ type Case struct {
 	Slow bool
 }
 
-// Run tests that a collection fulfills the contracts of resource.Collection, Watcher and Restorer. System calls are
+// Run tests that a collection fulfills the contracts of resource.Type, Watcher and Restorer. System calls are
 // made to fail with strace, on the goroutine that calls the collection.
-func Run(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, true) }
+func Run(t *testing.T, col resource.Type, c Case) { newSuite(col, c).run(t, true) }
 
 // RunWithoutFaults runs the parts of Run that need no strace.
-func RunWithoutFaults(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, false) }
+func RunWithoutFaults(t *testing.T, col resource.Type, c Case) { newSuite(col, c).run(t, false) }
 
 // RunFaults runs the part of Run that needs strace.
-func RunFaults(t *testing.T, col resource.Collection, c Case) {
+func RunFaults(t *testing.T, col resource.Type, c Case) {
 	s := newSuite(col, c)
 	s.mustApply(t, c.Want)
 	s.faults(t)
 }
 
 // Runner is Run or one of its parts.
-type Runner func(*testing.T, resource.Collection, Case)
+type Runner func(*testing.T, resource.Type, Case)
 
-func newSuite(col resource.Collection, c Case) suite {
+func newSuite(col resource.Type, c Case) suite {
 	if c.Stable == nil {
 		c.Stable = c.Snapshot
 	}
@@ -89,7 +89,7 @@ func (s suite) run(t *testing.T, withFaults bool) {
 }
 
 type suite struct {
-	col resource.Collection
+	col resource.Type
 	c   Case
 }
 

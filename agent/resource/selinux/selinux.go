@@ -13,18 +13,18 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Collection implements resource.Collection, Watcher and Restorer. Without SELinux, nothing differs and nothing
+// Type implements resource.Type, Watcher and Restorer. Without SELinux, nothing differs and nothing
 // changes.
-type Collection struct{ sys *sys.Machine }
+type Type struct{ sys *sys.Machine }
 
 // New returns the collection for a machine.
-func New(m *sys.Machine) *Collection { return &Collection{m} }
+func New(m *sys.Machine) *Type { return &Type{m} }
 
 // Name returns "selinux".
-func (c *Collection) Name() string { return "selinux" }
+func (c *Type) Name() string { return "selinux" }
 
 // setting is the state of a boolean, port or path.
 type setting struct {
@@ -45,7 +45,7 @@ type subject interface {
 }
 
 // subjectOf returns the subject with an id, or nil if the machine has no SELinux.
-func (c *Collection) subjectOf(id string) (subject, error) {
+func (c *Type) subjectOf(id string) (subject, error) {
 	if c.sys.SELinux() == nil {
 		return nil, nil
 	}
@@ -65,7 +65,7 @@ func (c *Collection) subjectOf(id string) (subject, error) {
 }
 
 // Read returns whether the store has the rule, and its type or current value.
-func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+func (c *Type) Read(_ context.Context, id string) (resource.State, error) {
 	s, err := c.subjectOf(id)
 	if s == nil {
 		return resource.State{"present": false}, err
@@ -111,7 +111,7 @@ func (p plan) run(ctx context.Context) error {
 }
 
 func describe(d resource.Diff) string {
-	if text, ok := d.Observed[collection.Differs].(string); ok {
+	if text, ok := d.Observed[resourcetype.Differs].(string); ok {
 		return text
 	}
 
@@ -119,9 +119,9 @@ func describe(d resource.Diff) string {
 }
 
 // planFor decodes the attributes and compares them with the machine.
-func (c *Collection) planFor(id string, want json.RawMessage) (plan, error) {
-	var rule collection.SELinuxRule
-	if err := collection.Decode(id, want, &rule); err != nil {
+func (c *Type) planFor(id string, want json.RawMessage) (plan, error) {
+	var rule resourcetype.SELinuxRule
+	if err := resourcetype.Decode(id, want, &rule); err != nil {
 		return plan{}, err
 	}
 
@@ -139,13 +139,13 @@ func (c *Collection) planFor(id string, want json.RawMessage) (plan, error) {
 }
 
 // Check compares the rule with the store and the kernel.
-func (c *Collection) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	p, err := c.planFor(id, want)
 	return p.diff, err
 }
 
 // Apply adds or changes the rule. For a path, it also relabels the existing files.
-func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	p, err := c.planFor(id, want)
 	if err != nil || p.diff.Empty() {
 		return resource.Diff{}, err
@@ -159,7 +159,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	s, err := c.subjectOf(id)
@@ -177,7 +177,7 @@ func (c *Collection) Record(
 
 // Restore implements resource.Restorer. It plans to return the rule to its recorded state. A purge removes it from the
 // store instead, so that the policy's default applies.
-func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	s, err := c.subjectOf(id)
 	if s == nil {
 		return resource.Plan{Effect: resource.Missing}, err

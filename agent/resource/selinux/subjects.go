@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The values of a boolean, as the kernel and the store write them.
@@ -54,7 +54,7 @@ func (b boolean) compare(found, wanted setting) (d resource.Diff, err error) {
 	case found.Active != "" && wanted.Active != "" && found.Active != wanted.Active:
 		d.Add("value", wanted.Active == on, found.Active == on)
 	case found.Stored != wanted.Stored:
-		d.Add(collection.Differs, false, "the value is not set permanently")
+		d.Add(resourcetype.Differs, false, "the value is not set permanently")
 	}
 
 	return d, nil
@@ -162,7 +162,7 @@ func (t tree) compare(found, wanted setting) (d resource.Diff, err error) {
 	}
 
 	if other != "" {
-		d.Add(collection.Differs, false, fmt.Sprintf(
+		d.Add(resourcetype.Differs, false, fmt.Sprintf(
 			"the policy specifies %s for %s, because another rule takes precedence or the path has a link", other, t.path))
 		return d, nil
 	}

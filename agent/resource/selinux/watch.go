@@ -14,7 +14,7 @@ import (
 const policyGroup = 1
 
 // Watch reports all rules when the policy or a boolean changes, and the rule of a path when that file changes.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.sys.SELinux() == nil {
 		<-ctx.Done() // enabling SELinux requires a reboot
 		return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// provider is a service manager. Its methods correspond to the methods of Collection, and receive validated arguments.
+// provider is a service manager. Its methods correspond to the methods of Type, and receive validated arguments.
 type provider interface {
 	read(ctx context.Context, id string) (status, error)
 	check(ctx context.Context, id string, w Want) (resource.Diff, error)
@@ -39,7 +39,7 @@ type status struct {
 }
 
 // Provider implements resource.Detector.
-func (c *Collection) Provider(context.Context) resource.Provider {
+func (c *Type) Provider(context.Context) resource.Provider {
 	_, choice, err := c.detect()
 	if err != nil {
 		return resource.Provider{Reason: cmp.Or(choice.Reason, err.Error())}
@@ -50,7 +50,7 @@ func (c *Collection) Provider(context.Context) resource.Provider {
 
 // detect returns the provider for the machine's service manager, and the reason for that choice. System V also needs
 // update-rc.d or chkconfig. It returns an error if the machine has no supported service manager.
-func (c *Collection) detect() (provider, resource.Provider, error) {
+func (c *Type) detect() (provider, resource.Provider, error) {
 	choice, err := c.choose()
 	if err != nil {
 		return nil, resource.Provider{}, err
@@ -84,7 +84,7 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 
 // choose names the machine's service manager, unless a setting overrides it. It looks at which one is running, because
 // a machine may have several installed. The name is empty if none is recognized.
-func (c *Collection) choose() (resource.Provider, error) {
+func (c *Type) choose() (resource.Provider, error) {
 	if c.sys.Confined() {
 		return resource.Provider{}, resource.ErrUnavailable
 	}

@@ -19,13 +19,13 @@ type original struct {
 type switches struct{ Running, Enabled bool }
 
 // Canonical implements resource.Aliaser.
-func (c *Collection) Canonical(ctx context.Context, id string) string {
+func (c *Type) Canonical(ctx context.Context, id string) string {
 	s, _ := c.status(ctx, id) // Record and Restore return the error
 	return cmp.Or(s.name, id)
 }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	s, err := c.status(ctx, id)
@@ -37,7 +37,7 @@ func (c *Collection) Record(
 }
 
 // packageOf returns the package that has a file, or "". The package may name it with or without /usr.
-func (c *Collection) packageOf(ctx context.Context, name string) string {
+func (c *Type) packageOf(ctx context.Context, name string) string {
 	name = strings.TrimPrefix(name, "/usr")
 	if name == "" {
 		return ""
@@ -55,7 +55,7 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 // starts.
 //
 // A release means that no application declares the service any more.
-func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	service, err := c.status(ctx, id)
 	if err != nil || !service.present {
 		return resource.Plan{Effect: resource.Missing}, err
@@ -119,7 +119,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 // planStop plans the first phase of a release, which runs before the service's files and package are restored. It never
 // starts the service. ends says that the service is going away permanently.
-func (c *Collection) planStop(id string, current, target switches, ends bool) resource.Plan {
+func (c *Type) planStop(id string, current, target switches, ends bool) resource.Plan {
 	target = switches{Running: current.Running && target.Running, Enabled: target.Enabled && (current.Enabled || ends)}
 	want, words := switchTo(current, target)
 	switch {
@@ -156,7 +156,7 @@ func switchTo(current, target switches) (resource.State, string) {
 // disableRemains makes systemd forget a unit whose file was removed. It disables one that is still there, because its
 // file belongs to a dependency of the removed package. The init script of a removed package does nothing, and is left
 // alone.
-func (c *Collection) disableRemains(ctx context.Context, id string) error {
+func (c *Type) disableRemains(ctx context.Context, id string) error {
 	if _, err := c.Apply(ctx, id, nil); err != nil { // reads changed unit files
 		return err
 	}

@@ -134,7 +134,7 @@ func TestSystemV(t *testing.T) {
 	})
 }
 
-func detected(t *testing.T, name, reason string) *services.Collection {
+func detected(t *testing.T, name, reason string) *services.Type {
 	t.Helper()
 	m, err := sys.New(sys.Options{})
 	if err != nil {
@@ -161,11 +161,11 @@ func shell(t *testing.T, script string) string {
 
 // service is an init script in a guest.
 type service struct {
-	c    *services.Collection
+	c    *services.Type
 	name string
 }
 
-func newService(t *testing.T, c *services.Collection, name, script string) service {
+func newService(t *testing.T, c *services.Type, name, script string) service {
 	t.Helper()
 	if err := os.WriteFile("/etc/init.d/"+name, []byte(strings.ReplaceAll(script, "NAME", name)), 0o755); err != nil {
 		t.Fatal(err)

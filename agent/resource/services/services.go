@@ -42,18 +42,18 @@ type Options struct {
 	Bus string
 }
 
-// Collection implements resource.Collection, resource.Watcher, resource.Actor, resource.Lister, resource.Restorer and
+// Type implements resource.Type, resource.Watcher, resource.Actor, resource.Lister, resource.Restorer and
 // resource.Detector.
-type Collection struct {
+type Type struct {
 	sys     System
 	options Options
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection { return &Collection{sys: s, options: o} }
+func New(s System, o Options) *Type { return &Type{sys: s, options: o} }
 
 // Name returns "services".
-func (c *Collection) Name() string { return "services" }
+func (c *Type) Name() string { return "services" }
 
 // Want holds the attributes that an application can declare.
 type Want struct {
@@ -84,7 +84,7 @@ func validateID(id string) error {
 }
 
 // withProvider validates an id and calls do with the machine's provider. Its errors name the service.
-func withProvider[T any](c *Collection, id string, do func(provider) (T, error)) (T, error) {
+func withProvider[T any](c *Type, id string, do func(provider) (T, error)) (T, error) {
 	var zero T
 	p, _, err := c.detect()
 	if err != nil {
@@ -103,13 +103,13 @@ func withProvider[T any](c *Collection, id string, do func(provider) (T, error))
 	return result, nil
 }
 
-func (c *Collection) status(ctx context.Context, id string) (status, error) {
+func (c *Type) status(ctx context.Context, id string) (status, error) {
 	return withProvider(c, id, func(p provider) (status, error) { return p.read(ctx, id) })
 }
 
 // Read returns running, enabled and the service manager's own states. A service that is starting counts as running,
 // since it has to be restarted when its files change.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	s, err := c.status(ctx, id)
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 
 // Check compares the declared attributes with the machine. A service that does not exist is neither running nor
 // enabled.
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	return withProvider(c, id, func(p provider) (resource.Diff, error) {
 		var w Want
 		if err := resource.Decode(raw, &w); err != nil {
@@ -150,7 +150,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 
 // Apply starts or stops the service, enables or disables it, and waits for the result. It enables before it starts, and
 // stops before it disables. It returns an error if the service fails meanwhile.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	return withProvider(c, id, func(p provider) (resource.Diff, error) {
 		var w Want
 		if err := resource.Decode(raw, &w); err != nil {
@@ -162,7 +162,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 }
 
 // IsBootingOrStopping implements resource.BootObserver.
-func (c *Collection) IsBootingOrStopping(ctx context.Context) bool {
+func (c *Type) IsBootingOrStopping(ctx context.Context) bool {
 	p, _, err := c.detect()
 	if err != nil {
 		return false
@@ -212,7 +212,7 @@ func parseAction(a resource.Action) (action, error) {
 
 // Act restarts or reloads the service and waits for the result. With the argument "verify", it also returns an error
 // if the service exits within steadyTime.
-func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+func (c *Type) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	return withProvider(c, id, func(p provider) (resource.Output, error) {
 		parsed, err := parseAction(a)
 		if err != nil {
@@ -256,7 +256,7 @@ func checkSteady(ctx context.Context, p provider, id string) error {
 }
 
 // Done waits for a start or stop in progress, then reports whether the service runs and was (re)started after started.
-func (c *Collection) Done(ctx context.Context, id string, a resource.Action, started int64) (bool, error) {
+func (c *Type) Done(ctx context.Context, id string, a resource.Action, started int64) (bool, error) {
 	return withProvider(c, id, func(p provider) (bool, error) {
 		parsed, err := parseAction(a)
 		if err != nil {
@@ -274,7 +274,7 @@ func (c *Collection) Done(ctx context.Context, id string, a resource.Action, sta
 
 // Watch implements resource.Watcher. An invalid id does not keep the other services from being watched. Its error is
 // returned when the watch ends.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	var valid []string
 	var invalid error
 	for _, id := range ids {
@@ -298,7 +298,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // List returns the services that systemd has loaded, or the init scripts.
-func (c *Collection) List(ctx context.Context) ([]string, error) {
+func (c *Type) List(ctx context.Context) ([]string, error) {
 	p, _, err := c.detect()
 	if err != nil {
 		return nil, fmt.Errorf("list of services: %w", err)

@@ -12,9 +12,9 @@ import (
 )
 
 var (
-	_ resource.Watcher = (*services.Collection)(nil)
-	_ resource.Actor   = (*services.Collection)(nil)
-	_ resource.Lister  = (*services.Collection)(nil)
+	_ resource.Watcher = (*services.Type)(nil)
+	_ resource.Actor   = (*services.Type)(nil)
+	_ resource.Lister  = (*services.Type)(nil)
 )
 
 func TestUnavailableUnderRoot(t *testing.T) {

@@ -165,7 +165,7 @@ func (r stateRow) sh(t *testing.T, script string) {
 	}
 }
 
-func (r stateRow) test(t *testing.T, c *services.Collection, attribute string) {
+func (r stateRow) test(t *testing.T, c *services.Type, attribute string) {
 	r.sh(t, r.setup)
 	poll.Until(t, "the state "+r.state, func() bool {
 		s, err := c.Read(t.Context(), r.name)

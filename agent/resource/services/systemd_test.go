@@ -108,7 +108,7 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	g.MustRun(t, "systemctl", "start", "dbus.socket", "dbus.service")
 }
 
-func suite(t *testing.T, c *services.Collection) {
+func suite(t *testing.T, c *services.Type) {
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID:     "demo",
 		Exists: true,
@@ -160,7 +160,7 @@ func suite(t *testing.T, c *services.Collection) {
 	}
 }
 
-func actions(t *testing.T, c *services.Collection) {
+func actions(t *testing.T, c *services.Type) {
 	for _, verb := range []string{"restart", "reload"} {
 		before := systemctl(t, "show", "-p", "MainPID", "demo")
 		started := time.Now().UnixNano()
@@ -187,7 +187,7 @@ func actions(t *testing.T, c *services.Collection) {
 	}
 }
 
-func stoppedStays(t *testing.T, c *services.Collection) {
+func stoppedStays(t *testing.T, c *services.Type) {
 	for _, verb := range []string{services.TryRestart, services.TryReload} {
 		systemctl(t, "stop", "demo")
 		if _, err := c.Act(t.Context(), "demo", resource.Action{Verb: verb}); err != nil {
@@ -215,7 +215,7 @@ func stoppedStays(t *testing.T, c *services.Collection) {
 	}
 }
 
-func verifiedRestart(t *testing.T, c *services.Collection) {
+func verifiedRestart(t *testing.T, c *services.Type) {
 	const exitsSoon = "ExecStart=/bin/sh -c 'sleep 0.5; exit 1'\n"
 	restart := resource.Action{Verb: services.Restart, Args: json.RawMessage(`{"verify":true}`)}
 	for name, x := range map[string]struct {
@@ -240,7 +240,7 @@ func verifiedRestart(t *testing.T, c *services.Collection) {
 	systemctl(t, "reset-failed")
 }
 
-func failures(t *testing.T, c *services.Collection) {
+func failures(t *testing.T, c *services.Type) {
 	unitFile(t, "broken.service", "[Service]\nType=oneshot\nExecStart=/bin/false\n[Install]\nWantedBy=multi-user.target\n")
 	unitFile(t, "nonsense.service", "[Service]\nType=nonsense\n")
 	systemctl(t, "daemon-reload")
@@ -306,7 +306,7 @@ stop) start-stop-daemon --stop --pidfile /run/oldstyle.pid ;;
 esac
 `
 
-func initScript(t *testing.T, c *services.Collection) {
+func initScript(t *testing.T, c *services.Type) {
 	if err := os.WriteFile("/etc/init.d/oldstyle", []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -329,7 +329,7 @@ func initScript(t *testing.T, c *services.Collection) {
 	}
 }
 
-func aliasAndStale(t *testing.T, c *services.Collection) {
+func aliasAndStale(t *testing.T, c *services.Type) {
 	unitFile(t, "real.service", strings.Replace(demo, "[Install]\n", "[Install]\nAlias=other.service\n", 1))
 	want := json.RawMessage(`{"running":true,"enabled":true}`)
 	if _, err := c.Apply(t.Context(), "real", want); err != nil {
@@ -350,7 +350,7 @@ func aliasAndStale(t *testing.T, c *services.Collection) {
 	}
 }
 
-func watches(t *testing.T, c *services.Collection) {
+func watches(t *testing.T, c *services.Type) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var mu sync.Mutex
 	count := map[string]int{}
@@ -396,7 +396,7 @@ func watches(t *testing.T, c *services.Collection) {
 	}
 }
 
-func endsWithContext(t *testing.T, c *services.Collection) {
+func endsWithContext(t *testing.T, c *services.Type) {
 	unitFile(t, "slow.service", "[Service]\nType=oneshot\nExecStart=/bin/sleep 1000\n")
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The operating system that a simulated machine reports: one on which the applications of the library are tested.
@@ -51,20 +51,20 @@ func CreateRoot(root string) error {
 // its digest. The caller must call closeAll when it is done.
 func Open(
 	root, dir string, contents func(digest string) ([]byte, error),
-) (all []resource.Collection, closeAll func(), err error) {
+) (all []resource.Type, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: true, AnyAccount: true})
 	if err != nil {
 		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
 	}
 
-	all = []resource.Collection{
+	all = []resource.Type{
 		files.New(m, files.Options{Contents: contents}), directories.New(m, directories.Options{}), &executables{m},
-		&fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}},
+		&fakePlugins{dir: dir, fakeType: &fakeType{name: "plugin"}, members: map[string]*fakeType{}},
 	}
 
-	// collection.List adds the remaining resource types, such as mounts and cron.
+	// resourcetype.List adds the remaining resource types, such as mounts and cron.
 	names := []string{"repos", "packages", "services", "users", "groups"}
-	for _, d := range collection.List() {
+	for _, d := range resourcetype.List() {
 		names = append(names, d.Name)
 	}
 
@@ -81,9 +81,9 @@ func Open(
 }
 
 // Recorded returns the resources that were applied to the named collection. all is the result of Open.
-func Recorded(all []resource.Collection, name string) map[string]resource.State {
+func Recorded(all []resource.Type, name string) map[string]resource.State {
 	for _, c := range all {
-		if s, ok := c.(*fakeCollection); ok && s.name == name {
+		if s, ok := c.(*fakeType); ok && s.name == name {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return maps.Clone(s.items)
@@ -96,17 +96,17 @@ func Recorded(all []resource.Collection, name string) map[string]resource.State 
 // missingPrefix marks packages that cannot be installed, so that users can try out failures.
 const missingPrefix = "no-such-"
 
-// fakeCollection is a collection that only records the applied attributes in a file, and reports them as the actual
+// fakeType is a collection that only records the applied attributes in a file, and reports them as the actual
 // state.
-type fakeCollection struct {
+type fakeType struct {
 	name, file string
 
 	mu    sync.Mutex
 	items map[string]resource.State
 }
 
-func openFake(name, file string) (*fakeCollection, error) {
-	s := &fakeCollection{name: name, file: file, items: map[string]resource.State{}}
+func openFake(name, file string) (*fakeType, error) {
+	s := &fakeType{name: name, file: file, items: map[string]resource.State{}}
 	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -123,11 +123,11 @@ func openFake(name, file string) (*fakeCollection, error) {
 	return s, nil
 }
 
-// Name implements resource.Collection.
-func (s *fakeCollection) Name() string { return s.name }
+// Name implements resource.Type.
+func (s *fakeType) Name() string { return s.name }
 
 // existsAttribute returns the name of the attribute that says whether a resource exists (contract section 3.6).
-func (s *fakeCollection) existsAttribute() string {
+func (s *fakeType) existsAttribute() string {
 	if s.name == "packages" {
 		return "installed"
 	}
@@ -135,8 +135,8 @@ func (s *fakeCollection) existsAttribute() string {
 	return "present"
 }
 
-// Read implements resource.Collection.
-func (s *fakeCollection) Read(_ context.Context, id string) (resource.State, error) {
+// Read implements resource.Type.
+func (s *fakeType) Read(_ context.Context, id string) (resource.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -157,7 +157,7 @@ func (s *fakeCollection) Read(_ context.Context, id string) (resource.State, err
 }
 
 // List implements resource.Lister.
-func (s *fakeCollection) List(context.Context) ([]string, error) {
+func (s *fakeType) List(context.Context) ([]string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -169,17 +169,17 @@ func (s *fakeCollection) List(context.Context) ([]string, error) {
 	return out, nil
 }
 
-// Check implements resource.Collection.
-func (s *fakeCollection) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+// Check implements resource.Type.
+func (s *fakeType) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d, _, _, err := s.compare(id, want)
 	return d, err
 }
 
-// Apply implements resource.Collection. It records the attributes and saves all records to the collection's file. If
+// Apply implements resource.Type. It records the attributes and saves all records to the collection's file. If
 // saving fails, it reverts the record in memory, so that a retry sees the same difference.
-func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (s *fakeType) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -213,7 +213,7 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	return diff, nil
 }
 
-func (s *fakeCollection) save() error {
+func (s *fakeType) save() error {
 	data, err := json.Marshal(s.items)
 	if err != nil {
 		return err
@@ -224,7 +224,7 @@ func (s *fakeCollection) save() error {
 
 // compare returns how the recorded item differs from the desired attributes, and the item as it is after applying them.
 // absent means that the item is to be deleted. The caller must hold s.mu.
-func (s *fakeCollection) compare(
+func (s *fakeType) compare(
 	id string, raw json.RawMessage,
 ) (d resource.Diff, next resource.State, absent bool, err error) {
 	want := map[string]any{}
@@ -274,7 +274,7 @@ func (s *fakeCollection) compare(
 }
 
 // Record implements resource.Restorer.
-func (s *fakeCollection) Record(
+func (s *fakeType) Record(
 	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	s.mu.Lock()
@@ -284,7 +284,7 @@ func (s *fakeCollection) Record(
 }
 
 // Restore implements resource.Restorer. A simulated machine begins empty, so there are no attributes to restore.
-func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (s *fakeType) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	switch {
 	case !r.Added && !r.Purge:
 		return resource.Unchanged(), nil
@@ -299,8 +299,8 @@ func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Releas
 }
 
 // Act implements resource.Actor for services and commands. An action does not change the recorded state.
-func (s *fakeCollection) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
-	if s.name == collection.Commands {
+func (s *fakeType) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
+	if s.name == resourcetype.Commands {
 		return resource.Output{Stdout: "simulated: command " + id + " was not run\n"}, nil
 	}
 
@@ -312,27 +312,27 @@ func (s *fakeCollection) Act(_ context.Context, id string, a resource.Action) (r
 }
 
 // Done implements resource.Actor. A simulated action is safe to repeat.
-func (s *fakeCollection) Done(context.Context, string, resource.Action, int64) (bool, error) {
+func (s *fakeType) Done(context.Context, string, resource.Action, int64) (bool, error) {
 	return false, nil
 }
 
-// fakePlugins provides a fakeCollection for every plugin that is asked for.
+// fakePlugins provides a fakeType for every plugin that is asked for.
 type fakePlugins struct {
-	*fakeCollection // stays empty
-	dir             string
-	members         map[string]*fakeCollection
+	*fakeType // stays empty
+	dir       string
+	members   map[string]*fakeType
 }
 
 // maxPlugins is how many plugins a simulated machine can have.
 const maxPlugins = 256
 
 // Member implements resource.Family.
-func (p *fakePlugins) Member(name string) resource.Collection {
+func (p *fakePlugins) Member(name string) resource.Type {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.members[name] == nil {
-		s, err := openFake(collection.PluginPrefix+name,
-			filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
+		s, err := openFake(resourcetype.PluginPrefix+name,
+			filepath.Join(p.dir, resourcetype.PluginPrefix+url.PathEscape(name)+".json"))
 		if err != nil || len(p.members) == maxPlugins {
 			return nil
 		}
@@ -346,10 +346,10 @@ func (p *fakePlugins) Member(name string) resource.Collection {
 // executables pretends to run programs. Really running them would change the machine that hosts the simulation.
 type executables struct{ m *sys.Machine }
 
-// Name implements resource.Collection.
+// Name implements resource.Type.
 func (*executables) Name() string { return "executables" }
 
-// Read implements resource.Collection.
+// Read implements resource.Type.
 func (e *executables) Read(_ context.Context, id string) (resource.State, error) {
 	_, err := e.m.Lstat(id)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -359,12 +359,12 @@ func (e *executables) Read(_ context.Context, id string) (resource.State, error)
 	return resource.State{"present": err == nil}, err
 }
 
-// Check implements resource.Collection.
+// Check implements resource.Type.
 func (e *executables) Check(context.Context, string, json.RawMessage) (resource.Diff, error) {
 	return resource.Diff{}, nil
 }
 
-// Apply implements resource.Collection.
+// Apply implements resource.Type.
 func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.Diff, error) {
 	return resource.Diff{}, nil
 }

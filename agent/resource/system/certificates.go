@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const noTrustStore = "no known trust store exists"
@@ -87,7 +87,7 @@ stores:
 }
 
 // Provider implements resource.Detector.
-func (certificateCollection) Provider(context.Context) resource.Provider {
+func (certificateType) Provider(context.Context) resource.Provider {
 	s, err := detectTrustStore()
 	if err != nil {
 		return resource.Provider{Reason: err.Error()}
@@ -123,7 +123,7 @@ func pendingUpdate(id string) textfile.Part {
 	return textfile.Part{Path: "certificate-" + fileName(id), Private: true}
 }
 
-func (k certificates) Parts(_ context.Context, id string, _ *collection.Certificate) ([]textfile.Part, error) {
+func (k certificates) Parts(_ context.Context, id string, _ *resourcetype.Certificate) ([]textfile.Part, error) {
 	s, err := detectTrustStore()
 	if s == nil {
 		return nil, err
@@ -277,7 +277,7 @@ func firstCertificate(data []byte) string {
 
 // Verify implements textfile.Verifier. If package x509 rejects the certificate, OpenSSL must accept it. Debian's tool
 // copies anything into the bundle, and one unreadable certificate makes the whole bundle unusable.
-func (k certificates) Verify(ctx context.Context, a *collection.Certificate) error {
+func (k certificates) Verify(ctx context.Context, a *resourcetype.Certificate) error {
 	block, _ := pem.Decode([]byte(a.Content))
 	if a.Ensure == resource.Absent {
 		return nil
@@ -302,7 +302,7 @@ func (k certificates) Verify(ctx context.Context, a *collection.Certificate) err
 // machine's trust bundle includes it. If the distribution's tool does not add it to the bundle, the returned function
 // restores the previous file and fails.
 func (k certificates) Plan(
-	ctx context.Context, id string, want *collection.Certificate,
+	ctx context.Context, id string, want *resourcetype.Certificate,
 ) (resource.Diff, func() error, error) {
 	store, err := detectTrustStore()
 	if store == nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -45,7 +45,7 @@ func detectCron() (resource.Provider, error) {
 }
 
 // Provider implements resource.Detector.
-func (cronCollection) Provider(context.Context) resource.Provider {
+func (cronType) Provider(context.Context) resource.Provider {
 	p, _ := detectCron() // the reason has the error
 	return p
 }
@@ -80,7 +80,7 @@ func cronJobOf(id string) cronJob {
 	}
 }
 
-func (k cron) Parts(_ context.Context, id string, _ *collection.CronEntry) ([]textfile.Part, error) {
+func (k cron) Parts(_ context.Context, id string, _ *resourcetype.CronEntry) ([]textfile.Part, error) {
 	job := cronJobOf(id)
 	return []textfile.Part{job.file, job.line, job.variables}, nil
 }
@@ -99,7 +99,7 @@ func (k cron) Read(_ context.Context, id string) (resource.State, error) {
 // cronCommand returns a command as cron passes it to the shell.
 func cronCommand(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), `\%`, "%") }
 
-func (j cronJob) content(a *collection.CronEntry) textfile.File {
+func (j cronJob) content(a *resourcetype.CronEntry) textfile.File {
 	text := header
 	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
 		quote := `"`
@@ -139,7 +139,7 @@ func (k cron) exports(
 
 // compareCronLine compares the schedule and the command in a crontab line with a. prefix is the text that is expected
 // between them. It reports no difference for a line of another form.
-func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.Diff) {
+func compareCronLine(a *resourcetype.CronEntry, line, prefix string) (d resource.Diff) {
 	count := 5
 	if strings.HasPrefix(line, "@") {
 		count = 1
@@ -158,7 +158,7 @@ func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.D
 
 // compareContent compares a file in /etc/cron.d with the declared entry. It reports a difference in terms of schedule,
 // command and environment where it can, and otherwise says that the file was changed.
-func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d resource.Diff) {
+func (j cronJob) compareContent(a *resourcetype.CronEntry, f textfile.File) (d resource.Diff) {
 	environment := map[string]string{}
 	for line := range strings.Lines(textfile.Clip(string(f.Data))) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.ContainsAny(name, " \t#") {
@@ -211,7 +211,7 @@ func checkBusyboxLine(line string) error {
 // Plan implements textfile.Kind. It returns how a cron entry differs from its desired state, and a function that
 // removes the difference. With a regular cron daemon, the entry is a file in /etc/cron.d. With BusyBox it is a marked
 // line in the user's crontab, plus a file for its variables. Writing one form removes the other.
-func (k cron) Plan(ctx context.Context, id string, entry *collection.CronEntry) (resource.Diff, func() error, error) {
+func (k cron) Plan(ctx context.Context, id string, entry *resourcetype.CronEntry) (resource.Diff, func() error, error) {
 	job := cronJobOf(id)
 	existing, err := k.readFiles(job)
 	diff := textfile.Presence(entry.Ensure, existing.file.Exists || len(existing.lines) > 0)
@@ -260,7 +260,7 @@ const otherCron = "the entry was written for another kind of cron"
 // /etc/cron.d. The entry is a line in the user's crontab that ends with a marker comment, and that loads its variables
 // from a separate file. The returned function refuses a line that BusyBox would misread.
 func (k cron) planBusybox(
-	ctx context.Context, job cronJob, entry *collection.CronEntry, found cronFiles,
+	ctx context.Context, job cronJob, entry *resourcetype.CronEntry, found cronFiles,
 ) (resource.Diff, func() error, error) {
 	diff := textfile.Presence(entry.Ensure, found.file.Exists || len(found.lines) > 0)
 	entry.Schedule = expandScheduleAlias(entry.Schedule)

@@ -93,10 +93,10 @@ func moveAside(name string) error {
 }
 
 // Record extends textfile's Record with the names of the drop-in files that Apply will disable.
-func (c timerCollection) Record(
+func (c timerType) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
-	o, err := c.Collection.Record(ctx, id, want, copies)
+	o, err := c.Type.Record(ctx, id, want, copies)
 	if err != nil {
 		return o, err
 	}
@@ -113,8 +113,8 @@ func (c timerCollection) Record(
 // Restore extends textfile's Restore, which plans to return a timer to its original state when no application declares
 // it any more. Apply disabled the systemd drop-in files that overrode the timer by renaming them, so the plan also
 // renames them back, unless the release is a purge.
-func (c timerCollection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	plan, err := c.Collection.Restore(ctx, id, r)
+func (c timerType) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	plan, err := c.Type.Restore(ctx, id, r)
 	if err != nil || r.Purge {
 		return plan, err
 	}

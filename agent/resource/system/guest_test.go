@@ -83,7 +83,7 @@ func expect(t *testing.T, script, want string) {
 	}
 }
 
-func expectProvider(t *testing.T, c resource.Collection, name string) {
+func expectProvider(t *testing.T, c resource.Type, name string) {
 	t.Helper()
 	if p := c.(resource.Detector).Provider(t.Context()); p.Name != name || p.Reason == "" {
 		t.Errorf("Provider = %v, want %q with a reason", p, name)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const kernelHostname = "/proc/sys/kernel/hostname"
@@ -37,7 +37,7 @@ func (m machine) value(name string) (string, error) {
 	return textfile.Clip(strings.TrimSpace(strings.Join(lines, "\n"))), err
 }
 
-func (k hostname) Parts(context.Context, string, *collection.Hostname) ([]textfile.Part, error) {
+func (k hostname) Parts(context.Context, string, *resourcetype.Hostname) ([]textfile.Part, error) {
 	return []textfile.Part{valuePart("/etc/hostname")}, nil
 }
 
@@ -59,7 +59,7 @@ func (k hostname) Read(context.Context, string) (resource.State, error) {
 }
 
 func (k hostname) Plan(
-	ctx context.Context, id string, a *collection.Hostname,
+	ctx context.Context, id string, a *resourcetype.Hostname,
 ) (d resource.Diff, apply func() error, err error) {
 	stored, storedErr := k.value("/etc/hostname")
 	live, err := os.Hostname()

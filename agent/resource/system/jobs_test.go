@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
@@ -31,7 +31,7 @@ func testCron(t *testing.T, h host) {
 	t.Run("a second job in the file cannot be adopted", func(t *testing.T) {
 		for script, want := range map[string]bool{"s/true/false/": false, "$a @hourly root false": true} {
 			sh(t, `sed -i '`+script+`' /etc/cron.d/muster-firewall`)
-			if d := job.Check(t); (d.Context[collection.Incomplete] == true) != want {
+			if d := job.Check(t); (d.Context[resourcetype.Incomplete] == true) != want {
 				t.Errorf("after %s the drift is %v, want incomplete = %t", script, d, want)
 			}
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // hasNoSource reports whether a type of file system ignores its source.
@@ -62,7 +62,7 @@ func sameOption(name, declared, found string) bool {
 }
 
 // contradictedOptions returns the declared options for which the kernel reports a different value, with that value.
-func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string {
+func contradictedOptions(a *resourcetype.Mount, live *liveMount) map[string]string {
 	declared := optionValues(a.Options)
 	found := optionValues(live.Options)
 	other := map[string]string{}
@@ -78,7 +78,7 @@ func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string
 
 // resetOptions returns the options that a remount needs in order to reset settings which are in effect but no longer
 // declared. The kernel keeps such settings unless they are overridden explicitly. Each option is followed by a comma.
-func resetOptions(a *collection.Mount, live *liveMount) (options string) {
+func resetOptions(a *resourcetype.Mount, live *liveMount) (options string) {
 	// For each type of file system, this maps an option to the option that restores its default.
 	defaults := map[string]map[string]string{
 		"proc":  {"hidepid": "hidepid=0", "gid": "gid=0"},

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxLinks is how many symbolic links Linux follows in one path.
@@ -30,15 +30,15 @@ type mounts struct{ machine }
 func mountTriggers(point string) []string { return []string{point} }
 
 // Record extends textfile's Record with the mount point, so that the agent later removes it if Apply has created it.
-func (c mountCollection) Record(
+func (c mountType) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
-	o, err := c.Collection.Record(ctx, id, want, copies)
+	o, err := c.Type.Record(ctx, id, want, copies)
 	o.Dir = id
 	return o, err
 }
 
-func (k mounts) Parts(_ context.Context, id string, _ *collection.Mount) ([]textfile.Part, error) {
+func (k mounts) Parts(_ context.Context, id string, _ *resourcetype.Mount) ([]textfile.Part, error) {
 	return []textfile.Part{k.fstabPart(id)}, nil
 }
 
@@ -121,7 +121,7 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 // Plan implements textfile.Kind. It compares both the entry in /etc/fstab and what is mounted now with the desired
 // state, and returns the difference and a function that removes it. Unless "mounted" is declared, the file system must
 // be mounted, except that one which is mounted on demand may be in either state.
-func (k mounts) Plan(ctx context.Context, id string, want *collection.Mount) (resource.Diff, func() error, error) {
+func (k mounts) Plan(ctx context.Context, id string, want *resourcetype.Mount) (resource.Diff, func() error, error) {
 	want.FSType = cmp.Or(want.FSType, "auto")
 	want.Options = cmp.Or(want.Options, "defaults")
 	lines, fileErr := k.Lines(k.fstabPart(id))
@@ -154,7 +154,7 @@ func (k mounts) Plan(ctx context.Context, id string, want *collection.Mount) (re
 
 // shouldBeMounted returns the declared value of "mounted", or else its default. rewrite says that the entry in fstab is
 // about to change.
-func shouldBeMounted(id string, a *collection.Mount, isMounted, rewrite bool) (_ bool, err error) {
+func shouldBeMounted(id string, a *resourcetype.Mount, isMounted, rewrite bool) (_ bool, err error) {
 	onDemand := a.HasOption("noauto")
 	if !isMounted && !rewrite && !onDemand && a.HasOption("x-systemd.automount") {
 		onDemand, err = awaitsAccess(id)
@@ -169,7 +169,7 @@ func shouldBeMounted(id string, a *collection.Mount, isMounted, rewrite bool) (_
 
 // apply mounts or unmounts the file system, and then updates fstab if rewrite is set. This order keeps entries that do
 // not work out of fstab.
-func (k mounts) apply(ctx context.Context, id string, a *collection.Mount, mounted, rewrite bool) error {
+func (k mounts) apply(ctx context.Context, id string, a *resourcetype.Mount, mounted, rewrite bool) error {
 	var entries []string
 	if trueByDefault(a.Persist) {
 		entries = []string{fstabLine(a)}
@@ -204,7 +204,7 @@ func restOfBoot() time.Duration {
 }
 
 // compareFstab compares the mount point's lines in fstab with the declared entry.
-func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
+func compareFstab(a *resourcetype.Mount, lines []string) (d resource.Diff) {
 	compare(&d, "persist", trueByDefault(a.Persist), len(lines) > 0)
 	if !d.Empty() {
 		return d
@@ -228,7 +228,7 @@ func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
 	return d
 }
 
-func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection.Mount, live *liveMount) error {
+func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *resourcetype.Mount, live *liveMount) error {
 	same, err := k.sameDevice(ctx, a, live)
 	if !same {
 		d.Add("device", a.Device, live.attributes().Device)
@@ -245,7 +245,7 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 // activate ensures that the file system described by a is the one mounted at a.Path. It mounts it if nothing is there,
 // remounts the same file system with new options, or replaces a different one. Mounting verifies the result, because
 // with nofail mount(8) succeeds even if the device is missing.
-func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
+func (k mounts) activate(ctx context.Context, a *resourcetype.Mount) error {
 	live, err := mountedAt(a.Path)
 	if err != nil {
 		return err
@@ -285,7 +285,7 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 
 // mountElsewhere mounts a file system at a temporary path that only root can change, calls use with that path, and
 // unmounts it again.
-func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func(point string) error) (err error) {
+func (k mounts) mountElsewhere(ctx context.Context, a resourcetype.Mount, use func(point string) error) (err error) {
 	point := "/run/muster-mount-" + fileName(a.Path)
 	defer func() {
 		cleanupErr := errors.Join(k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
@@ -332,7 +332,7 @@ func (k mounts) checkPath(name string) error {
 // mount mounts a at point, creating the mount point if necessary, and verifies the result. If a user could redirect
 // that path, it mounts elsewhere and binds the result into place. After a failure it removes the directories that it
 // created, because the agent keeps no record of a resource that had no effect.
-func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (err error) {
+func (k mounts) mount(ctx context.Context, a resourcetype.Mount, point string) (err error) {
 	a.Path = point
 	missing, err := listMissing(point)
 	if err != nil {
@@ -387,7 +387,7 @@ func listMissing(name string) (missing []string, err error) {
 }
 
 // createMountPoint creates a missing mount point. That is a directory, or an empty file for a bind mount of a file.
-func (k mounts) createMountPoint(a *collection.Mount) error {
+func (k mounts) createMountPoint(a *resourcetype.Mount) error {
 	if found, err := exists(a.Path); err != nil || found {
 		return err
 	}
@@ -413,7 +413,7 @@ func (k mounts) createMountPoint(a *collection.Mount) error {
 // remount changes the options of a mounted file system, starting from the defaults so that removed options are reset.
 // It passes the device as well as the mount point, because mount(8) would otherwise add the options of the old fstab
 // entry. It returns errNeedsUnmount if the kernel keeps an old value.
-func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMount) error {
+func (k mounts) remount(ctx context.Context, a *resourcetype.Mount, live *liveMount) error {
 	options := "remount,rw,suid,dev,exec,"
 	if a.HasOption("bind") { // it inherits the restrictions of its source
 		var source unix.Statfs_t
@@ -461,7 +461,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 	return k.verifyMounted(ctx, a)
 }
 
-func (k mounts) verifyMounted(ctx context.Context, a *collection.Mount) error {
+func (k mounts) verifyMounted(ctx context.Context, a *resourcetype.Mount) error {
 	live, err := mountedAt(a.Path)
 	if err != nil {
 		return err

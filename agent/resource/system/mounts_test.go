@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // An adoption writes the reported options into fstab, where a lost nofail or _netdev can stop the boot.
@@ -21,7 +21,7 @@ func TestDriftOfMountKeepsOptionsThatTheKernelDoesNotShow(t *testing.T) {
 		live := findMount("2 1 0:1 / /a "+c.live, "/a")
 		for options, want := range map[string]string{c.stated: c.want, cmp.Or(c.want, c.stated): ""} {
 			var d resource.Diff
-			err := mounts{}.compareLive(t.Context(), &d, &collection.Mount{FSType: "tmpfs", Options: options}, live)
+			err := mounts{}.compareLive(t.Context(), &d, &resourcetype.Mount{FSType: "tmpfs", Options: options}, live)
 			if got, _ := d.Observed["options"].(string); err != nil || got != want {
 				t.Errorf("%s, mounted as %s, is reported as %q, %v; want %q", options, live.Options, got, err, want)
 			}
@@ -35,13 +35,13 @@ func FuzzFormats(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		findMount(text, "/a")
 		sizeInPages(text)
-		compareUnits(new(collection.Timer), text, text)
-		cronJobOf("root#x").compareContent(new(collection.CronEntry), rootFile(text, 0))
+		compareUnits(new(resourcetype.Timer), text, text)
+		cronJobOf("root#x").compareContent(new(resourcetype.CronEntry), rootFile(text, 0))
 		if got := strings.Join(unquoteWords(quoteWord(text)), "|"); got != text {
 			t.Errorf("the word %q is read as %q", text, got)
 		}
 
-		a := collection.Mount{Path: "/" + text, Device: text, FSType: "auto", Options: "defaults"}
+		a := resourcetype.Mount{Path: "/" + text, Device: text, FSType: "auto", Options: "defaults"}
 		if got := parseFstabLine(fstabLine(&a)); a.Validate("") == nil && got != a {
 			t.Errorf("the entry %v is read as %v", a, got)
 		}

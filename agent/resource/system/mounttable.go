@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 func escapeField(text string) string {
@@ -43,15 +43,15 @@ func tableFields(line string) []string {
 }
 
 // parseFstabLine returns the zero value for a comment.
-func parseFstabLine(line string) collection.Mount {
+func parseFstabLine(line string) resourcetype.Mount {
 	f := append(tableFields(line), make([]string, 6)...)
 	if f[1] == "" || strings.HasPrefix(f[0], "#") {
-		return collection.Mount{}
+		return resourcetype.Mount{}
 	}
 
 	dump, _ := strconv.Atoi(f[4]) // both are optional
 	pass, _ := strconv.Atoi(f[5])
-	return collection.Mount{
+	return resourcetype.Mount{
 		Device:  f[0],
 		Path:    path.Clean(f[1]),
 		FSType:  cmp.Or(f[2], "auto"),
@@ -61,7 +61,7 @@ func parseFstabLine(line string) collection.Mount {
 	}
 }
 
-func fstabLine(a *collection.Mount) string {
+func fstabLine(a *resourcetype.Mount) string {
 	return fmt.Sprintf("%s %s %s %s %d %d",
 		escapeField(a.Device), escapeField(a.Path), a.FSType, escapeField(a.Options), a.Dump, a.Pass)
 }
@@ -133,7 +133,7 @@ func (k mounts) newPathResolver() func(name string) string {
 
 // liveMount is a line of proc_pid_mountinfo(5).
 type liveMount struct {
-	collection.Mount
+	resourcetype.Mount
 	id, parent string
 	number     string // of the device
 	root       string // the directory of the file system that is mounted
@@ -219,7 +219,7 @@ func findMount(table, point string) (top *liveMount) {
 			flags:  mountFields[5],
 		}
 
-		m.Mount = collection.Mount{
+		m.Mount = resourcetype.Mount{
 			Path:    mountFields[4],
 			FSType:  fsFields[0],
 			Device:  fsFields[1],
@@ -244,17 +244,17 @@ func findMount(table, point string) (top *liveMount) {
 }
 
 // attributes returns the declaration that would produce this mount.
-func (l *liveMount) attributes() *collection.Mount {
+func (l *liveMount) attributes() *resourcetype.Mount {
 	if l.bindOf != "" {
-		return &collection.Mount{Path: l.Path, Device: l.bindOf, FSType: "none", Options: "bind," + l.flags}
+		return &resourcetype.Mount{Path: l.Path, Device: l.bindOf, FSType: "none", Options: "bind," + l.flags}
 	}
 
-	return &collection.Mount{Path: l.Path, Device: cmp.Or(l.image, l.Device), FSType: l.FSType, Options: l.Options}
+	return &resourcetype.Mount{Path: l.Path, Device: cmp.Or(l.image, l.Device), FSType: l.FSType, Options: l.Options}
 }
 
 // sameDevice reports whether the declared source is what is mounted. One device has many names, so it resolves UUID=
 // and LABEL=, symbolic links, and the image behind a loop device. For a bind mount it compares the two paths' inodes.
-func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveMount) (bool, error) {
+func (k mounts) sameDevice(ctx context.Context, a *resourcetype.Mount, live *liveMount) (bool, error) {
 	device := a.Device
 	tag, _, _ := strings.Cut(device, "=")
 	switch {
@@ -282,7 +282,7 @@ func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveM
 
 // sameType reports whether the mounted file system has the declared type. It allows for types that the kernel names
 // differently, such as nfs4 for nfs.
-func sameType(a *collection.Mount, live *liveMount) bool {
+func sameType(a *resourcetype.Mount, live *liveMount) bool {
 	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) ||
 		strings.HasPrefix(live.FSType, "fuse")
 }
@@ -292,7 +292,7 @@ func sameType(a *collection.Mount, live *liveMount) bool {
 // does not remove options such as nofail from fstab.
 //
 // The result equals a.Options if the mount is as declared. Adopting drift makes the observed value the desired one.
-func optionsInEffect(a *collection.Mount, live *liveMount) string {
+func optionsInEffect(a *resourcetype.Mount, live *liveMount) string {
 	options := strings.Split(a.Options, ",")
 	replace := func(declared, found string) {
 		options = append(slices.DeleteFunc(options, func(o string) bool {

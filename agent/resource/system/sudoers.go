@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -30,7 +30,7 @@ func sudoersPart(id string) textfile.Part {
 	return textfile.Part{Path: path.Join(sudoersDir, fileName(id))}
 }
 
-func (k sudoers) Parts(_ context.Context, id string, _ *collection.Sudoers) ([]textfile.Part, error) {
+func (k sudoers) Parts(_ context.Context, id string, _ *resourcetype.Sudoers) ([]textfile.Part, error) {
 	return []textfile.Part{sudoersPart(id)}, nil
 }
 
@@ -60,7 +60,7 @@ func (k sudoers) policy() (lines []string, include int, err error) {
 // Verify implements textfile.Verifier by running visudo on the rules alone. Rules that include other files are left to
 // verifyTogether, because an earlier step may write those files, and because visudo's errors would let a dry run read
 // any file.
-func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
+func (k sudoers) Verify(ctx context.Context, a *resourcetype.Sudoers) error {
 	if a.Ensure == resource.Absent || strings.Contains(a.Content, "@include") || strings.Contains(a.Content, "#include") {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 
 // Plan implements textfile.Kind. The rules are a file in /etc/sudoers.d, which works only if the main file includes
 // that directory. visudo must accept the whole policy before the file is written.
-func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (resource.Diff, func() error, error) {
+func (k sudoers) Plan(ctx context.Context, id string, a *resourcetype.Sudoers) (resource.Diff, func() error, error) {
 	p := sudoersPart(id)
 	f, err := k.Get(p)
 	d := textfile.Presence(a.Ensure, f.Exists)

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 type sysctl struct{ machine }
@@ -65,7 +65,7 @@ func sameValue(wanted, observed string) bool {
 		}))
 }
 
-func (k sysctl) Parts(_ context.Context, id string, _ *collection.Sysctl) ([]textfile.Part, error) {
+func (k sysctl) Parts(_ context.Context, id string, _ *resourcetype.Sysctl) ([]textfile.Part, error) {
 	own, last := sysctlParts(id)
 	return []textfile.Part{own, last}, nil
 }
@@ -115,7 +115,7 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 
 // Plan implements textfile.Kind. It first looks for problems that the agent cannot fix, which are another file that
 // overrides the key at boot, and a write-only key. For those, the returned function fails with an explanation.
-func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (resource.Diff, func() error, error) {
+func (k sysctl) Plan(ctx context.Context, id string, a *resourcetype.Sysctl) (resource.Diff, func() error, error) {
 	if a.Optional && a.Ensure != resource.Absent {
 		if _, err := os.Lstat(sysctlPath(id)); err != nil {
 			return resource.Diff{}, func() error { return nil }, ignoreMissing(err)
@@ -144,7 +144,7 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (reso
 // /etc/sysctl.conf, and with the running kernel. The returned function sets the kernel's value first, so that a
 // rejected value is never stored.
 func (k sysctl) plan(
-	ctx context.Context, id string, want *collection.Sysctl,
+	ctx context.Context, id string, want *resourcetype.Sysctl,
 ) (diff resource.Diff, apply func() error, err error) {
 	// own selects the key's lines in the agent's file, and last its lines in /etc/sysctl.conf, which is read last.
 	own, last := sysctlParts(id)
@@ -183,7 +183,7 @@ func (k sysctl) plan(
 
 // compareStored compares the key's lines in the agent's file and in /etc/sysctl.conf with the declared value.
 // overridden says that /etc/sysctl.conf, which is read last, has a different one.
-func compareStored(a *collection.Sysctl, ownLines, lastLines []string) (d resource.Diff, overridden bool) {
+func compareStored(a *resourcetype.Sysctl, ownLines, lastLines []string) (d resource.Diff, overridden bool) {
 	persist := trueByDefault(a.Persist)
 	compare(&d, "persist", persist, len(ownLines) > 0)
 	if !persist {
@@ -202,7 +202,7 @@ func compareStored(a *collection.Sysctl, ownLines, lastLines []string) (d resour
 
 // store writes the key to the agent's file, or removes it there if it should not persist. With overridden it also
 // corrects the key in /etc/sysctl.conf.
-func (k sysctl) store(ctx context.Context, id string, a *collection.Sysctl, overridden bool) error {
+func (k sysctl) store(ctx context.Context, id string, a *resourcetype.Sysctl, overridden bool) error {
 	own, last := sysctlParts(id)
 	if !trueByDefault(a.Persist) {
 		return k.Set(ctx, own)

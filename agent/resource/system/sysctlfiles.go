@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // sysctlDirs returns the directories of sysctl.d(5). A file hides files with the same name in later directories.
@@ -22,7 +22,7 @@ func parseAssignment(line string) (key, value string) {
 		return "", ""
 	}
 
-	return (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
+	return (&resourcetype.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
 }
 
 // listOtherSysctlFiles returns the sysctl.d files that are read at boot and whose names sort later than after, in the
@@ -60,7 +60,7 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 
 // findOverride returns a file that would defeat the desired state at boot, or "". For an absent key, that is any file
 // that sets it. For a value, it is a file that is read after the agent's and has the last word with a different value.
-func findOverride(id string, a *collection.Sysctl) (file string, err error) {
+func findOverride(id string, a *resourcetype.Sysctl) (file string, err error) {
 	switch {
 	case a.Ensure == "absent":
 		// The empty name sorts first, so this visits all files.

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // New returns the package's collections, which edit files through e. The timers collection uses units to watch systemd
@@ -22,17 +22,17 @@ import (
 //
 // WholeMachine makes a collection unavailable to an agent that is confined to a directory. Access marks resources that
 // can grant access, Permanent those that cannot be absent, and Triggers lists additional paths to watch.
-func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
+func New(e *textfile.Editor, units resource.Watcher) []resource.Type {
 	m := machine{e}
-	return []resource.Collection{
+	return []resource.Type{
 		textfile.New(e, sudoers{m}, textfile.Options{
 			Name:         "sudoers",
 			Access:       true,
 			WholeMachine: true,
 			Triggers:     sudoersTriggers,
 		}),
-		cronCollection{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
-		timerCollection{
+		cronType{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
+		timerType{
 			textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}),
 			m,
 		},
@@ -42,14 +42,14 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 			Permanent:    true,
 			Triggers:     sysctlTriggers,
 		}),
-		mountCollection{textfile.New(e, mounts{m}, textfile.Options{
+		mountType{textfile.New(e, mounts{m}, textfile.Options{
 			Name:         "mounts",
 			WholeMachine: true,
 			Triggers:     mountTriggers,
 		})},
 		textfile.New(e, hostname{m}, textfile.Options{Name: "hostname", WholeMachine: true, Permanent: true}),
 		textfile.New(e, timezone{m}, textfile.Options{Name: "timezone", WholeMachine: true, Permanent: true}),
-		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{
+		certificateType{textfile.New(e, certificates{m}, textfile.Options{
 			Name:         "certificates",
 			Access:       true,
 			WholeMachine: true,
@@ -60,18 +60,18 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 
 // The collections that have further methods.
 type (
-	cronCollection struct {
-		*textfile.Collection[*collection.CronEntry]
+	cronType struct {
+		*textfile.Type[*resourcetype.CronEntry]
 	}
-	timerCollection struct {
-		*textfile.Collection[*collection.Timer]
+	timerType struct {
+		*textfile.Type[*resourcetype.Timer]
 		machine machine
 	}
-	mountCollection struct {
-		*textfile.Collection[*collection.Mount]
+	mountType struct {
+		*textfile.Type[*resourcetype.Mount]
 	}
-	certificateCollection struct {
-		*textfile.Collection[*collection.Certificate]
+	certificateType struct {
+		*textfile.Type[*resourcetype.Certificate]
 	}
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -73,7 +73,7 @@ func unquoteWords(text string) (words []string) {
 
 // timerFiles returns the desired content of each of timerParts, and the units' Description= setting. That setting
 // contains a digest of the units, so that systemctl show reveals which version systemd has loaded.
-func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
+func timerFiles(id string, a *resourcetype.Timer) (files []textfile.File, description string) {
 	var command []string
 	for _, word := range a.Command {
 		// systemd would expand a single $ as a variable.
@@ -121,7 +121,7 @@ func assignments(text string) map[string]string {
 
 // compareUnits returns the attributes that differ from a. text is the service and timer units concatenated, and
 // variables is the environment file.
-func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff) {
+func compareUnits(a *resourcetype.Timer, text, variables string) (d resource.Diff) {
 	values := assignments(text)
 	environment := map[string]string{}
 	compare(&d, "calendar", a.Calendar, values["OnCalendar"])
@@ -150,7 +150,7 @@ func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff)
 	return d
 }
 
-func (k timers) Parts(_ context.Context, id string, _ *collection.Timer) ([]textfile.Part, error) {
+func (k timers) Parts(_ context.Context, id string, _ *resourcetype.Timer) ([]textfile.Part, error) {
 	return timerParts(id), nil
 }
 
@@ -237,7 +237,7 @@ func (k timers) Read(ctx context.Context, id string) (resource.State, error) {
 	}, cmp.Or(fileErr, linkErr, err)
 }
 
-func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
+func (k timers) Verify(ctx context.Context, a *resourcetype.Timer) error {
 	if a.Ensure == resource.Absent {
 		return nil
 	}
@@ -263,7 +263,7 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 // removes the difference. It compares the timer's files, and whether systemd is running the current version of the
 // timer. Drop-in files that override its settings, and a missing user, are differences too.
 func (k timers) Plan(
-	ctx context.Context, id string, want *collection.Timer,
+	ctx context.Context, id string, want *resourcetype.Timer,
 ) (diff resource.Diff, apply func() error, err error) {
 	parts := timerParts(id)
 	files := make([]textfile.File, len(parts))
@@ -304,7 +304,7 @@ func (k timers) Plan(
 
 // apply stops the timer, writes or deletes its files, disables the drop-in files overrides, and starts the timer again
 // if it is enabled.
-func (k timers) apply(ctx context.Context, id string, a *collection.Timer, overrides []string) error {
+func (k timers) apply(ctx context.Context, id string, a *resourcetype.Timer, overrides []string) error {
 	wanted, description := timerFiles(id, a)
 	if a.Ensure == resource.Absent {
 		clear(wanted)
@@ -332,7 +332,7 @@ func (k timers) apply(ctx context.Context, id string, a *collection.Timer, overr
 
 // compareTimer compares the timer's files and running state with a. found holds the content of timerParts, and started
 // is the Description= of the running timer, or "" if it is stopped.
-func compareTimer(id string, a *collection.Timer, found []textfile.File, started string) (d resource.Diff) {
+func compareTimer(id string, a *resourcetype.Timer, found []textfile.File, started string) (d resource.Diff) {
 	if len(found[serviceFile].Data) == 0 || len(found[timerFile].Data) == 0 { // missing or masked
 		return textfile.Presence(resource.Present, false)
 	}

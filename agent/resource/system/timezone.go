@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 
 type timezone struct{ machine }
 
-func (k timezone) Parts(context.Context, string, *collection.Timezone) ([]textfile.Part, error) {
+func (k timezone) Parts(context.Context, string, *resourcetype.Timezone) ([]textfile.Part, error) {
 	return []textfile.Part{{Path: localtime}, valuePart(zoneName)}, nil
 }
 
@@ -47,7 +47,7 @@ func (k timezone) Read(context.Context, string) (resource.State, error) {
 // Plan implements textfile.Kind. /etc/localtime must be a link to the zone or a copy of its rules. Debian's
 // /etc/timezone must name the zone too, but only if it has a value already.
 func (k timezone) Plan(
-	ctx context.Context, _ string, a *collection.Timezone,
+	ctx context.Context, _ string, a *resourcetype.Timezone,
 ) (d resource.Diff, apply func() error, err error) {
 	current, linkErr := k.Get(textfile.Part{Path: localtime})
 	debianZone, nameErr := k.value(zoneName)

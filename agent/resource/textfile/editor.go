@@ -1,5 +1,5 @@
 // Package textfile is the base for collections whose resources are lines in a shared file, or small files of their own.
-// A resource may also have a live value. Editor changes these parts of files, and Collection adds dry runs, watching
+// A resource may also have a live value. Editor changes these parts of files, and Type adds dry runs, watching
 // and restoring.
 package textfile
 

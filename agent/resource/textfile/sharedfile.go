@@ -68,7 +68,7 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 // would lack all other lines and the mode that protected them.
 //
 // A correction is the agent's automatic repair of drift. found is the resource as it was recorded.
-func (c *Collection[A]) CheckCorrection(
+func (c *Type[A]) CheckCorrection(
 	ctx context.Context, id string, found resource.Original, copies resource.Copies,
 ) error {
 	r, err := c.load(resource.Release{History: resource.History{Original: found}, Copies: copies})
@@ -98,7 +98,7 @@ func (c *Collection[A]) CheckCorrection(
 }
 
 // Paths implements resource.Locator.
-func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
+func (c *Type[A]) Paths(ctx context.Context, id string) (names []string) {
 	parts, _ := c.kind.Parts(ctx, id, c.newAttributes()) // Check reports the error
 	for _, p := range parts {
 		if !p.Private {
@@ -227,10 +227,10 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 }
 
 // SELinux implements resource.FileOwner.
-func (c *Collection[A]) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
+func (c *Type[A]) SELinux() *sys.SELinux { return c.editor.Machine.SELinux() }
 
 // Files implements resource.FileOwner. It includes the files of which a resource has only some lines.
-func (c *Collection[A]) Files(ctx context.Context, id string, _ json.RawMessage) ([]string, error) {
+func (c *Type[A]) Files(ctx context.Context, id string, _ json.RawMessage) ([]string, error) {
 	parts, err := c.kind.Parts(ctx, id, c.newAttributes())
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 )
 
 // Watch implements resource.Watcher.
-func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type[A]) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if err := c.checkAvailable(); err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id
 
 // watchFiles watches the files of the resources. It starts over whenever a resource moves to another file, for example
 // because a link or a home directory was changed.
-func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
 	for restarted := false; ; restarted = true {
 		if err := c.watchUntilMoved(ctx, ids, changed, restarted); err != nil || ctx.Err() != nil {
 			return err
@@ -41,7 +41,7 @@ func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed fu
 
 // watchUntilMoved watches the resources' current files, and returns when one of the resources has a new file. restarted
 // says that an earlier watch has just ended.
-func (c *Collection[A]) watchUntilMoved(
+func (c *Type[A]) watchUntilMoved(
 	ctx context.Context, ids []string, changed func(id string), restarted bool,
 ) error {
 	byPath := map[string][]string{}
@@ -77,7 +77,7 @@ func (c *Collection[A]) watchUntilMoved(
 
 // paths returns the files of a resource and the targets of their links, as far as they can be found. Check reports the
 // errors.
-func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
+func (c *Type[A]) paths(ctx context.Context, id string) (names []string) {
 	if c.options.Triggers != nil {
 		names = c.options.Triggers(id)
 	}

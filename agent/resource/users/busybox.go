@@ -28,11 +28,11 @@ type tools interface {
 }
 
 // Provider implements resource.Detector.
-func (c *Collection) Provider(context.Context) resource.Provider {
+func (c *Type) Provider(context.Context) resource.Provider {
 	return accounts.Provider(c.sys.Confined())
 }
 
-func (c *Collection) tools() (tools, error) {
+func (c *Type) tools() (tools, error) {
 	only, err := accounts.OnlyBusyBox()
 	if only {
 		return busyBox{c}, err
@@ -42,7 +42,7 @@ func (c *Collection) tools() (tools, error) {
 }
 
 // busyBox uses the applets of BusyBox. Some do not accept "--"; a valid name cannot begin with a dash.
-type busyBox struct{ *Collection }
+type busyBox struct{ *Type }
 
 // add creates the account with adduser, and then adds it to its supplementary groups one at a time. The caller sets the
 // password hash.

@@ -125,7 +125,7 @@ func TestShadowTools(t *testing.T) {
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
 }
 
-func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
+func locksUserWithProcess(t *testing.T, c *users.Type, m *sys.Machine) {
 	ctx := t.Context()
 	absent := json.RawMessage(`{"ensure":"absent"}`)
 	if out, err := exec.Command("useradd", "--uid", "440", "--expiredate", "30000", "busy").CombinedOutput(); err != nil {
@@ -196,7 +196,7 @@ func waitsForLock(t *testing.T) {
 	}
 }
 
-func changedHome(t *testing.T, c *users.Collection) {
+func changedHome(t *testing.T, c *users.Type) {
 	set := func(want string) {
 		t.Helper()
 		if _, err := c.Apply(t.Context(), "mover", json.RawMessage(want)); err != nil {
@@ -236,7 +236,7 @@ func changedHome(t *testing.T, c *users.Collection) {
 	exists("/srv/m4", true)
 }
 
-func watches(t *testing.T, c *users.Collection) {
+func watches(t *testing.T, c *users.Type) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
 
@@ -281,7 +281,7 @@ func TestMembershipOnlyInGshadowIsRevoked(t *testing.T) {
 	}
 
 	for _, tc := range []struct {
-		c        resource.Collection
+		c        resource.Type
 		id, want string
 	}{
 		{users.New(m, users.Options{}), "daemon", `{"groups":[]}`},

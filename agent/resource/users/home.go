@@ -22,7 +22,7 @@ func (p plan) managesHome() bool {
 }
 
 // checkHome refuses a home that a user could redirect, since useradd and usermod follow all links.
-func (c *Collection) checkHome(home string) error {
+func (c *Type) checkHome(home string) error {
 	if err := c.sys.CheckProtected(path.Dir(home)); err != nil {
 		return fmt.Errorf("the home %s is not created or moved: %w; set createHome to false and declare the directory",
 			home, err)
@@ -34,7 +34,7 @@ func (c *Collection) checkHome(home string) error {
 // changeHome runs the usermod command line, which changes the user's home to home, and makes sure that the directory
 // exists. An existing directory at the new path is used as it is. Otherwise the old home is moved there, or a new one
 // is created if the old one is missing or does not belong to this user alone.
-func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
+func (c *Type) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
 	// Something is at the new path already, so only the account changes.
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
@@ -83,7 +83,7 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 
 // ownsHome reports whether the home of an account can be moved to another place: it is a directory of that user, and no
 // other account has its home there. The homes of many system accounts are directories such as /usr/sbin.
-func (c *Collection) ownsHome(u sys.User, to string) (bool, error) {
+func (c *Type) ownsHome(u sys.User, to string) (bool, error) {
 	if u.UID == 0 || sys.CheckPath(u.Home) != nil || strings.HasPrefix(to, u.Home+"/") {
 		return false, nil //nolint:nilerr // a home with an invalid path is simply not moved
 	}

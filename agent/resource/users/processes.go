@@ -26,7 +26,7 @@ const (
 
 // isPerson reports whether an account is a regular one, and the only one with its number. The processes of other
 // accounts may be services that the machine needs.
-func (c *Collection) isPerson(u sys.User) (bool, error) {
+func (c *Type) isPerson(u sys.User) (bool, error) {
 	regular, err := accounts.ReadRange(c.sys, "UID", false)
 	if err != nil {
 		return false, err
@@ -39,7 +39,7 @@ func (c *Collection) isPerson(u sys.User) (bool, error) {
 
 // endProcesses ends the sessions and processes of a person, which would otherwise keep their groups and open files. It
 // does nothing for other accounts.
-func (c *Collection) endProcesses(ctx context.Context, u sys.User) error {
+func (c *Type) endProcesses(ctx context.Context, u sys.User) error {
 	if isPerson, err := c.isPerson(u); !isPerson {
 		return err
 	}
@@ -76,7 +76,7 @@ func (c *Collection) endProcesses(ctx context.Context, u sys.User) error {
 
 // endSessions asks systemd-logind to end a user's sessions, including the programs that sudo has started in them, and
 // not to start the user's services at boot.
-func (c *Collection) endSessions(ctx context.Context, u sys.User) error {
+func (c *Type) endSessions(ctx context.Context, u sys.User) error {
 	for _, request := range []struct{ state, verb string }{
 		{"/var/lib/systemd/linger/" + u.Name, "disable-linger"},
 		{"/run/systemd/users/" + strconv.Itoa(u.UID), "terminate-user"},

@@ -20,7 +20,7 @@ const revokedSuffix = ".revoked"
 
 // delete removes an account. It locks the account first, so that a user cannot keep access by making the deletion fail.
 // With endsProcesses, it also ends the processes of a regular user.
-func (c *Collection) delete(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
+func (c *Type) delete(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
 	if u.Name == "root" {
 		return errors.New("root cannot be removed")
 	}
@@ -37,7 +37,7 @@ func (c *Collection) delete(ctx context.Context, t tools, u sys.User, endsProces
 	return c.forgetLock(u.Name)
 }
 
-func (c *Collection) deleteLocked(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
+func (c *Type) deleteLocked(ctx context.Context, t tools, u sys.User, endsProcesses bool) error {
 	if endsProcesses {
 		if err := c.endProcesses(ctx, u); err != nil {
 			return err
@@ -72,7 +72,7 @@ func (c *Collection) deleteLocked(ctx context.Context, t tools, u sys.User, ends
 }
 
 // renameCredentials changes the suffix of a user's crontab, and of the SSH key files in a home that only this user has.
-func (c *Collection) renameCredentials(u sys.User, from, to string) error {
+func (c *Type) renameCredentials(u sys.User, from, to string) error {
 	// Only root and crontab(1) can write to these directories.
 	for _, dir := range []string{"/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron"} {
 		name := path.Join(dir, u.Name)
@@ -129,7 +129,7 @@ func lockedEntry(t tools, s sys.Shadow) sys.Shadow {
 }
 
 // lock refuses all logins to an account, and records how to unlock it if an application declares it again.
-func (c *Collection) lock(ctx context.Context, t tools, id string) error {
+func (c *Type) lock(ctx context.Context, t tools, id string) error {
 	current, err := c.sys.Shadow(id)
 	registry, registryErr := accounts.ReadRegistry(c.sys)
 	if err := errors.Join(err, registryErr); err != nil {
@@ -147,7 +147,7 @@ func (c *Collection) lock(ctx context.Context, t tools, id string) error {
 }
 
 // forgetLock removes the record that lock has made, if there is one.
-func (c *Collection) forgetLock(id string) error {
+func (c *Type) forgetLock(id string) error {
 	registry, err := accounts.ReadRegistry(c.sys)
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (c *Collection) forgetLock(id string) error {
 
 // planRetention plans the release of an account that the agent added, and that has to stay because it owns the path
 // data. Nobody can log in to it afterward, and it loses its additional groups.
-func (c *Collection) planRetention(r resource.Release, current account, data string) (resource.Plan, error) {
+func (c *Type) planRetention(r resource.Release, current account, data string) (resource.Plan, error) {
 	t, err := c.tools()
 	if err != nil {
 		return resource.Plan{}, err
@@ -200,7 +200,7 @@ func (c *Collection) planRetention(r resource.Release, current account, data str
 }
 
 // revoke locks an account and removes it from its additional groups.
-func (c *Collection) revoke(ctx context.Context, t tools, current account, endsProcesses bool) error {
+func (c *Type) revoke(ctx context.Context, t tools, current account, endsProcesses bool) error {
 	if err := c.lock(ctx, t, current.Name); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // account is the recorded state of a user.
@@ -28,7 +28,7 @@ type account struct {
 
 // Record implements resource.Restorer. It records the account, including its password hash and expiry. For a new user
 // it also notes the home directory that Apply will create.
-func (c *Collection) Record(
+func (c *Type) Record(
 	ctx context.Context, id string, raw json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
 	w, err := parse(id, raw)
@@ -54,7 +54,7 @@ func (c *Collection) Record(
 	return o, err
 }
 
-func (c *Collection) account(ctx context.Context, id string) (a account, exists bool, err error) {
+func (c *Type) account(ctx context.Context, id string) (a account, exists bool, err error) {
 	o, err := c.observe(id)
 	shadow, shadowErr := c.sys.Shadow(id)
 	_, hasGroup, groupErr := c.sys.LookupGroup(ctx, id)
@@ -72,7 +72,7 @@ func (c *Collection) account(ctx context.Context, id string) (a account, exists 
 // while it owns managed files or a home with data.
 //
 // The agent calls it when no application declares the user any more.
-func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+func (c *Type) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	if c.sys.Confined() {
 		return resource.Plan{}, resource.ErrUnavailable
 	}
@@ -129,7 +129,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 // recreate recreates a removed user from its record, with its primary group, expiry and password hash. The home
 // directory was never deleted. Supplementary groups that are missing are skipped, because restoring a group restores
 // its members. It can be repeated after an interruption.
-func (c *Collection) recreate(ctx context.Context, tools tools, id string, old account) error {
+func (c *Type) recreate(ctx context.Context, tools tools, id string, old account) error {
 	groups, err := c.sys.Groups()
 	current, userErr := c.observe(id)
 	if err = errors.Join(err, userErr); err != nil {
@@ -171,7 +171,7 @@ func (c *Collection) recreate(ctx context.Context, tools tools, id string, old a
 }
 
 // addAgain adds a deleted account as it was recorded, and gives it its credentials back.
-func (c *Collection) addAgain(ctx context.Context, tools tools, id string, old account, groups []sys.Group) error {
+func (c *Type) addAgain(ctx context.Context, tools tools, id string, old account, groups []sys.Group) error {
 	if err := c.renameCredentials(old.User, revokedSuffix, ""); err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ const firstPersonalID = 1000
 // planAttributes plans to restore the recorded values of the attributes that applications have declared. Other
 // attributes stay, such as a password that the user chose. Groups that no longer exist are skipped. If an edit dropped
 // the resource, access that it revoked is not granted again.
-func (c *Collection) planAttributes(id string, r resource.Release, old, current account) (resource.Plan, error) {
+func (c *Type) planAttributes(id string, r resource.Release, old, current account) (resource.Plan, error) {
 	all, err := c.sys.Groups()
 	old.Groups = slices.DeleteFunc(old.Groups, func(name string) bool {
 		return !slices.ContainsFunc(all, func(g sys.Group) bool { return g.Name == name })
@@ -298,7 +298,7 @@ func withoutRevoked(old, current account) account {
 	}
 
 	// Dates in this format sort by time, and before "never".
-	if collection.ExpiryDate(current.Expiry) < collection.ExpiryDate(old.Expiry) {
+	if resourcetype.ExpiryDate(current.Expiry) < resourcetype.ExpiryDate(old.Expiry) {
 		old.Expiry = current.Expiry
 	}
 

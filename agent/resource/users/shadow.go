@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys and cron jobs.
@@ -37,7 +37,7 @@ func agingFields(w Want, s *sys.Shadow) []agingField {
 
 // validateShadowFields checks the attributes that limit when the user id can log in.
 func (w Want) validateShadowFields(id string) error {
-	if _, err := collection.ExpiryDay(w.Expires); w.Expires != "" && err != nil {
+	if _, err := resourcetype.ExpiryDay(w.Expires); w.Expires != "" && err != nil {
 		return err
 	}
 
@@ -81,7 +81,7 @@ func unlockedHash(hash string) string {
 }
 
 // planShadow returns a user's entry in /etc/shadow, and the entry that w asks for.
-func (c *Collection) planShadow(id string, w Want) (current, desired sys.Shadow, err error) {
+func (c *Type) planShadow(id string, w Want) (current, desired sys.Shadow, err error) {
 	current, err = c.sys.Shadow(id)
 	registry, registryErr := accounts.ReadRegistry(c.sys)
 	if err := errors.Join(err, registryErr); err != nil {
@@ -117,7 +117,7 @@ func (w Want) applyTo(s sys.Shadow) sys.Shadow {
 	}
 
 	if w.Expires != "" {
-		s.Expiry, _ = collection.ExpiryDay(w.Expires) // parse has validated it
+		s.Expiry, _ = resourcetype.ExpiryDay(w.Expires) // parse has validated it
 	}
 
 	if w.locks() {
@@ -144,7 +144,7 @@ func compareShadow(d *resource.Diff, current, desired sys.Shadow) {
 	case isLocked != wantsLock:
 		d.Add("accountLocked", wantsLock, isLocked)
 	case current.Expiry != desired.Expiry:
-		d.Add("expires", collection.ExpiryDate(desired.Expiry), collection.ExpiryDate(current.Expiry))
+		d.Add("expires", resourcetype.ExpiryDate(desired.Expiry), resourcetype.ExpiryDate(current.Expiry))
 	}
 
 	followsLock := isLocked != wantsLock && unlockedHash(current.Hash) == unlockedHash(desired.Hash)
@@ -166,7 +166,7 @@ func compareShadow(d *resource.Diff, current, desired sys.Shadow) {
 }
 
 // applyShadow gives an existing account the entry that w asks for. A lock that is in place of a removal ends.
-func (c *Collection) applyShadow(ctx context.Context, t tools, id string, w Want) error {
+func (c *Type) applyShadow(ctx context.Context, t tools, id string, w Want) error {
 	current, desired, err := c.planShadow(id, w)
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func (c *Collection) applyShadow(ctx context.Context, t tools, id string, w Want
 }
 
 // setShadow changes a user's entry. The expiry comes first, so that an expired account is never open.
-func (c *Collection) setShadow(ctx context.Context, t tools, id string, from, to sys.Shadow) error {
+func (c *Type) setShadow(ctx context.Context, t tools, id string, from, to sys.Shadow) error {
 	var flags []string
 	if from.Expiry != to.Expiry {
 		flags = append(flags, "--expiredate", cmp.Or(to.Expiry, "-1"))

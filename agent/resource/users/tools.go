@@ -13,7 +13,7 @@ import (
 )
 
 // shadow uses useradd, usermod and userdel.
-type shadow struct{ *Collection }
+type shadow struct{ *Type }
 
 func (c shadow) delete(ctx context.Context, u sys.User) error {
 	return c.tool(ctx, nil, "userdel", "--", u.Name)
@@ -151,10 +151,10 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 
 // setHash sets a user's password hash. It passes the hash on standard input, because every user can read a program's
 // arguments.
-func (c *Collection) setHash(ctx context.Context, id, hash string) error {
+func (c *Type) setHash(ctx context.Context, id, hash string) error {
 	return c.tool(ctx, []byte(id+":"+hash+"\n"), "chpasswd", "--encrypted")
 }
 
-func (c *Collection) tool(ctx context.Context, stdin []byte, argv ...string) error {
+func (c *Type) tool(ctx context.Context, stdin []byte, argv ...string) error {
 	return accounts.Run(ctx, c.sys, stdin, argv...)
 }

@@ -35,14 +35,14 @@ type System interface {
 // Options configures New.
 type Options struct{}
 
-// Collection implements resource.Collection, resource.Watcher and resource.Lister.
-type Collection struct{ sys System }
+// Type implements resource.Type, resource.Watcher and resource.Lister.
+type Type struct{ sys System }
 
 // New returns the collection for a machine.
-func New(s System, _ Options) *Collection { return &Collection{sys: s} }
+func New(s System, _ Options) *Type { return &Type{sys: s} }
 
 // Name returns "users".
-func (c *Collection) Name() string { return "users" }
+func (c *Type) Name() string { return "users" }
 
 // Want holds the attributes that an application can declare. An empty string and a UID of -1 leave the
 // attribute unmanaged.
@@ -185,7 +185,7 @@ type plan struct {
 
 // plan parses the attributes and looks up the user's groups, which may be given as names or numbers. The supplementary
 // groups in the result are sorted names. A group that does not exist is an error, unless the user is to be removed.
-func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (plan, error) {
+func (c *Type) plan(ctx context.Context, id string, raw json.RawMessage) (plan, error) {
 	// An agent that is confined to a directory cannot manage the machine's accounts.
 	if c.sys.Confined() {
 		return plan{}, resource.ErrUnavailable
@@ -244,7 +244,7 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 
 // Read returns name, uid, gid, group, groups, dir, shell and gecos (contract section 3.6), but not the password
 // hash.
-func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+func (c *Type) Read(ctx context.Context, id string) (resource.State, error) {
 	// Planning without attributes only validates the name and checks that the agent is not confined.
 	if _, err := c.plan(ctx, id, nil); err != nil {
 		return nil, fmt.Errorf("user %s: %w", id, err)
@@ -280,7 +280,7 @@ type observed struct {
 }
 
 // observe reads the user's account and group memberships from the account files. A missing user is not an error.
-func (c *Collection) observe(id string) (observed, error) {
+func (c *Type) observe(id string) (observed, error) {
 	users, err := c.sys.Users()
 	if err != nil {
 		return observed{}, err
@@ -313,7 +313,7 @@ func (c *Collection) observe(id string) (observed, error) {
 }
 
 // Check compares the declared attributes with the account files. A different password hash is shown as "***".
-func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
@@ -338,7 +338,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 
 // compare returns how the account differs from p, and the account itself. A missing or unwanted account differs only in
 // "present". The password hash never appears in the Diff.
-func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error) {
+func (c *Type) compare(id string, p plan) (resource.Diff, observed, error) {
 	var d resource.Diff
 	o, err := c.observe(id)
 	if err != nil {
@@ -366,7 +366,7 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 }
 
 // addShadowGroups adds to a user's sorted groups the unwanted ones in which only /etc/gshadow lists the user.
-func (c *Collection) addShadowGroups(groups []string, id string, wanted []string) ([]string, error) {
+func (c *Type) addShadowGroups(groups []string, id string, wanted []string) ([]string, error) {
 	shadowMembers, err := accounts.ShadowMembers(c.sys)
 	for group, members := range shadowMembers {
 		if slices.Contains(members, id) && !slices.Contains(wanted, group) {
@@ -410,7 +410,7 @@ func compareAttributes(p plan, o observed) (d resource.Diff) {
 }
 
 // Apply creates, changes or removes the account. An account that cannot be removed is left locked.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Type) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
@@ -429,7 +429,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 }
 
 // withTools calls do while holding the accounts lock.
-func (c *Collection) withTools(ctx context.Context, do func(tools) error) error {
+func (c *Type) withTools(ctx context.Context, do func(tools) error) error {
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
 		return err
@@ -446,7 +446,7 @@ func (c *Collection) withTools(ctx context.Context, do func(tools) error) error 
 }
 
 // apply creates, modifies or deletes the account, and returns what differed.
-func (c *Collection) apply(ctx context.Context, t tools, id string, p plan) (resource.Diff, error) {
+func (c *Type) apply(ctx context.Context, t tools, id string, p plan) (resource.Diff, error) {
 	diff, current, err := c.compare(id, p)
 	switch {
 	case err != nil || diff.Empty():
@@ -467,7 +467,7 @@ func (c *Collection) apply(ctx context.Context, t tools, id string, p plan) (res
 }
 
 // create adds an account with a number that no removed account had.
-func (c *Collection) create(ctx context.Context, t tools, id string, p plan) (err error) {
+func (c *Type) create(ctx context.Context, t tools, id string, p plan) (err error) {
 	if p.UID != nil {
 		err = c.checkNotInherited(id, *p.UID, cmp.Or(p.Home, "/home/"+id))
 	} else {
@@ -486,7 +486,7 @@ func (c *Collection) create(ctx context.Context, t tools, id string, p plan) (er
 }
 
 // createOwnGroup creates the group with a new user's name if the tools could otherwise pick a retired number for it.
-func (c *Collection) createOwnGroup(ctx context.Context, t tools, id string, p plan) error {
+func (c *Type) createOwnGroup(ctx context.Context, t tools, id string, p plan) error {
 	if p.gid >= 0 || p.UID == nil {
 		return nil
 	}
@@ -527,7 +527,7 @@ func (c *Collection) createOwnGroup(ctx context.Context, t tools, id string, p p
 
 // checkNotInherited returns an error if a user would get the home of a removed user along with the number uid. A user
 // whose own home is that directory takes it over on purpose.
-func (c *Collection) checkNotInherited(id string, uid int, home string) error {
+func (c *Type) checkNotInherited(id string, uid int, home string) error {
 	registry, err := accounts.ReadRegistry(c.sys)
 	if err != nil {
 		return err
@@ -554,7 +554,7 @@ func (c *Collection) checkNotInherited(id string, uid int, home string) error {
 }
 
 // modify changes the attributes in d, except for the ones in /etc/shadow.
-func (c *Collection) modify(ctx context.Context, t tools, p plan, old sys.User, d resource.Diff) error {
+func (c *Type) modify(ctx context.Context, t tools, p plan, old sys.User, d resource.Diff) error {
 	if _, renumbers := d.Expected["uid"]; renumbers {
 		if err := c.checkNotInherited(old.Name, *p.UID, cmp.Or(p.Home, old.Home)); err != nil {
 			return err
@@ -573,7 +573,7 @@ func (c *Collection) modify(ctx context.Context, t tools, p plan, old sys.User, 
 func accountFiles() []string { return []string{"/etc/passwd", "/etc/group", "/etc/shadow"} }
 
 // Watch reports every id whenever an account file was replaced.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("users: %w", resource.ErrUnavailable)
 	}
@@ -586,7 +586,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 }
 
 // List returns the users in the account files.
-func (c *Collection) List(context.Context) ([]string, error) {
+func (c *Type) List(context.Context) ([]string, error) {
 	if c.sys.Confined() {
 		return nil, fmt.Errorf("users: %w", resource.ErrUnavailable)
 	}

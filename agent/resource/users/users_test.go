@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	_ resource.Watcher = (*users.Collection)(nil)
-	_ resource.Lister  = (*users.Collection)(nil)
+	_ resource.Watcher = (*users.Type)(nil)
+	_ resource.Lister  = (*users.Type)(nil)
 )
 
 // machine has fixed accounts. It fails the test if a command is run.

@@ -43,7 +43,7 @@ func applicationShape(t model.Type) *yamldoc.Shape {
 	s.Set(keyCommit, source[keyCommit])
 	s.Set(keyPath, source[keyPath])
 
-	resourceTypes, _ := spec.ListCollections() // the list is generated
+	resourceTypes, _ := spec.ListResourceTypes() // the list is generated
 	for _, resourceType := range resourceTypes {
 		if resourceType.List != "resources" {
 			continue

@@ -127,7 +127,7 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 			return err
 		}
 
-		o.Instance, err = ordered.DecodeObject(raw)
+		o.Machine, err = ordered.DecodeObject(raw)
 		return err
 	}
 

@@ -153,7 +153,7 @@ func (d *Difference) machine() *Object {
 
 // AwaitsPlatform reports whether applying the difference only starts something that a platform has to finish.
 func (d *Difference) AwaitsPlatform() bool {
-	return d.machine() != nil || (d.Action == Delete && d.server.Instance != nil)
+	return d.machine() != nil || (d.Action == Delete && d.server.Machine != nil)
 }
 
 // applyMachine sends or records the request that creates or destroys a machine.
@@ -171,7 +171,7 @@ func (a *applier) applyMachine(machine *Object) error {
 func unwantedMachines(server *Tree, inSite map[string]*Object, owned ownership) (hosts []*Object) {
 	for _, o := range server.Objects {
 		isWanted := inSite[o.home] != nil && inSite[o.home].wantsMachine
-		if o.Instance != nil && owned[idIn(o.Instance)] && owned.has(o) && !isWanted {
+		if o.Machine != nil && owned[idIn(o.Machine)] && owned.has(o) && !isWanted {
 			hosts = append(hosts, o)
 		}
 	}
@@ -208,19 +208,19 @@ func (c *SiteComparison) addMachines(local *Tree, onServer map[string]*Object, u
 // needsMachine reports whether a host whose machine the site declares must be provisioned. host is the server's
 // version, or nil. If the host has a machine, the site claims it.
 func (c *SiteComparison) needsMachine(host *Object, recorded ownership) bool {
-	if host == nil || host.Instance == nil {
+	if host == nil || host.Machine == nil {
 		return true
 	}
 
-	if !recorded[idIn(host.Instance)] {
+	if !recorded[idIn(host.Machine)] {
 		c.Claims = append(c.Claims, model.SiteClaim{Type: model.MachineClaim, ID: idIn(host.Doc)})
 	}
 
 	switch {
-	case host.Instance.Get("step") == string(model.ActionDestroy):
+	case host.Machine.Get("step") == string(model.ActionDestroy):
 		c.Refusal = model.Errorf(model.Conflict, "the machine of %s is being destroyed; nothing was done: wait for "+
-			"that, or call it off with muster machine forget --operation %s", host.Title(), idIn(host.Instance))
-	case host.Instance.Get("canProvision") == true:
+			"that, or call it off with muster machine forget --operation %s", host.Title(), idIn(host.Machine))
+	case host.Machine.Get("canProvision") == true:
 		return true
 	case host.Doc.Get("state") == string(model.HostProvisioning):
 		c.unfinished = append(c.unfinished, MachineWait{Environment: host.owner.name, Host: host.name})
@@ -261,7 +261,7 @@ func (c *SiteComparison) postponeDeletions(host *Object) {
 type MachineWait struct {
 	Environment, Host string
 	IsDestroyed       bool
-	InstanceID        string // of the machine that is destroyed
+	MachineID         string // of the machine that is destroyed
 }
 
 // Machines returns the machines to wait for after c.Differences have been applied. They include the site's machines
@@ -277,7 +277,7 @@ func (c *SiteComparison) Machines() []MachineWait {
 		host := machine.owner
 		wait := MachineWait{Environment: host.owner.name, Host: host.name, IsDestroyed: d.Action == Delete}
 		if wait.IsDestroyed {
-			wait.InstanceID = idIn(host.Instance)
+			wait.MachineID = idIn(host.Machine)
 		}
 
 		all = append(all, wait)

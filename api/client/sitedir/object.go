@@ -19,7 +19,7 @@ type Object struct {
 	Type     model.Type
 	Doc      *ordered.Object
 	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
-	Instance *ordered.Object   // a host's machine, if it has one; never applied
+	Machine  *ordered.Object   // a host's machine, if it has one; never applied
 
 	trees      map[string]*filetree.Tree // of an application, by name
 	name       string

@@ -235,7 +235,7 @@ func (c *SiteComparison) spare(o *Object, protected map[*Object]*Object) {
 		return
 	}
 
-	if o.Instance != nil || (o.Type.Single && cause == o.owner) {
+	if o.Machine != nil || (o.Type.Single && cause == o.owner) {
 		c.released = append(c.released, idIn(o.Doc))
 	}
 
@@ -321,8 +321,8 @@ func (own ownership) missingIn(t *Tree) []string {
 	left := maps.Clone(own)
 	for _, o := range t.Objects {
 		delete(left, idIn(o.Doc))
-		if o.Instance != nil {
-			delete(left, idIn(o.Instance))
+		if o.Machine != nil {
+			delete(left, idIn(o.Machine))
 		}
 
 		for _, s := range items(o.Doc, "settings") {
@@ -342,12 +342,12 @@ func (own ownership) protectedObjects(objects, unwanted []*Object, foreign owner
 	kept := map[*Object]*Object{}
 	for _, o := range objects {
 		// A machine keeps its platform and distribution.
-		if o.Type.Single && o.owner.Instance != nil && !slices.Contains(unwanted, o.owner) {
+		if o.Type.Single && o.owner.Machine != nil && !slices.Contains(unwanted, o.owner) {
 			kept[o] = o.owner
 		}
 
 		isOwn := own.has(o) && !foreign.hasSettingOf(o)
-		if o.Instance == nil && isOwn {
+		if o.Machine == nil && isOwn {
 			continue
 		}
 
@@ -367,7 +367,7 @@ func (own ownership) protectedObjects(objects, unwanted []*Object, foreign owner
 }
 
 func protectedReason(cause *Object) string {
-	if cause.Instance != nil {
+	if cause.Machine != nil {
 		return cause.Title() + " has a machine"
 	}
 

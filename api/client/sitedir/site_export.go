@@ -61,7 +61,7 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	// is for another cluster, which needs every host, because labels select roles.
 	isNotLabels := func(key string) bool { return key != "labels" }
 	for _, o := range t.Objects {
-		if t.secrets == nil && o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
+		if t.secrets == nil && o.Machine != nil && !slices.ContainsFunc(docs[o].Keys(), isNotLabels) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
 		}
 	}

@@ -181,7 +181,7 @@ func (e effects) add(tx *state.Tx, hostID string) (envIDs []string) {
 
 // inService reports whether a host has a machine that is not new. A machine that only waits for another agent is not.
 func inService(r state.Reader, hostID string) bool {
-	i, ok := state.Get[model.InstanceRow](r, hostID)
+	i, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok || !i.Provisioning {
 		return ok
 	}
@@ -226,7 +226,7 @@ func ChangedHosts(tx *state.Tx) ([]string, error) {
 		}
 	}
 
-	for _, c := range state.Changed[model.InstanceRow](tx) {
+	for _, c := range state.Changed[model.MachineRow](tx) {
 		if c.New == nil {
 			ids = append(ids, c.Old.HostID)
 		}
@@ -392,7 +392,7 @@ func Binding(tx *state.Tx) (string, error) {
 	parts = append(parts, assignedContent(tx))
 
 	for _, w := range startedWork(tx) {
-		parts = append(parts, w.InstanceID, w.Do)
+		parts = append(parts, w.MachineID, w.Do)
 	}
 
 	for _, c := range state.Changed[model.EnvironmentRow](tx) {

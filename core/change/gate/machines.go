@@ -23,9 +23,9 @@ func DeclareMachines(tx *state.Tx, hostIDs []string) { tx.Note(plannedMachines(h
 // any machine that host. Under an approval gate, Examine holds the transaction. A stored request cannot return the
 // token, so the person can then repeat the request without another approval, until a machine has enrolled.
 func ClaimToken(tx *state.Tx, hostID string, actor model.JobActor) error {
-	instance, ok := state.Edit[model.InstanceRow](tx, hostID)
+	machine, ok := state.Edit[model.MachineRow](tx, hostID)
 	person := Person(tx, actor)
-	if !ok || instance.TokenHolder == person {
+	if !ok || machine.TokenHolder == person {
 		return nil
 	}
 
@@ -35,15 +35,15 @@ func ClaimToken(tx *state.Tx, hostID string, actor model.JobActor) error {
 		agentID = agent.ID
 	}
 
-	Declare(tx, nil, []string{"token", instance.ID, agentID})
-	instance.TokenHolder = person
-	return state.Put(tx, instance)
+	Declare(tx, nil, []string{"token", machine.ID, agentID})
+	machine.TokenHolder = person
+	return state.Put(tx, machine)
 }
 
 // MayHaveToken reports whether a person may learn the enrollment token of a host's machine without asking again.
 func MayHaveToken(r state.Reader, host *model.HostRow, person string) bool {
-	instance, ok := state.Get[model.InstanceRow](r, host.ID)
-	return !ok || !instance.Provisioning || instance.TokenHolder == person || gatesOf(r, host).ApprovalAbove == nil
+	machine, ok := state.Get[model.MachineRow](r, host.ID)
+	return !ok || !machine.Provisioning || machine.TokenHolder == person || gatesOf(r, host).ApprovalAbove == nil
 }
 
 func gatesOf(r state.Reader, host *model.HostRow) model.Gates {
@@ -62,7 +62,7 @@ func HostsWithNewMachines(tx *state.Tx) []*model.HostRow {
 		ids = append(ids, planned...)
 	}
 
-	for _, change := range state.Changed[model.InstanceRow](tx) {
+	for _, change := range state.Changed[model.MachineRow](tx) {
 		if change.New != nil && (change.Old == nil || change.Old.ID != change.New.ID) {
 			ids = append(ids, change.New.HostID)
 		}
@@ -80,7 +80,7 @@ func HostsWithNewMachines(tx *state.Tx) []*model.HostRow {
 
 // handedOverHosts returns the IDs of the hosts that a transaction lets someone replace with a machine of their choice.
 func handedOverHosts(tx *state.Tx) (ids []string) {
-	for _, change := range state.Changed[model.InstanceRow](tx) {
+	for _, change := range state.Changed[model.MachineRow](tx) {
 		if change.Old != nil && change.New != nil && change.New.TokenHolder != change.Old.TokenHolder {
 			ids = append(ids, change.New.HostID)
 		}
@@ -88,14 +88,14 @@ func handedOverHosts(tx *state.Tx) (ids []string) {
 
 	// Accepting a machine through discovery replaces an agent without any token.
 	for _, agent := range state.Created[model.Agent](tx) {
-		if _, hadMachine := state.Get[model.InstanceRow](tx.Before(), agent.HostID); hadMachine {
+		if _, hadMachine := state.Get[model.MachineRow](tx.Before(), agent.HostID); hadMachine {
 			ids = append(ids, agent.HostID)
 		}
 	}
 
 	// A token that was obtained in another environment stays valid when its host moves.
 	for _, move := range moves(tx) {
-		if instance, ok := state.Get[model.InstanceRow](tx.Untracked(), move.New.ID); ok && instance.Provisioning {
+		if machine, ok := state.Get[model.MachineRow](tx.Untracked(), move.New.ID); ok && machine.Provisioning {
 			ids = append(ids, move.New.ID)
 		}
 	}

@@ -114,7 +114,7 @@ func (p *Places) count() {
 
 	p.busy = map[string]bool{}
 	for _, id := range ids {
-		if i, ok := state.Get[model.InstanceRow](p.r, id); !ok || !i.Provisioning {
+		if i, ok := state.Get[model.MachineRow](p.r, id); !ok || !i.Provisioning {
 			p.busy[id] = true
 		}
 	}

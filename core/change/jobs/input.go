@@ -94,7 +94,7 @@ func (w World) runOnInput(
 
 	// Deleting a host also destroys its machine, if it has one.
 	case model.JobDeleteHost:
-		if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
+		if _, ok := state.Get[model.MachineRow](tx, h.ID); ok {
 			err = machines.Destroy(tx, j.OrgID, h.ID)
 		}
 	}
@@ -123,7 +123,7 @@ func (w World) runOnInput(
 
 // Busy reports whether a host has unfinished changes, or a driver is working on its machine.
 func Busy(r state.Reader, hostID string) bool {
-	i, ok := state.Get[model.InstanceRow](r, hostID)
+	i, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return false
 	}

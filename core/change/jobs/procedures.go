@@ -28,7 +28,7 @@ func (w World) runProcedure(
 	case orchestration != nil:
 		// It is normal for a selector such as state:drifted to match nothing.
 		hosts, err := w.Actions.HostsOf(tx.Untracked(), orchestration, actor)
-		if err != nil || (len(hosts) == 0 && orchestration.Query != "") {
+		if err != nil || (len(hosts) == 0 && orchestration.Selector != "") {
 			return nil, model.Plan{}, err
 		}
 

@@ -250,7 +250,7 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	}
 
 	var drifted []model.Origin
-	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
+	for _, c := range state.List[model.DriftRow](tx, model.DriftOf(h.ID)) {
 		o := model.Origin{
 			Application: cmp.Or(lookup.ApplicationName(revision.ViewOf(tx, h.ID), c.AppID), c.Application),
 			Type:        c.Type,

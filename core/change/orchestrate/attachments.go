@@ -95,7 +95,7 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 // checkReplaceable returns Conflict if a host has an instance, because the instance was created from the host's current
 // platform and distribution.
 func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
-	if _, ok := state.Get[model.InstanceRow](r, h.ID); ok {
+	if _, ok := state.Get[model.MachineRow](r, h.ID); ok {
 		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance",
 			h.Name, what)
 	}

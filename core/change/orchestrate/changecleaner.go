@@ -389,7 +389,7 @@ func (cl *ChangeCleaner) isRetained(c *model.Change, count int, cutoff time.Time
 // unresolvedChanges returns the ids of a host's changes with unresolved failures.
 func unresolvedChanges(r state.Reader, hostID string) map[string]bool {
 	ids := map[string]bool{}
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok {
+	if i, ok := state.Get[model.MachineRow](r, hostID); ok {
 		for _, f := range plan.Failures(r, i) {
 			ids[f.Change] = true
 		}

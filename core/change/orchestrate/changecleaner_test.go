@@ -65,8 +65,8 @@ func (u *cleanerWorld) queue(host string, n int) (ids []string) {
 			c, err := orchestrate.QueueChange(tx, host, plan.Draft{
 				Description: "a change",
 				Tasks: []model.Task{
-					{OrderNum: 0, Description: "a", Status: model.TaskPending, Collection: "files", Resource: "/a", Verb: "apply"},
-					{OrderNum: 1, Description: "b", Status: model.TaskPending, Collection: "files", Resource: "/b", Verb: "apply"},
+					{OrderNum: 0, Description: "a", Status: model.TaskPending, Type: "files", Resource: "/a", Verb: "apply"},
+					{OrderNum: 1, Description: "b", Status: model.TaskPending, Type: "files", Resource: "/b", Verb: "apply"},
 				},
 			})
 			if err == nil {
@@ -231,10 +231,10 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 		var id string
 		u.Do(func(tx *state.Tx) error {
 			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Tasks: []model.Task{{
-				Status:     model.TaskPending,
-				Collection: "files",
-				Resource:   resource,
-				Verb:       "apply",
+				Status:   model.TaskPending,
+				Type:     "files",
+				Resource: resource,
+				Verb:     "apply",
 			}}})
 
 			id = c.ID

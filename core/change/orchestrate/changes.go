@@ -463,7 +463,7 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 		return nil, err
 	}
 
-	return nil, document.NoInstance(model.Conflict, host)
+	return nil, document.NoMachine(model.Conflict, host)
 }
 
 // SetRetryTime moves the automatic retry of a failed change to another time. The zero time cancels it.
@@ -487,13 +487,13 @@ func QueueAutoRetry(tx *state.Tx, host *model.HostRow, old *model.Change) (*mode
 // markResolved sets Resolved on the tasks of the given failed changes that a later change has fixed. After that, the
 // later change can be deleted without making the failure count again.
 func markResolved(tx *state.Tx, hostID string, failed ...string) error {
-	instance, ok := state.Get[model.InstanceRow](tx, hostID)
+	machine, ok := state.Get[model.MachineRow](tx, hostID)
 	if !ok || len(failed) == 0 {
 		return nil
 	}
 
 	// A failed task that is not among the unresolved failures has been fixed in the meantime.
-	unresolved := plan.Failures(tx, instance)
+	unresolved := plan.Failures(tx, machine)
 	for _, id := range failed {
 		change, ok := agents.EditChange(tx, id)
 		if !ok {

@@ -120,7 +120,7 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 		Fail:        agents.Truncate(err.Error(), agents.MaxError),
 	}
 
-	t.Collection = d.Tasks[0].Collection
+	t.Type = d.Tasks[0].Type
 	t.Resource = d.Tasks[0].Resource
 	t.Origin = d.Tasks[0].Origin
 	t.Secret = len(d.Secrets) > 0

@@ -316,7 +316,7 @@ func TestDeferredPlansGoWithTheirOrganization(t *testing.T) {
 	e := orchestrate.NewPlanner(w.DB)
 	step(w, e)
 	for _, h := range hosts {
-		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	}
 
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })

@@ -37,12 +37,12 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 // conflict with one that creates an instance.
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
-		with := instancesIn(tx, e)
+		with := machinesIn(tx, e)
 		return errInUse(tx, with, "environment %q has %s with a machine: destroy or forget the machines first",
 			e.Name, model.Quantity(len(with), "host"))
 	}
 
-	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
+	with := state.Keys[model.MachineRow](tx, model.MachinesOf(o.ID)) // instances have the keys of their hosts
 	if err := errInUse(tx, with, "organization %q has %s with a machine: destroy or forget the machines first",
 		o.Name, model.Quantity(len(with), "host")); err != nil {
 		return err
@@ -56,19 +56,19 @@ func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.Environment
 	return nil
 }
 
-// instancesIn returns the ids of an environment's hosts that have an instance. A commit lists everything that its
+// machinesIn returns the ids of an environment's hosts that have an instance. A commit lists everything that its
 // transaction read, so for many hosts it reads two ranges instead of one row per host.
-func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
+func machinesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	hosts := state.Keys[model.HostRow](tx, model.ObjectsOf(e.ID))
 	if len(hosts) <= maxHostsAtOnce {
 		return slices.DeleteFunc(hosts, func(id string) bool {
-			_, ok := state.Get[model.InstanceRow](tx, id)
+			_, ok := state.Get[model.MachineRow](tx, id)
 			return !ok
 		})
 	}
 
 	slices.Sort(hosts)
-	return slices.DeleteFunc(state.Keys[model.InstanceRow](tx, model.InstancesOf(e.OrgID)), func(id string) bool {
+	return slices.DeleteFunc(state.Keys[model.MachineRow](tx, model.MachinesOf(e.OrgID)), func(id string) bool {
 		_, in := slices.BinarySearch(hosts, id)
 		return !in
 	})

@@ -73,7 +73,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, host.ID) })
+				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, host.ID) })
 				concurrent = true
 				w.DB.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
 					if concurrent {

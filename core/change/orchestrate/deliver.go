@@ -157,7 +157,7 @@ func organizationOf(name state.RowName, states ...state.Reader) string {
 			return row.Owner.OrgID
 		case *model.MembershipRow:
 			return row.OrgID
-		case *model.InstanceRow:
+		case *model.MachineRow:
 			return row.OrgID
 
 		default:
@@ -282,7 +282,7 @@ func (w *write) plan(tx *state.Tx) error {
 
 func (w *write) planRows(tx *state.Tx, names []state.RowName, options model.WriteOptions) error {
 	isByMachine := len(names) > 0 && !slices.ContainsFunc(names, func(name state.RowName) bool {
-		return name.Table != (*model.InstanceRow)(nil).Table()
+		return name.Table != (*model.MachineRow)(nil).Table()
 	})
 
 	moves := movesSince(tx, w.earlier, w.orgID, slices.Concat(names, w.detached))
@@ -410,8 +410,8 @@ func directHosts(tx *state.Tx, m *move) ([]string, bool) {
 // HasMachine reports whether a host has a machine that can receive changes. Any other host needs none, because its
 // whole desired state is installed when its agent enrolls.
 func HasMachine(r state.Reader, hostID string) bool {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
-	return ok && !instance.Provisioning
+	machine, ok := state.Get[model.MachineRow](r, hostID)
+	return ok && !machine.Provisioning
 }
 
 // move is one step of the views of an organization's hosts.

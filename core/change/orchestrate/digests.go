@@ -109,8 +109,8 @@ func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 		host, exists := state.Get[model.HostRow](tx, id)
 
 		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
-		if instance := provisioned[id]; instance != nil && exists {
-			installs, err := installationTasks(tx, host, instance)
+		if machine := provisioned[id]; machine != nil && exists {
+			installs, err := installationTasks(tx, host, machine)
 			if err != nil {
 				return err
 			}
@@ -139,7 +139,7 @@ func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 }
 
 // installationTasks returns the tasks of all changes that planInstallation plans.
-func installationTasks(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) (tasks []model.Task, err error) {
+func installationTasks(tx *state.Tx, h *model.HostRow, i *model.MachineRow) (tasks []model.Task, err error) {
 	changes, err := planInstallation(tx, h, i)
 	for _, c := range changes {
 		tasks = append(tasks, c.Tasks...)
@@ -188,11 +188,11 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 		// A plan to destroy one machine must not apply to its successor.
 		out[w.New.HostID] += string(w.New.Do) + " "
 		if w.New.Do == model.ActionDestroy {
-			out[w.New.HostID] += w.New.InstanceID + " "
+			out[w.New.HostID] += w.New.MachineID + " "
 		}
 	}
 
-	for _, i := range state.Changed[model.InstanceRow](tx) {
+	for _, i := range state.Changed[model.MachineRow](tx) {
 		if i.New == nil {
 			out[i.Old.HostID] += "delete machine " + i.Old.ID + " "
 		}
@@ -213,7 +213,7 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 func normalizeTasks(tx *state.Tx, host *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
 		task := tasks[i].Planned()
-		hasPassword := task.Collection == model.TypeUsers && bytes.Contains(task.Want, []byte(`"passwordHash"`))
+		hasPassword := task.Type == model.TypeUsers && bytes.Contains(task.Want, []byte(`"passwordHash"`))
 		if task.Secret || task.Inputs != "" || hasPassword {
 			inputs := plan.InputsDigest(revision.ViewOf(tx, host.ID), host, &task)
 			if inputs == "" { // the write uninstalls it

@@ -270,9 +270,9 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		changes := agents.ByNumber(byHost[place.host.ID])
 
 		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
-		if instance := machines[place.host.ID]; instance != nil {
+		if machine := machines[place.host.ID]; machine != nil {
 			var err error
-			if changes, err = planInstallation(tx, place.host, instance); err != nil {
+			if changes, err = planInstallation(tx, place.host, machine); err != nil {
 				return err
 			}
 
@@ -447,14 +447,14 @@ func sentView(r state.Reader, host *model.HostRow) revision.View {
 }
 
 // newMachines returns, by host id, the instances whose provisioning the transaction starts or retries.
-func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
-	out := map[string]*model.InstanceRow{}
-	for _, e := range state.Changed[model.InstanceRow](tx) {
+func newMachines(tx *state.Tx) map[string]*model.MachineRow {
+	out := map[string]*model.MachineRow{}
+	for _, e := range state.Changed[model.MachineRow](tx) {
 		if e.New == nil || !e.New.Provisioning {
 			continue
 		}
 
-		if e.Old == nil || (e.Old.State == model.InstanceError && e.New.State != model.InstanceError) {
+		if e.Old == nil || (e.Old.State == model.MachineError && e.New.State != model.MachineError) {
 			out[e.New.HostID] = e.New
 		}
 	}
@@ -465,10 +465,10 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 // planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
 // them. It stores the properties known so far in the instance, because templates may read them, so use it only in a dry
 // run.
-func planInstallation(tx *state.Tx, host *model.HostRow, instance *model.InstanceRow) ([]*model.Change, error) {
-	instance, _ = state.Edit[model.InstanceRow](tx, instance.HostID)
-	instance.Properties = instances.InitialProperties(host, instance, nil)
-	if err := state.Put(tx, instance); err != nil {
+func planInstallation(tx *state.Tx, host *model.HostRow, machine *model.MachineRow) ([]*model.Change, error) {
+	machine, _ = state.Edit[model.MachineRow](tx, machine.HostID)
+	machine.Properties = instances.InitialProperties(host, machine, nil)
+	if err := state.Put(tx, machine); err != nil {
 		return nil, err
 	}
 

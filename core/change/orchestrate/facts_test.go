@@ -77,7 +77,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 		return err
 	})
 
-	i, err := document.Instance(w.DB.Local(), w.Org, host)
+	i, err := document.Machine(w.DB.Local(), w.Org, host)
 	if err != nil {
 		t.Fatal(err)
 	}

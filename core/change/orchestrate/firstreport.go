@@ -76,8 +76,8 @@ func CheckFirstReport(tx *state.Tx, before state.Reader, hostID string, isOwnNam
 func earlierReport(before state.Reader, host *model.HostRow) model.FactsRow {
 	row := model.FactsRow{OrgID: host.OrgID, HostID: host.ID, Digest: plan.FactsDigest(before, host.ID, "")}
 	row.Quarantine = &model.Quarantine{IsFirst: row.Digest == ""}
-	if instance, ok := lookup.AcceptedInstance(before, host.ID); ok {
-		row.Quarantine.Properties = instance.Properties
+	if machine, ok := lookup.AcceptedMachine(before, host.ID); ok {
+		row.Quarantine.Properties = machine.Properties
 	}
 
 	if old := lookup.Quarantine(before, host.ID); old != nil {
@@ -91,7 +91,7 @@ func earlierReport(before state.Reader, host *model.HostRow) model.FactsRow {
 // its report. earlier is its membership from before that report.
 func withdrawReport(tx *state.Tx, row *model.FactsRow, earlier model.MembershipRow) error {
 	// Other hosts may link to the properties, so deliver the earlier ones to them.
-	reported, _ := state.Get[model.InstanceRow](tx, row.HostID)
+	reported, _ := state.Get[model.MachineRow](tx, row.HostID)
 	accepted := *reported
 	accepted.Properties = row.Quarantine.Properties
 	if err := PutProperties(tx, &accepted); err != nil {
@@ -134,14 +134,14 @@ func reinstall(tx *state.Tx, hostID string) error {
 		return err
 	}
 
-	instance, _ := state.Edit[model.InstanceRow](tx, hostID)
+	machine, _ := state.Edit[model.MachineRow](tx, hostID)
 	counter, ok := state.Get[model.ChangeCounter](tx, hostID)
-	if !ok || instance.Installs == 0 {
+	if !ok || machine.Installs == 0 {
 		return nil
 	}
 
-	instance.Installs = counter.Next
-	return state.Put(tx, instance)
+	machine.Installs = counter.Next
+	return state.Put(tx, machine)
 }
 
 // authorizedSecrets returns the secrets that a host in quarantine may have without approval. row is its FactsRow.
@@ -210,8 +210,8 @@ func newDecoy(tx *state.Tx, host *model.HostRow, row *model.FactsRow, keepsSyste
 
 	// The properties that the platform has reported earlier don't come from this machine.
 	var properties []model.Property
-	instance, _ := state.Get[model.InstanceRow](tx, host.ID)
-	for _, property := range instance.Properties {
+	machine, _ := state.Get[model.MachineRow](tx, host.ID)
+	for _, property := range machine.Properties {
 		properties = append(properties, model.Property{Key: property.Key, Value: disguise(property.Key, property.Value)})
 	}
 

@@ -170,8 +170,8 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	s.Do(s.create("named", "name:db*", "lb"))
 	s.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
-			Name:  "rule",
-			Query: "fact.os:debian",
+			Name:     "rule",
+			Selector: "fact.os:debian",
 		}))
 	})
 

@@ -426,7 +426,7 @@ func (p *hostPlanner) recordEffects(transition plan.Transition) error {
 
 	// Nobody would report the end of an uninstalled application's drift.
 	for _, removed := range transition.Removed {
-		for _, drift := range state.List[model.ComplianceRow](p.tx, model.ComplianceOf(p.hostID)) {
+		for _, drift := range state.List[model.DriftRow](p.tx, model.DriftOf(p.hostID)) {
 			if drift.AppID != removed.AppID {
 				continue
 			}

@@ -203,8 +203,8 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
-	if instance, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		if work, ok := state.Edit[model.MachineWork](tx, instance.ID); ok && work.Do == model.ActionDestroy && !work.Failed {
+	if machine, ok := state.Get[model.MachineRow](tx, hostID); ok {
+		if work, ok := state.Edit[model.MachineWork](tx, machine.ID); ok && work.Do == model.ActionDestroy && !work.Failed {
 			revision.NoteDeletion(tx, h)
 			work.DeletesHost = true
 			return state.Put(tx, work)
@@ -323,7 +323,7 @@ func AdoptEnrollingHost(
 		return nil, err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, host.ID); ok {
+	if _, ok := state.Get[model.MachineRow](tx, host.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
 			"If it is that machine, reinstalled, enroll it with the line from: muster agent reenroll %s --org %q --env %q",
 			name, name, lookup.OrganizationName(tx, orgID), env.Name)
@@ -340,7 +340,7 @@ func AdoptEnrollingHost(
 		}
 	}
 
-	return host, createInstance(tx, host,
+	return host, createMachine(tx, host,
 		instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }
 

@@ -103,12 +103,12 @@ func TestHostLogs(t *testing.T) {
 	drift := model.Origin{Application: "web", Type: "services", Name: "httpd"}
 	for range 2 {
 		w.Do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, h, drift, coretest.Value(`{"running":true}`), coretest.Value(`{"running":false}`))
+			return agents.PutDrift(tx, h, drift, coretest.Value(`{"running":true}`), coretest.Value(`{"running":false}`))
 		})
 	}
 
 	for range 2 {
-		w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, drift) })
+		w.Do(func(tx *state.Tx) error { return agents.ClearDrift(tx, h, drift) })
 	}
 
 	lines := func(log string) (all []string) {

@@ -32,7 +32,7 @@ func (c roleCause) removes(role *model.RoleRow) bool {
 	}
 
 	old, existed := state.Get[model.RoleRow](c.was, role.ID)
-	isEdited := !existed || !role.Assigned || old.Query != role.Query
+	isEdited := !existed || !role.Assigned || old.Selector != role.Selector
 	return c.isNew || isEdited || c.before[role.ID] != fleet.NoMatch
 }
 
@@ -66,7 +66,7 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	if state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) {
 		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
 			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs,
-				strconv.Quote(role.Name), strconv.Quote(role.Query))
+				strconv.Quote(role.Name), strconv.Quote(role.Selector))
 		}
 
 		for _, env := range state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID)) {

@@ -237,8 +237,8 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := orchestrate.Changes(tx, other, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 			return err
 		},
-		"compliance": func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, other, h) },
-		"instance":   func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, other, h) },
+		"compliance": func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, other, h) },
+		"instance":   func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, other, h) },
 		"resolve": func(tx *state.Tx) error {
 			_, err := plan.Resolve(tx, other, h, appID)
 			return err

@@ -59,18 +59,18 @@ func putOrchestration(tx *state.Tx, orch *model.OrchestrationRow, doc model.Orch
 	}
 
 	orch.Description = doc.Description
-	orch.Query = doc.Query
+	orch.Selector = doc.Selector
 	orch.Waves = doc.Waves
 	return state.Put(tx, orch)
 }
 
 // renameInJobs updates the jobs that run a renamed orchestration or pipeline. oldName is "" for a new object.
-func renameInJobs(tx *state.Tx, orgID, collection, oldName, newName string) error {
+func renameInJobs(tx *state.Tx, orgID, resourceType, oldName, newName string) error {
 	if oldName == "" {
 		return nil
 	}
 
-	prefix := "organizations/" + lookup.OrganizationName(tx, orgID) + "/" + collection + "/"
+	prefix := "organizations/" + lookup.OrganizationName(tx, orgID) + "/" + resourceType + "/"
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		if input == prefix+oldName {
 			return prefix + newName

@@ -103,7 +103,7 @@ func TestOrganizations(t *testing.T) {
 	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error {
 		return orchestrate.DeleteOrganization(tx, w.Org)
 	})
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	if n := len(lookup.Organizations(w.DB.Local())); n != 0 {
 		t.Errorf("%d organizations", n)

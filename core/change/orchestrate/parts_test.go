@@ -255,7 +255,7 @@ func TestConcurrentCommits(t *testing.T) {
 			return err
 		}, func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) }, model.Conflict},
 		{"a setting for a host that goes", func(tx *state.Tx) error {
-			if err := orchestrate.DeleteInstance(tx, w.Org, h); err != nil {
+			if err := orchestrate.DeleteMachine(tx, w.Org, h); err != nil {
 				return err
 			}
 

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // Patching holds the options for installing package updates on a host.
@@ -168,13 +168,13 @@ func (p Patching) tasks(upgrades []patch.Upgrade, stale []string) (tasks []model
 
 // hasFailedPatch reports whether a patch, or the check after a reboot, has failed on a host and not succeeded since.
 func hasFailedPatch(r state.Reader, hostID string) bool {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return false
 	}
 
-	thing, part := plan.Subject(&model.Task{Collection: patch.Collection, Resource: updatesResource})
-	_, failed := plan.Failures(r, instance)[[2]string{thing, part}]
+	thing, part := plan.Subject(&model.Task{Type: patch.ResourceType, Resource: updatesResource})
+	_, failed := plan.Failures(r, machine)[[2]string{thing, part}]
 	return failed
 }
 
@@ -235,7 +235,7 @@ func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
 		return model.Errorf(model.Conflict, "%v", err)
 	}
 
-	if i, ok := state.Get[model.InstanceRow](tx, h.ID); ok && reboots {
+	if i, ok := state.Get[model.MachineRow](tx, h.ID); ok && reboots {
 		return i.Lock.CheckUnlocked("the instance")
 	}
 
@@ -246,7 +246,7 @@ func patchTask(description, resource, verb string, args any) model.Task {
 	return model.Task{
 		Description: description,
 		Status:      model.TaskPending,
-		Collection:  patch.Collection,
+		Type:        patch.ResourceType,
 		Resource:    resource,
 		Verb:        verb,
 		Args:        model.ToJSON(args),

@@ -64,7 +64,7 @@ func putPipeline(tx *state.Tx, pipeline *model.PipelineRow, doc model.Pipeline) 
 // stepRow converts a pipeline step to its stored form, with ids in place of names. It returns an Invalid error if the
 // step names an object that does not exist.
 func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, err error) {
-	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order, Query: step.Query}
+	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order, Selector: step.Selector}
 	if step.Webhook != "" {
 		hook, err := lookup.ByName[model.WebhookRow](r, orgID, step.Webhook)
 		if err != nil {

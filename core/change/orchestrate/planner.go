@@ -182,7 +182,7 @@ func planBatch(tx *state.Tx, deferred *model.DeferredPlan, hosts []string, isLas
 
 		// Given counts the planned hosts that have a machine. upcomingChanges subtracts it from the plan's share of the
 		// quota.
-		if _, ok := state.Get[model.InstanceRow](tx.Before(), id); ok {
+		if _, ok := state.Get[model.MachineRow](tx.Before(), id); ok {
 			progress.Given++
 		}
 

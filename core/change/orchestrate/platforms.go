@@ -55,7 +55,7 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 
 // HasMachines reports whether a host has a machine that the platform's driver has created.
 func HasMachines(r state.Reader, p *model.PlatformRow) bool {
-	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
+	for _, i := range state.List[model.MachineRow](r, model.MachinesOf(p.OrgID)) {
 		if i.PlatformID == p.ID && i.Handle != "" {
 			return true
 		}

@@ -219,7 +219,7 @@ func TestAttachments(t *testing.T) {
 		return orchestrate.DetachDistribution(tx, w.Org, h.ID)
 	})
 	w.Do(func(tx *state.Tx) error {
-		if err := orchestrate.DeleteInstance(tx, w.Org, h.ID); err != nil {
+		if err := orchestrate.DeleteMachine(tx, w.Org, h.ID); err != nil {
 			return err
 		}
 

@@ -90,7 +90,7 @@ func NewInquiry(r state.Reader, host *model.PlanHost, insight Insight) *Inquiry 
 // IsSlow reports whether the agent may have to run its package manager or other programs to answer.
 func (q *Inquiry) IsSlow() bool {
 	return slices.ContainsFunc(q.planned, func(t *model.Task) bool {
-		return t.Verb == plan.VerbRelease || t.Collection == model.TypePackages || t.Place != ""
+		return t.Verb == plan.VerbRelease || t.Type == model.TypePackages || t.Place != ""
 	})
 }
 
@@ -98,20 +98,20 @@ func (q *Inquiry) IsSlow() bool {
 // change's first task in the joined list.
 func (q *Inquiry) taskToSend(task *model.Task, offset int) model.Task {
 	stripped := model.Task{
-		Collection: task.Collection,
-		Resource:   task.Resource,
-		Verb:       task.Verb,
-		Action:     task.Action,
-		Purge:      task.Purge,
-		Dropped:    task.Dropped,
-		Once:       task.Once,
+		Type:     task.Type,
+		Resource: task.Resource,
+		Verb:     task.Verb,
+		Action:   task.Action,
+		Purge:    task.Purge,
+		Dropped:  task.Dropped,
+		Once:     task.Once,
 	}
 
 	switch {
 	case task.Fail != "" && !task.Secret:
-	case task.Collection == model.TypeFiles:
+	case task.Type == model.TypeFiles:
 		stripped.Want = withoutAttribute(task.Want, "content")
-	case task.Collection == model.TypeUsers:
+	case task.Type == model.TypeUsers:
 		stripped.Want = withoutAttribute(task.Want, "passwordHash")
 	case task.Secret, q.isUncompared(task):
 	default:
@@ -194,7 +194,7 @@ func (q *Inquiry) Record(predictions []Prediction) {
 
 // hideQuotes removes the agent's words about a resource if they may quote a secret that the reader may not see.
 func (q *Inquiry) hideQuotes(task *model.Task, shown *model.PlanTask) {
-	if q.insight.Files || q.insight.Secrets || !model.HasFreeText(task.Collection) {
+	if q.insight.Files || q.insight.Secrets || !model.HasFreeText(task.Type) {
 		return
 	}
 
@@ -216,10 +216,10 @@ func (q *Inquiry) completeApply(i int, digest string) {
 	case q.isUncompared(task) && !task.Secret:
 		shown.Effect = model.EffectUnknown
 		shown.Detail = "comparing it with the machine requires the shell permission"
-	case task.Collection == model.TypeFiles && digest != "":
+	case task.Type == model.TypeFiles && digest != "":
 		q.compareContent(task, shown, digest)
 	case shown.Effect != model.EffectUnchanged:
-	case task.Collection == model.TypeUsers && (task.Secret || bytes.Contains(task.Want, []byte(`"passwordHash"`))):
+	case task.Type == model.TypeUsers && (task.Secret || bytes.Contains(task.Want, []byte(`"passwordHash"`))):
 		// Whether a template yields a password may depend on a secret, so the words must be the same if it doesn't.
 		shown.Detail = "except perhaps for its password"
 	case slices.ContainsFunc(task.Restart, func(n int) bool { return q.mayChange(q.offsets[i] + n) }):

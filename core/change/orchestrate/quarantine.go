@@ -75,8 +75,8 @@ func putInQuarantine(tx *state.Tx, row model.FactsRow, secrets []string) error {
 	var quarantine model.Quarantine
 	if row.Quarantine != nil {
 		quarantine = *row.Quarantine
-	} else if instance, ok := state.Get[model.InstanceRow](tx, row.HostID); ok {
-		quarantine.Properties = instance.Properties
+	} else if machine, ok := state.Get[model.MachineRow](tx, row.HostID); ok {
+		quarantine.Properties = machine.Properties
 	}
 
 	isNews := len(without(secrets, quarantine.Secrets)) > 0
@@ -95,22 +95,22 @@ func putInQuarantine(tx *state.Tx, row model.FactsRow, secrets []string) error {
 
 // checkProperties stores an instance with new properties. accept makes them take effect, unless they would deliver a
 // new secret or the host is already in quarantine.
-func checkProperties(tx *state.Tx, instance *model.InstanceRow, accept func() error) error {
-	if err := CatchUp(tx, instance.HostID); err != nil {
+func checkProperties(tx *state.Tx, machine *model.MachineRow, accept func() error) error {
+	if err := CatchUp(tx, machine.HostID); err != nil {
 		return err
 	}
 
-	row := acceptedFactsRow(tx, instance.OrgID, instance.HostID)
+	row := acceptedFactsRow(tx, machine.OrgID, machine.HostID)
 	if row.Quarantine != nil {
 		row.Pending = true
 		if err := state.Put(tx, &row); err != nil {
 			return err
 		}
 
-		return PutProperties(tx, instance)
+		return PutProperties(tx, machine)
 	}
 
-	gained, err := unlessSecretsAreGained(tx, instance.HostID, accept)
+	gained, err := unlessSecretsAreGained(tx, machine.HostID, accept)
 	if err != nil || len(gained) == 0 {
 		return err
 	}
@@ -119,7 +119,7 @@ func checkProperties(tx *state.Tx, instance *model.InstanceRow, accept func() er
 		return err
 	}
 
-	return PutProperties(tx, instance)
+	return PutProperties(tx, machine)
 }
 
 // acceptedFactsRow returns a copy of a host's FactsRow, or an equivalent row if it has none.
@@ -134,7 +134,7 @@ func acceptedFactsRow(r state.Reader, orgID, hostID string) model.FactsRow {
 // acceptReport makes everything that a host's machine has reported take effect, and ends its quarantine. old is the
 // host's current row, and failure is for acceptFacts. The host must have caught up.
 func acceptReport(tx *state.Tx, old *model.FactsRow, failure error) error {
-	reported, hasMachine := state.Get[model.InstanceRow](tx, old.HostID)
+	reported, hasMachine := state.Get[model.MachineRow](tx, old.HostID)
 	if old.Quarantine == nil || !hasMachine {
 		if err := acceptFacts(tx, old, failure); err != nil {
 			return err
@@ -144,7 +144,7 @@ func acceptReport(tx *state.Tx, old *model.FactsRow, failure error) error {
 	}
 
 	// Rewind the properties to those that all hosts were planned with, so that they can arrive like any others.
-	accepted, _ := lookup.AcceptedInstance(tx, old.HostID)
+	accepted, _ := lookup.AcceptedMachine(tx, old.HostID)
 	if err := state.Put(tx, accepted); err != nil {
 		return err
 	}
@@ -302,13 +302,13 @@ func listClaims(r state.Reader, host *model.HostRow, row *model.FactsRow) []mode
 			model.FactChange{Name: "fact." + name, Accepted: factText(accepted[name]), Reported: factText(reported[name])})
 	}
 
-	instance, ok := state.Get[model.InstanceRow](r, host.ID)
+	machine, ok := state.Get[model.MachineRow](r, host.ID)
 	if !ok {
 		return claims
 	}
 
-	earlier, _ := lookup.AcceptedInstance(r, host.ID)
-	for _, property := range instance.Properties {
+	earlier, _ := lookup.AcceptedMachine(r, host.ID)
+	for _, property := range machine.Properties {
 		if value, _ := earlier.Property(property.Key); value != property.Value {
 			claims = append(claims,
 				model.FactChange{Name: "property." + property.Key, Accepted: value, Reported: property.Value})

@@ -97,7 +97,7 @@ func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
 	// An estimate is enough, so do not let these reads conflict with other writes.
 	r := tx.Untracked()
 	before := tx.Before()
-	bound := len(state.Keys[model.InstanceRow](r, model.InstancesOf(deferred.OrgID)))
+	bound := len(state.Keys[model.MachineRow](r, model.MachinesOf(deferred.OrgID)))
 	if !deferred.Delta.AllHosts {
 		bound = min(bound, plan.DeferredScope(r, deferred).Size()+len(deferred.Delta.HostIDs))
 	}

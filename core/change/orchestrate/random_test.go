@@ -37,7 +37,7 @@ func TestRandomOperations(t *testing.T) {
 			}
 
 			for _, h := range r.hosts() {
-				_ = w.Try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h.ID) })
+				_ = w.Try(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h.ID) })
 			}
 
 			w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
@@ -91,7 +91,7 @@ func (r *walker) step() {
 			return err
 		},
 		func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, r.Org, host) },
-		func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.Org, host) },
+		func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.Org, host) },
 		func(tx *state.Tx) error {
 			_, err := orchestrate.InstallApplication(tx, r.Org, host, model.ApplicationContext{
 				Application: app,
@@ -114,7 +114,7 @@ func (r *walker) step() {
 			return err
 		},
 		func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, host, model.Origin{Application: app, Type: "files", Name: name},
+			return agents.PutDrift(tx, host, model.Origin{Application: app, Type: "files", Name: name},
 				coretest.Value(`{}`), coretest.Value(`{}`))
 		},
 	}
@@ -163,8 +163,8 @@ func (r *walker) check() {
 			len(state.Keys[model.GroupRow](view, model.GroupsOf(id))) +
 			len(state.Keys[model.ContextRow](view, model.ContextsOf(id))) +
 			len(state.Keys[model.Change](view, model.ChangesOf(id))) +
-			len(state.Keys[model.ComplianceRow](view, model.ComplianceOf(id))) + len(state.Keys[model.Order](view, "host/"+id))
-		_, instance := state.Get[model.InstanceRow](view, id)
+			len(state.Keys[model.DriftRow](view, model.DriftOf(id))) + len(state.Keys[model.Order](view, "host/"+id))
+		_, instance := state.Get[model.MachineRow](view, id)
 		_, counter := state.Get[model.ChangeCounter](view, id)
 		if left > 0 || instance || counter {
 			r.T.Fatalf("%d rows, instance %v, counter %v hang on %s, which is gone", left, instance, counter, id)
@@ -188,7 +188,7 @@ func (r *walker) checkChanges(view *state.View, host string) {
 			}
 
 			for _, n := range task.Restart {
-				if n < 0 || n >= i || c.Tasks[n].Collection != model.TypeFiles {
+				if n < 0 || n >= i || c.Tasks[n].Type != model.TypeFiles {
 					r.T.Fatalf("task %d restarts for %d", i, n)
 				}
 			}

@@ -353,17 +353,17 @@ func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	app := w.App(`{"name": "web"}`)
 	w.Do(func(tx *state.Tx) error {
 		tx.SetActor("alice")
-		if err := instances.LockInstance(tx, w.Org, h, true); err != nil {
+		if err := instances.LockMachine(tx, w.Org, h, true); err != nil {
 			return err
 		}
 
 		return orchestrate.LockApplication(tx, w.Org, app, true)
 	})
 
-	i, _ := state.Get[model.InstanceRow](w.DB.Local(), h)
+	i, _ := state.Get[model.MachineRow](w.DB.Local(), h)
 	since := "is locked by alice since " + i.LockedAt.UTC().Format(time.DateTime)
 	w.Refused(model.Conflict, "the instance "+since, func(tx *state.Tx) error {
-		return orchestrate.DeleteInstance(tx, w.Org, h)
+		return orchestrate.DeleteMachine(tx, w.Org, h)
 	})
 	w.Refused(model.Conflict, `application "web" `+since, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"description": "x"}`), orchestrate.Trigger{})

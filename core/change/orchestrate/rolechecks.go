@@ -61,7 +61,7 @@ func checkRolesAfterRename(tx *state.Tx, old, renamed *model.EnvironmentRow) err
 	var unedited []*model.RoleRow
 	for _, role := range newMatcher.Roles {
 		earlier, ok := state.Get[model.RoleRow](tx.Before(), role.ID)
-		if ok && earlier.Assigned && role.Query == revision.RenameEnvironment(earlier.Query, old.Name, renamed.Name) {
+		if ok && earlier.Assigned && role.Selector == revision.RenameEnvironment(earlier.Selector, old.Name, renamed.Name) {
 			unedited = append(unedited, role.RoleRow)
 		}
 	}

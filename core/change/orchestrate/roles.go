@@ -44,12 +44,12 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 		return err
 	}
 
-	if _, err := selector.Parse(doc.Query); err != nil {
+	if _, err := selector.Parse(doc.Selector); err != nil {
 		return model.Errorf(model.Invalid, "q: %v", err)
 	}
 
 	role.Description = doc.Description
-	role.Query = doc.Query
+	role.Selector = doc.Selector
 	role.After = append([]string(nil), doc.After...)
 	role.Priority = doc.Priority
 	role.AppIDs = nil
@@ -144,9 +144,9 @@ func followRoleSettings(tx *state.Tx, id string) error {
 func renameInSelectors(tx *state.Tx, orgID, oldName, newName string) error {
 	for _, role := range lookup.All[model.RoleRow](tx, orgID) {
 		renamed := *role
-		renamed.Query = revision.RenameEnvironment(role.Query, oldName, newName)
+		renamed.Selector = revision.RenameEnvironment(role.Selector, oldName, newName)
 		renamed.Version++
-		if renamed.Query == role.Query {
+		if renamed.Selector == role.Selector {
 			continue
 		}
 

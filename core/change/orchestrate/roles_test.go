@@ -39,7 +39,7 @@ func (s roleSite) create(name, q, apps string, settings ...model.Setting) corete
 	return func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
 			Name:         name,
-			Query:        q,
+			Selector:     q,
 			Applications: strings.Fields(apps),
 			Settings:     settings,
 		}))
@@ -294,8 +294,8 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	s := newRoleSite(t, 1)
 	s.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
-			Name:  "rule",
-			Query: "state:failed",
+			Name:     "rule",
+			Selector: "state:failed",
 		}))
 	})
 

@@ -67,7 +67,7 @@ func RoleWaitReason(r state.Reader, hostID string) string {
 // counts only once it is in its host lists, because that is how other hosts find it.
 func (o *Roster) IsMissing(envID string, role *model.RoleRow) bool {
 	env, ok := state.Get[model.EnvironmentRow](o.r, envID)
-	if !ok || !revision.CanMatchIn(role.Query, env.Name) {
+	if !ok || !revision.CanMatchIn(role.Selector, env.Name) {
 		return false
 	}
 

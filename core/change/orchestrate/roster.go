@@ -369,12 +369,12 @@ func (o *Roster) readersOf(list *hostList, environment, rollout string) (progres
 
 // hasFailedIn reports whether a host has an unresolved failure in one of some applications.
 func hasFailedIn(r state.Reader, hostID string, appIDs []string) bool {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return false
 	}
 
-	for _, failure := range plan.Failures(r, instance) {
+	for _, failure := range plan.Failures(r, machine) {
 		if slices.Contains(appIDs, failure.AppID) {
 			return true
 		}

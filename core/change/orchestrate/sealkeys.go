@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // SealKeyOf describes an organization's encryption key and the progress of its rotation. The result is empty if the
@@ -95,7 +95,7 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 		return model.ToJSON(value), nil
 	}
 
-	fields, err := collection.ParseObject([]byte(object))
+	fields, err := resourcetype.ParseObject([]byte(object))
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v", key, seal.ErrNotSealed)
 	}

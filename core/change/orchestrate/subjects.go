@@ -120,8 +120,8 @@ func writtenSubjects(tx *state.Tx) hostSubjects {
 		}
 	}
 
-	for _, c := range state.Changed[model.InstanceRow](tx) {
-		written.addInstance(c)
+	for _, c := range state.Changed[model.MachineRow](tx) {
+		written.addMachine(c)
 	}
 
 	for _, c := range state.Changed[model.MachineWork](tx) {
@@ -180,8 +180,8 @@ func (s hostSubjects) addHost(old, updated *model.HostRow) {
 	}
 }
 
-// addInstance records an instance that was created, deleted, replaced, locked or unlocked.
-func (s hostSubjects) addInstance(c state.RowChange[model.InstanceRow]) {
+// addMachine records an instance that was created, deleted, replaced, locked or unlocked.
+func (s hostSubjects) addMachine(c state.RowChange[model.MachineRow]) {
 	hostID := cmp.Or(c.New, c.Old).HostID
 	createdOrDeleted := c.Old == nil || c.New == nil
 	if createdOrDeleted || c.Old.ID != c.New.ID {

@@ -56,11 +56,11 @@ func tables() []state.TableDef {
 		ofOrganization(plaintext, state.AuditContent, func(s *model.ShareRow) string { return s.With.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(g *model.GroupRow) string { return g.Owner.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(i *model.InvitationRow) string { return i.Owner.OrgID }),
-		ofOrganization(plaintext, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(i *model.MachineRow) string { return i.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(t *model.EnrollToken) string { return t.OrgID }),
 		ofOrganization(plaintext, state.AuditContent, func(d *model.DiscoveryRow) string { return d.OrgID }),
 		quotas(),
-		complianceErrors(), notApplied(), waivers(),
+		driftTable(), notApplied(), waivers(),
 		ofOrganization(plaintext, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
@@ -232,11 +232,11 @@ func quotas() state.TableDef {
 	return state.Define(o)
 }
 
-// complianceErrors defines the table of compliance errors. Their events say what differs.
-func complianceErrors() state.TableDef {
-	o := organizationOptions[model.ComplianceRow](sealed, state.AuditName,
-		func(c *model.ComplianceRow) string { return c.OrgID })
-	o.Note = func(r state.Reader, c *model.ComplianceRow) string {
+// driftTable defines the table of compliance errors. Their events say what differs.
+func driftTable() state.TableDef {
+	o := organizationOptions[model.DriftRow](sealed, state.AuditName,
+		func(c *model.DriftRow) string { return c.OrgID })
+	o.Note = func(r state.Reader, c *model.DriftRow) string {
 		return document.EventNote(r, c.HostID, c.Sync, c.Message)
 	}
 	return state.Define(o)

@@ -55,11 +55,11 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"instance": func(tx *state.Tx) error {
-			_, err := document.Instance(tx, o, h)
+			_, err := document.Machine(tx, o, h)
 			return err
 		},
-		"lock":   func(tx *state.Tx) error { return instances.LockInstance(tx, o, h, true) },
-		"forget": func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, o, h) },
+		"lock":   func(tx *state.Tx) error { return instances.LockMachine(tx, o, h, true) },
+		"forget": func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, o, h) },
 		"application update": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, o, appID, []byte(`{"name":"x"}`), orchestrate.Trigger{Force: true})
 			return err
@@ -159,7 +159,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"compliance": func(tx *state.Tx) error {
-			_, err := agents.ComplianceErrors(tx, o, h, plan.SeeAll)
+			_, err := agents.ListDrift(tx, o, h, plan.SeeAll)
 			return err
 		},
 	} {
@@ -252,7 +252,7 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		w.Reply("a2", "O1", agents.StepOutcome{OK: true})
 	})
 	w.Alert("a2", 1, w.DB.Now(), false, `{"mode":"1"}`)
-	if list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	if list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)
 	}
 

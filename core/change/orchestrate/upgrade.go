@@ -30,8 +30,8 @@ func UpgradeAgent(
 	}
 
 	// CheckHasAgent has found the instance. If it has no architecture, find receives "".
-	instance, _ := state.Get[model.InstanceRow](tx, hostID)
-	architecture, _ := instance.Property("architecture")
+	machine, _ := state.Get[model.MachineRow](tx, hostID)
+	architecture, _ := machine.Property("architecture")
 	version, digest, err := find(architecture)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func UpgradeAgent(
 		Tasks: []model.Task{{
 			Description: description,
 			Status:      model.TaskPending,
-			Collection:  "agent",
+			Type:        "agent",
 			Resource:    "muster-agent",
 			Verb:        "upgrade",
 			// The agent decodes these arguments as a wire.Upgrade.

@@ -100,7 +100,7 @@ func (p *planner) advancingTasks(handler *model.Handler, numbers map[handlerTarg
 		}
 
 		tasks = append(tasks, nums...)
-		if task.IfNotified || (task.Verb == verbAct && task.Collection == model.TypeServices) {
+		if task.IfNotified || (task.Verb == verbAct && task.Type == model.TypeServices) {
 			end = len(tasks)
 		}
 	}

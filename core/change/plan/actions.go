@@ -142,7 +142,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 	renderers := map[string]*Renderer{}
 	for i, task := range old.Tasks {
 		// Such a task reports that the application's templates could not be expanded for the host.
-		if task.Collection == collectionApplications {
+		if task.Type == typeApplications {
 			err := expansionError(r, host.ID, task.AppID)
 			if err == nil { // the request that fixed the expansion has planned the application
 				continue
@@ -207,7 +207,7 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	}
 
 	if isUnfinished {
-		_, declared := f.declared[sharedKey(t.Collection, t.Resource)]
+		_, declared := f.declared[sharedKey(t.Type, t.Resource)]
 		return !declared
 	}
 
@@ -215,7 +215,7 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return true
 	}
 
-	key := sharedKey(t.Collection, t.Resource)
+	key := sharedKey(t.Type, t.Resource)
 	_, declared := f.declared[key]
 	return t.Verb == VerbRelease && (declared || f.retained[key])
 }
@@ -239,7 +239,7 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 	obsolete := map[resourceKey]bool{}
 	for i := range old.Tasks {
 		t := &old.Tasks[i]
-		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply &&
+		if _, ok := declared[sharedKey(t.Type, t.Resource)]; !ok && t.Verb == VerbApply &&
 			t.Monitor != nil && t.Status != model.TaskOK {
 			obsolete[keyOfTask(t)] = true
 		} else if t.Verb == VerbRelease { // an _uninstall handler writes it, and the change then releases it
@@ -275,7 +275,7 @@ func restartOf(t model.Task, num int) model.Task {
 		OrderNum:    num,
 		Description: "Restart service " + t.Origin.Name,
 		Status:      model.TaskPending,
-		Collection:  t.Collection,
+		Type:        t.Type,
 		Resource:    t.Resource,
 		Verb:        verbAct,
 		Action:      action,

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // templateResult is the outcome of one template in an attribute.
@@ -28,7 +28,7 @@ func (t templateResult) scalars() []string {
 		return []string{t.text}
 	}
 
-	object, _ := collection.ParseObject(model.ToJSON(map[string]json.RawMessage{"value": t.value}))
+	object, _ := resourcetype.ParseObject(model.ToJSON(map[string]json.RawMessage{"value": t.value}))
 	return scalarsOf(object)
 }
 
@@ -58,7 +58,7 @@ func scalarsOf(value any) (scalars []string) {
 func (re *Renderer) secretTextsOf(value, source any, results []templateResult) (secrets []string) {
 	explained := map[string]bool{}
 	for _, literal := range scalarsOf(source) {
-		explained[literal] = !collection.IsTemplate(literal)
+		explained[literal] = !resourcetype.IsTemplate(literal)
 	}
 
 	for _, result := range results {
@@ -80,14 +80,14 @@ func (re *Renderer) secretTextsOf(value, source any, results []templateResult) (
 		secrets = append(secrets, slices.DeleteFunc(copied, func(s string) bool { return !strings.Contains(output, s) })...)
 	}
 
-	return append(secrets, slices.DeleteFunc(collection.TextsOf(value), func(s string) bool { return explained[s] })...)
+	return append(secrets, slices.DeleteFunc(resourcetype.TextsOf(value), func(s string) bool { return explained[s] })...)
 }
 
 // copiedSecrets returns the secrets that a template may have copied into its result. isCopy is false unless the
 // template consists of literal text and plain variables, so that every secret in the result appears unchanged.
 func (re *Renderer) copiedSecrets(result templateResult) (secrets []string, isCopy bool) {
 	literal := regexp.MustCompile(`\$\{\s*[\w.]+\s*\}`).ReplaceAllString(result.template, " ")
-	if collection.IsTemplate(literal) || strings.Contains(literal, "#{") || result.uses.Any {
+	if resourcetype.IsTemplate(literal) || strings.Contains(literal, "#{") || result.uses.Any {
 		return nil, false
 	}
 

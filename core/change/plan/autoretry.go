@@ -48,8 +48,8 @@ func RetryTime(r state.Reader, change *model.Change) string {
 // change has tried the same thing.
 func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
 	var failures map[[2]string]failure
-	if instance, ok := state.Get[model.InstanceRow](r, change.HostID); ok {
-		failures = Failures(r, instance)
+	if machine, ok := state.Get[model.MachineRow](r, change.HostID); ok {
+		failures = Failures(r, machine)
 	}
 
 	return func(task *model.Task) bool {

@@ -173,13 +173,13 @@ func (p *planner) failedTasks() (out []*model.Task) {
 		return nil
 	}
 
-	instance, ok := state.Get[model.InstanceRow](p.r, p.host.ID)
+	machine, ok := state.Get[model.MachineRow](p.r, p.host.ID)
 	if !ok {
 		return nil
 	}
 
 	// A failure is unresolved until a later change applies the same resource or retries it.
-	failures := Failures(p.r, instance)
+	failures := Failures(p.r, machine)
 	unresolved := map[string]bool{}
 	for _, f := range failures {
 		unresolved[f.Change] = true
@@ -218,7 +218,7 @@ type leftover struct {
 
 func leftoverOf(t *model.Task) leftover {
 	return leftover{
-		ref:   model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name},
+		ref:   model.ResourceRef{Type: t.Type, Key: t.Resource, Name: t.Origin.Name},
 		risky: t.Risky,
 		place: t.Place,
 	}
@@ -235,7 +235,7 @@ func placeOf(r model.Resource) model.Place {
 		return r.Placed()
 	case leftover:
 		if model.IsEntryType(r.ref.Type) {
-			return cmp.Or(r.place, (&model.Entry{Collection: r.ref.Type}).Placed())
+			return cmp.Or(r.place, (&model.Entry{Type: r.ref.Type}).Placed())
 		}
 	}
 
@@ -249,7 +249,7 @@ func (o *backlog) withLeftovers(resources []model.Resource) []model.Resource {
 	}
 
 	position := func(r model.Resource) int {
-		return phase(&model.Task{Collection: r.Ref().Type, Place: placeOf(r), Verb: VerbApply}, false)
+		return phase(&model.Task{Type: r.Ref().Type, Place: placeOf(r), Verb: VerbApply}, false)
 	}
 	all := slices.Concat(o.leftovers, resources)
 	slices.SortStableFunc(all, func(a, b model.Resource) int { return position(a) - position(b) })

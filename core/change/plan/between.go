@@ -111,7 +111,7 @@ func (d *Draft) join(parts []part) {
 	const maxDescribed = 3
 
 	// The agent stops at the first failure, so an application that cannot be expanded goes last.
-	isFailure := func(p part) bool { return p.Tasks[0].Collection == collectionApplications }
+	isFailure := func(p part) bool { return p.Tasks[0].Type == typeApplications }
 	parts = slices.Concat(slices.DeleteFunc(slices.Clone(parts), isFailure),
 		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
 
@@ -436,7 +436,7 @@ func (t *transition) hasAction(task *model.Task) bool {
 		return true
 	}
 
-	if task.Collection == model.TypeServices {
+	if task.Type == model.TypeServices {
 		service := app.Document.Service(task.Origin.Name)
 		return service != nil && mayRun(ServiceOn(installed, service))
 	}
@@ -476,13 +476,13 @@ func UnresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) 
 		return nil
 	}
 
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return nil
 	}
 
 	unresolved := map[string]bool{}
-	for _, f := range Failures(r, instance) {
+	for _, f := range Failures(r, machine) {
 		unresolved[f.Change] = true
 	}
 

@@ -166,14 +166,14 @@ func (m *machineData) with(settings variables, token string) variables {
 	// The mode tells a platform's template whether the machine boots an installer ("create") or already has a system on
 	// its disk ("define").
 	mode := "create"
-	instance, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
+	machine, exists := state.Get[model.MachineRow](m.r, m.host.ID)
 	agentEnabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
 	if exists {
-		machineID = cmp.Or(m.boot.machineID, instance.ID)
-		agentEnabled = !instance.Agentless
+		machineID = cmp.Or(m.boot.machineID, machine.ID)
+		agentEnabled = !machine.Agentless
 	}
 
-	if (exists && !instance.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
+	if (exists && !machine.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
 	}
 

@@ -72,7 +72,7 @@ func TestFileLinksExpire(t *testing.T) {
 	w.Do(use("many 69"))
 
 	// The URL of a file in a deleted context is invalid.
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DetachDistribution(tx, w.Org, h) })
 	w.Refused(model.NotFound, "expired or was used already", use("many 68"))
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, h) })

@@ -189,7 +189,7 @@ func exhaustedInputs(err error) string {
 // ExhaustionOf returns the failure that a task reports if its application has exhausted its budget. The caller must
 // store the failure in model.AppliedRow, so that no node repeats the expansion until its inputs change.
 func ExhaustionOf(task *model.Task) (model.Exhaustion, bool) {
-	if task.Collection != collectionApplications || task.Inputs == "" {
+	if task.Type != typeApplications || task.Inputs == "" {
 		return model.Exhaustion{}, false
 	}
 

@@ -63,5 +63,5 @@ func filesToDiff(r state.Reader, c *model.Change) map[string]model.Task {
 }
 
 func writesFile(t *model.Task) bool {
-	return t.Collection == model.TypeFiles && t.Verb == VerbApply && t.Fail == ""
+	return t.Type == model.TypeFiles && t.Verb == VerbApply && t.Fail == ""
 }

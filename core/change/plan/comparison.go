@@ -14,10 +14,10 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Collection, t.Resource} }
+func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Type, t.Resource} }
 
 // appliedTo returns, for each resource on a host's machine, the last task that applied it.
 func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
@@ -141,7 +141,7 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 
 func unappliedApplication(name, why string) Unapplied {
 	return Unapplied{
-		Origin: model.Origin{Application: name, Type: collectionApplications, Name: name},
+		Origin: model.Origin{Application: name, Type: typeApplications, Name: name},
 		Title:  "application " + name,
 		Why:    why,
 	}
@@ -169,7 +169,7 @@ func (c *comparison) addDraft(d *Draft) {
 		if why == "" || (c.applied[key] == nil && d.awaitsUpload(t)) {
 			c.matches[key] = true
 		} else if !c.declared[key] {
-			u := Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why}
+			u := Unapplied{Origin: t.Origin, Title: title(t.Type, t.Resource), Why: why}
 			if t.Secret {
 				u.Secret = d.Secrets
 			}
@@ -194,7 +194,7 @@ func (c *comparison) differences() (out []Unapplied) {
 	for _, t := range inOrderOfRun(c.applied) {
 		out = append(out, Unapplied{
 			Origin: t.Origin,
-			Title:  title(t.Collection, t.Resource),
+			Title:  title(t.Type, t.Resource),
 			Why:    "it was removed from the desired state",
 		})
 	}
@@ -223,7 +223,7 @@ func addConflicts(all []Unapplied, r revision.View, ctx *model.ContextRow, d Dra
 // awaitsUpload reports whether a task applies a file whose content was never uploaded. Hosts receive such a file with
 // its first upload.
 func (d *Draft) awaitsUpload(t *model.Task) bool {
-	return t.Collection == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
+	return t.Type == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
 }
 
 // notAppliedReason returns a short explanation of how a newly planned task differs from the task that was last applied
@@ -264,7 +264,7 @@ func notAppliedReason(prev, cur *model.Task) string {
 	}
 
 	// This member only tells the agent what to mask. It is not an attribute of the resource.
-	delete(changed, collection.SecretsMember)
+	delete(changed, resourcetype.SecretsMember)
 	if len(changed) == 0 {
 		return ""
 	}

@@ -262,7 +262,7 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 		failing := [][]int{nil, nil, {0}}[rnd.IntN(3)]
 		for _, c := range w.Open(w.HostID) {
 			for _, task := range c.Tasks[len(failing):] {
-				if task.Collection == "files" {
+				if task.Type == "files" {
 					machine[task.Resource] = task.Content
 				}
 			}

@@ -9,14 +9,14 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
 // dependsOnSystem reports whether checkCompatibility or checkPodman may refuse an application.
 func dependsOnSystem(app *model.Application) bool {
 	return len(app.Compatibility) > 0 ||
-		slices.ContainsFunc(app.Entries, func(e model.Entry) bool { return e.Collection == collection.Containers })
+		slices.ContainsFunc(app.Entries, func(e model.Entry) bool { return e.Type == resourcetype.Containers })
 }
 
 // systemOf returns the system that facts describe.

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Limits of planner.conflicts.
@@ -102,10 +102,10 @@ func (l *conflictList) compareTasks(p, other *planner, index resourceIndex) {
 		}
 
 		subject := p.editConflict(t, index)
-		if res := index.byKey[sharedKey(t.Collection, t.Resource)]; res != nil && l.compared < maxShared {
+		if res := index.byKey[sharedKey(t.Type, t.Resource)]; res != nil && l.compared < maxShared {
 			l.compared++
 			if other.contradicts(res, t, p.draft.templates[doneKey(t)]) {
-				subject = title(t.Collection, t.Resource)
+				subject = title(t.Type, t.Resource)
 			}
 		}
 
@@ -124,7 +124,7 @@ func sortedNames(a, b *model.ApplicationRow) string {
 // editConflict returns the path of a file that one application edits while the other writes it as a whole, if t is one
 // of those two tasks. Otherwise it returns "".
 func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
-	if t.Collection == model.TypeFiles && other.edited[t.Resource] {
+	if t.Type == model.TypeFiles && other.edited[t.Resource] {
 		return t.Resource
 	}
 
@@ -132,7 +132,7 @@ func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 		return ""
 	}
 
-	file := p.app.Document.Entry(t.Collection + "/" + t.Origin.Name).EditedFile()
+	file := p.app.Document.Entry(t.Type + "/" + t.Origin.Name).EditedFile()
 	if other.byKey[resourceKey{model.TypeFiles, file}] == nil {
 		return ""
 	}
@@ -162,13 +162,13 @@ func (p *planner) contradicts(res model.Resource, t *model.Task, template string
 
 // comparableAttributes returns the attributes of a task in a normalized form, without the password hash.
 func comparableAttributes(t *model.Task) map[string]any {
-	want, _ := collection.ParseObject(t.Want) // the planner has encoded it
+	want, _ := resourcetype.ParseObject(t.Want) // the planner has encoded it
 	delete(want, "passwordHash")
 	if want["ensure"] == nil {
 		want["ensure"] = "present"
 	}
 
-	if t.Collection == model.TypeUsers || t.Collection == model.TypeGroups {
+	if t.Type == model.TypeUsers || t.Type == model.TypeGroups {
 		delete(want, "joining")
 		for _, attribute := range []string{"groups", "members"} {
 			names, _ := want[attribute].([]any)

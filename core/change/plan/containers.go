@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // tagWarnings returns a warning for each container among tasks whose image has no digest. These warnings appear only in
@@ -13,12 +13,12 @@ import (
 func tagWarnings(tasks []model.Task) (warnings []string) {
 	for i := range tasks {
 		task := &tasks[i]
-		if task.Collection != collection.Containers || task.Verb != VerbApply {
+		if task.Type != resourcetype.Containers || task.Verb != VerbApply {
 			continue
 		}
 
 		// The attributes of a task that has failed to render are empty.
-		var want collection.Container
+		var want resourcetype.Container
 		if json.Unmarshal(task.Want, &want) != nil || want.Image == "" || want.Ensure == model.Absent || want.HasDigest() {
 			continue
 		}

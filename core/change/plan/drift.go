@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxDriftValue is the length in characters of a value in the text of a difference.
@@ -21,7 +21,7 @@ const maxDriftValue = 120
 
 // Differences returns a phrase, such as "mode 0600 instead of 0644", for each attribute in which a drifted resource
 // differs from its desired state.
-func Differences(drift *model.ComplianceRow) []string {
+func Differences(drift *model.DriftRow) []string {
 	var want, observed map[string]any
 	if json.Unmarshal(drift.Expected, &want) != nil || json.Unmarshal(drift.Observed, &observed) != nil {
 		return []string{"it differs"}
@@ -34,7 +34,7 @@ func Differences(drift *model.ComplianceRow) []string {
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		phrase := describeDifference(key, want[key], observed[key])
-		if drift.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
+		if drift.Type == "sudoers" && key == "content" && want[key] != resourcetype.Mask { // there is no diff to ask for
 			phrase = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(observed[key])), phrase)
 		}
 
@@ -52,7 +52,7 @@ func Differences(drift *model.ComplianceRow) []string {
 
 // IneffectiveReason returns the agent's explanation of why a resource that it reports as not present has no effect. It
 // returns "" if the resource is present or simply missing.
-func IneffectiveReason(c *model.ComplianceRow) string {
+func IneffectiveReason(c *model.DriftRow) string {
 	found := struct {
 		Present bool
 		Reason  string
@@ -67,12 +67,12 @@ func IneffectiveReason(c *model.ComplianceRow) string {
 
 // DescribeDrift returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600
 // instead of 0644". key is the path or name of the resource on the machine.
-func DescribeDrift(c *model.ComplianceRow, key string) (model.Sync, string) {
+func DescribeDrift(c *model.DriftRow, key string) (model.Sync, string) {
 	kind := model.SyncDrifted
 	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")
 	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
 		kind = model.SyncUnchecked
-		words = cannotBeChecked + strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
+		words = cannotBeChecked + strings.TrimPrefix(why, resourcetype.Noun(c.Type)+" "+key+": ")
 	}
 
 	return kind, model.PlainText(title(c.Type, key) + ": " + words)
@@ -114,7 +114,7 @@ func describeDifference(key string, want, found any) string {
 	switch key {
 	case "error":
 		return cannotBeChecked + fmt.Sprint(found)
-	case collection.Differs:
+	case resourcetype.Differs:
 		// The agent describes the difference itself. Show up to 1,000 characters of that on one line.
 		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
@@ -127,7 +127,7 @@ func describeDifference(key string, want, found any) string {
 	foundList, _ := found.([]any)
 	changes := listChanges(key, wantList, foundList)
 	switch {
-	case want == collection.Mask:
+	case want == resourcetype.Mask:
 		return key + " differs"
 	case key == "type":
 		return fmt.Sprintf("a %v instead of a %v", found, want)
@@ -218,8 +218,8 @@ func (o *HostPlan) drift(t *model.Task) string {
 		return ""
 	}
 
-	row := model.ComplianceRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
-	if c, ok := state.Get[model.ComplianceRow](o.Before, row.Key()); ok {
+	row := model.DriftRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
+	if c, ok := state.Get[model.DriftRow](o.Before, row.Key()); ok {
 		return strings.Join(Differences(c), ", ")
 	}
 

@@ -40,7 +40,7 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 		{`{}`, `{}`, []string{}},
 		{`[]`, `{}`, []string{"it differs"}},
 	} {
-		got := plan.Differences(&model.ComplianceRow{Expected: json.RawMessage(c.want), Observed: json.RawMessage(c.found)})
+		got := plan.Differences(&model.DriftRow{Expected: json.RawMessage(c.want), Observed: json.RawMessage(c.found)})
 		if !slices.Equal(got, c.words) {
 			t.Errorf("%s, found %s: %q, want %q", c.want, c.found, got, c.words)
 		}
@@ -68,7 +68,7 @@ func TestComplianceErrorReadsLikeASentence(t *testing.T) {
 		"repository main: it differs":               {"repos", "main", `{}`, `{}`},
 	} {
 		kind, got := plan.DescribeDrift(
-			&model.ComplianceRow{Type: c[0], Expected: json.RawMessage(c[2]), Observed: json.RawMessage(c[3])}, c[1])
+			&model.DriftRow{Type: c[0], Expected: json.RawMessage(c[2]), Observed: json.RawMessage(c[3])}, c[1])
 		if got != sentence || (kind == model.SyncUnchecked) != strings.Contains(c[2], "error") {
 			t.Errorf("%s %q, want %q", kind, got, sentence)
 		}

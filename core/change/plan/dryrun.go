@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // machineFile is a file of a platform or distribution, rendered for a new machine.
@@ -79,7 +79,7 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 		task := model.PlanTask{
 			OrderNum:    len(out),
 			Description: "Render file " + name + " of " + file.of.Table() + " " + file.of.Base().Name,
-			Collection:  model.TypeFiles,
+			Type:        model.TypeFiles,
 			Resource:    name,
 			Action:      "render",
 		}
@@ -161,7 +161,7 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 
 	for i := range c.Tasks {
 		task := o.describeTask(c, &c.Tasks[i])
-		if task.Collection == collection.Playbooks {
+		if task.Type == resourcetype.Playbooks {
 			out.Warnings = slices.Concat(out.Warnings, o.describePlaybook(&c.Tasks[i], &task))
 		}
 
@@ -178,7 +178,7 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 		OrderNum:    task.OrderNum,
 		Description: task.Description,
 		Application: task.Origin.Application,
-		Collection:  task.Collection,
+		Type:        task.Type,
 		Resource:    task.Resource,
 		Action:      cmp.Or(task.Action, task.Verb),
 	}
@@ -190,7 +190,7 @@ func (o *HostPlan) describeTask(change *model.Change, task *model.Task) model.Pl
 		doc.Error = task.Fail
 	}
 
-	if task.Collection == model.TypeFiles && task.Verb == VerbApply && doc.Error == "" {
+	if task.Type == model.TypeFiles && task.Verb == VerbApply && doc.Error == "" {
 		doc.Diff, doc.Note = o.diff(task)
 		doc.File = task.Origin.Name
 		if doc.Diff != "" && o.hasApplied(task) {
@@ -286,7 +286,7 @@ func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 	// Only items of the application's "resources" list, such as cron jobs, have a Place.
 	name := task.Resource
 	if task.Place != "" {
-		name = task.Collection + "/" + nameDigest.ReplaceAllString(task.Origin.Name, "")
+		name = task.Type + "/" + nameDigest.ReplaceAllString(task.Origin.Name, "")
 	}
 
 	diff, note = o.unifiedDiff(name, old, cur, existed, exists)
@@ -308,7 +308,7 @@ func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 // another setting. It compares the settings and not their values, or the result would confirm a guess.
 func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
 	installed, app := o.context(o.After, task.Origin.Application)
-	if installed == nil || task.Collection != model.TypeFiles || app.Document.File(task.Origin.Name) == nil {
+	if installed == nil || task.Type != model.TypeFiles || app.Document.File(task.Origin.Name) == nil {
 		return nil
 	}
 

@@ -14,13 +14,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// collectionApplications is the collection of the task that reports a failed expansion. The agent only returns its
+// typeApplications is the collection of the task that reports a failed expansion. The agent only returns its
 // error.
-const collectionApplications = "applications"
+const typeApplications = "applications"
 
 // failureTask returns the task that reports why the current application cannot be planned.
 func (p *planner) failureTask(err error) model.Task {
-	t := p.task(model.ResourceRef{Type: collectionApplications, Key: p.app.Name, Name: p.app.Name},
+	t := p.task(model.ResourceRef{Type: typeApplications, Key: p.app.Name, Name: p.app.Name},
 		VerbApply, "Expand application "+p.app.Name)
 	t.Fail = err.Error()
 	t.Inputs = exhaustedInputs(err)
@@ -328,8 +328,8 @@ func Reapply(before, after revision.View, ctx *model.ContextRow) Draft {
 // FirstRelease names a resource that the draft releases, a package if there is one, or returns "".
 func (d *Draft) FirstRelease() (name string) {
 	for _, t := range d.Tasks {
-		if t.Verb == VerbRelease && (name == "" || t.Collection == model.TypePackages) {
-			name = model.ResourceRef{Type: t.Collection, Key: t.Resource}.Label()
+		if t.Verb == VerbRelease && (name == "" || t.Type == model.TypePackages) {
+			name = model.ResourceRef{Type: t.Type, Key: t.Resource}.Label()
 		}
 	}
 
@@ -348,7 +348,7 @@ func resourcesOfFailedApps(r revision.View, hostID, exceptContext string) map[re
 	kept := map[resourceKey]bool{}
 	for _, t := range appliedAndOpenTasks(r, hostID) {
 		if failed[t.AppID] && t.Monitor != nil {
-			kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor // false for a release
+			kept[sharedKey(t.Type, t.Resource)] = *t.Monitor // false for a release
 		}
 	}
 

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxRenderedEntries limits the total size, in bytes, of the rendered attributes of one application's entries on one
@@ -88,13 +88,13 @@ func entryUses(r state.Reader, orgID string, entries ...model.Entry) freemarker.
 // the secrets that were read. After an error, those results cover what was rendered so far.
 func (re *Renderer) entry(
 	item *model.Entry, want map[string]any,
-) (secrets collection.Secrets, owners []model.Owner, err error) {
+) (secrets resourcetype.Secrets, owners []model.Owner, err error) {
 	if item.Verbatim {
 		return secrets, nil, nil
 	}
 
 	// A resource type that a plugin provides has no built-in definition. The zero value marks no attribute as secret.
-	definition, _ := collection.Get(item.Collection)
+	definition, _ := resourcetype.Get(item.Type)
 
 	// If the entry is repeated for a list, this makes its list item available to the templates.
 	re.bound = model.BindingOf(item)
@@ -148,7 +148,7 @@ func (re *Renderer) entry(
 // are strings. In format 2, whose resources are marked as Expanded, they keep their JSON types. afterRender is called
 // with the result and the error of each template, and returns the error to report.
 func (re *Renderer) attribute(
-	definition collection.Definition,
+	definition resourcetype.Definition,
 	name string,
 	value any,
 	afterRender func(templateResult, error) error,
@@ -205,7 +205,7 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 
 // entry completes the task of an entry, and want, which holds its attributes.
 func (p *planner) entry(e *model.Entry, t *model.Task, want map[string]any) error {
-	if err := p.attributes(e, t, want); err != nil || e.Collection != collection.Playbooks {
+	if err := p.attributes(e, t, want); err != nil || e.Type != resourcetype.Playbooks {
 		return err
 	}
 
@@ -218,10 +218,10 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	t.Place = e.Placed()
 
 	// The server decides which host runs the command, so the agent never sees this attribute.
-	if e.Collection == collection.Commands {
-		t.Once = want[collection.Once] == true
-		delete(want, collection.Once)
-		t.Guard = want[collection.Guard] == true
+	if e.Type == resourcetype.Commands {
+		t.Once = want[resourcetype.Once] == true
+		delete(want, resourcetype.Once)
+		t.Guard = want[resourcetype.Guard] == true
 	}
 
 	if t.Once {
@@ -241,7 +241,7 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	t.Secret = len(owners) > 0
 	p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 	if len(secrets.Attributes) > 0 {
-		want[collection.SecretsMember] = secrets
+		want[resourcetype.SecretsMember] = secrets
 	}
 
 	if err != nil {
@@ -259,12 +259,12 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 
 // checkRendered returns the error with which the agent would refuse the attributes of a task.
 func checkRendered(t *model.Task, want map[string]any) error {
-	rendered, secrets := collection.CutSecrets(model.ToJSON(want))
+	rendered, secrets := resourcetype.CutSecrets(model.ToJSON(want))
 	if len(rendered) > model.MaxAttributeBytes {
 		return fmt.Errorf("the rendered attributes have more than %d bytes", model.MaxAttributeBytes)
 	}
 
-	d, builtIn := collection.Get(t.Collection)
+	d, builtIn := resourcetype.Get(t.Type)
 	if !builtIn {
 		return nil
 	}
@@ -273,7 +273,7 @@ func checkRendered(t *model.Task, want map[string]any) error {
 		return err
 	}
 
-	return secrets.MaskError(collection.Decode(t.Resource, rendered, d.New()))
+	return secrets.MaskError(resourcetype.Decode(t.Resource, rendered, d.New()))
 }
 
 // writesInput reports whether the draft writes an input file of the task's entry, in which case the entry must be
@@ -281,10 +281,10 @@ func checkRendered(t *model.Task, want map[string]any) error {
 // secret.
 func (p *planner) writesInput(t *model.Task) bool {
 	if t.Secret && t.Place != "" {
-		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
+		return p.writesInputOf(p.app.Document.Entry(t.Type + "/" + t.Origin.Name))
 	}
 
-	return slices.ContainsFunc(collection.InputFiles(t.Collection, t.Want), p.writes)
+	return slices.ContainsFunc(resourcetype.InputFiles(t.Type, t.Want), p.writes)
 }
 
 // writesInputOf is like writesInput, for a resource that has not been rendered.
@@ -295,10 +295,10 @@ func (p *planner) writesInputOf(res model.Resource) bool {
 	}
 
 	// A container's templated mount could be any file. Its task restarts it only if one of its files was replaced.
-	inputs := collection.InputFiles(e.Collection, e.Attributes)
-	if e.Collection == collection.Containers && slices.ContainsFunc(inputs, collection.IsTemplate) {
+	inputs := resourcetype.InputFiles(e.Type, e.Attributes)
+	if e.Type == resourcetype.Containers && slices.ContainsFunc(inputs, resourcetype.IsTemplate) {
 		return slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool {
-			return t.Collection == model.TypeFiles && t.Verb == VerbApply
+			return t.Type == model.TypeFiles && t.Verb == VerbApply
 		})
 	}
 
@@ -306,7 +306,7 @@ func (p *planner) writesInputOf(res model.Resource) bool {
 }
 
 func (p *planner) writes(file string) bool {
-	_, ok := p.done[doneKey(&model.Task{Collection: model.TypeFiles, Resource: file, Verb: VerbApply})]
+	_, ok := p.done[doneKey(&model.Task{Type: model.TypeFiles, Resource: file, Verb: VerbApply})]
 	return ok
 }
 
@@ -318,7 +318,7 @@ func RestartsServices(r model.Resource) bool {
 	}
 
 	if placeOf(r) != "" {
-		return (&model.Entry{Collection: r.Ref().Type}).Restarts()
+		return (&model.Entry{Type: r.Ref().Type}).Restarts()
 	}
 
 	if f, ok := r.(*model.File); ok {
@@ -331,7 +331,7 @@ func RestartsServices(r model.Resource) bool {
 // entryText renders the attributes of a task's entry as text for a diff, one on each line, with secret attributes
 // masked. It returns false if the application has no such entry.
 func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, bool, error) {
-	e := app.Document.Entry(t.Collection + "/" + t.Origin.Name)
+	e := app.Document.Entry(t.Type + "/" + t.Origin.Name)
 	if e == nil || e.Ref().Key != t.Resource {
 		return nil, false, nil
 	}
@@ -341,7 +341,7 @@ func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, 
 		return nil, true, err
 	}
 
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	var out []byte
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if d.IsSecret(name) {
@@ -398,20 +398,20 @@ func EntryID(latest state.Reader, hostID, kind, nameOrID string) (string, bool) 
 // the resource's own secrets, but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
 	secrets := KnownSecrets(r, hostID)
-	found, err := collection.ParseObject(observed)
+	found, err := resourcetype.ParseObject(observed)
 	if secrets.IsEmpty() || err != nil {
 		return observed
 	}
 
 	changed := false
-	masked := collection.MapTexts(found, func(text string) any {
+	masked := resourcetype.MapTexts(found, func(text string) any {
 		// A string that contains a secret is replaced as a whole. So is one that is too long to search.
 		if len(text) <= MaxMasked && secrets.Mask(text) == text {
 			return text
 		}
 
 		changed = true
-		return collection.Mask
+		return resourcetype.Mask
 	})
 
 	if !changed {

@@ -12,11 +12,11 @@ import (
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-func entry(collection, name, attributes string, more ...string) string {
-	required := fmt.Sprintf(`"collection": %q, "name": %q, "attributes": {%s}`, collection, name, attributes)
+func entry(resourceType, name, attributes string, more ...string) string {
+	required := fmt.Sprintf(`"collection": %q, "name": %q, "attributes": {%s}`, resourceType, name, attributes)
 	return "{" + strings.Join(append(more, required), ", ") + "}"
 }
 
@@ -194,8 +194,8 @@ func TestOnlyTheSecretsOfAnAttributeAreMasked(t *testing.T) {
 				"environment": {"V": "2", "HOST": "${db}", "PORT": "${port}", "SECRET": `+strconv.Quote(c.template)+`}}}]}`)
 
 		tasks := w.Open(w.HostID)[0].Tasks
-		i := slices.IndexFunc(tasks, func(task model.Task) bool { return task.Collection == collection.Commands })
-		_, secrets := collection.CutSecrets(tasks[i].Want)
+		i := slices.IndexFunc(tasks, func(task model.Task) bool { return task.Type == resourcetype.Commands })
+		_, secrets := resourcetype.CutSecrets(tasks[i].Want)
 		if got := secrets.MaskText(output + c.printed); got != output+c.want {
 			t.Errorf("with %s, the agent reports %q (planning error %q)", c.template, got, tasks[i].Fail)
 		}

@@ -287,7 +287,7 @@ func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
 		"files": [{"name": "url", "path": "/url", "content": "${url}"}, {"name": "key", "each": "${users}", "path": "/${item.name}", "content": "${item.key}"},
 			{"name": "guess", "path": "/guess", "content": "", "when": "${pw == 'hunter22'}"}, {"name": "leak", "path": "/${url}", "content": "", "when": "${leak}"}]}`)
 	for _, task := range w.Open(w.HostID)[0].Tasks {
-		if !task.Secret || (task.Collection == model.TypeUsers && !strings.Contains(string(task.Want), "$6$hunter22")) {
+		if !task.Secret || (task.Type == model.TypeUsers && !strings.Contains(string(task.Want), "$6$hunter22")) {
 			t.Errorf("%s is not marked as secret, or lacks the secret: %s", task.Description, task.Want)
 		}
 	}

@@ -32,7 +32,7 @@ func Subject(t *model.Task) (thing, part string) {
 		part = t.Action
 	}
 
-	return t.Collection + "\x00" + t.Resource, part
+	return t.Type + "\x00" + t.Resource, part
 }
 
 // Failures returns the unresolved task failures of a machine, keyed by the two results of Subject.
@@ -40,7 +40,7 @@ func Subject(t *model.Task) (thing, part string) {
 // A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
 // its change. It also stops counting if it concerns running a file that is no longer declared, or an expansion that now
 // succeeds.
-func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
+func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	left, oldest := recordedFailures(r, i)
 	if len(left) == 0 {
 		return nil
@@ -70,11 +70,11 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 // recordedFailures returns the latest failure of each subject (a resource and an action on it) in a machine's failed
 // changes, without looking at what happened afterwards. oldest is the number of a change at or before all of these
 // failures, or -1 if there are none.
-func recordedFailures(r state.Reader, instance *model.InstanceRow) (failures map[[2]string]failure, oldest int) {
+func recordedFailures(r state.Reader, machine *model.MachineRow) (failures map[[2]string]failure, oldest int) {
 	failures = map[[2]string]failure{}
 	oldest = -1
-	for _, change := range state.List[model.Change](r, model.FailedChangesOf(instance.HostID)) {
-		if change.Created.Before(instance.Created) { // it ran on an earlier machine of the host
+	for _, change := range state.List[model.Change](r, model.FailedChangesOf(machine.HostID)) {
+		if change.Created.Before(machine.Created) { // it ran on an earlier machine of the host
 			continue
 		}
 
@@ -103,16 +103,16 @@ func recordedFailures(r state.Reader, instance *model.InstanceRow) (failures map
 // newFailure describes the failed task t of change c. started says whether the agent ran any task of the change.
 func newFailure(c *model.Change, t *model.Task, action string, started bool) failure {
 	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
-	switch t.Collection {
-	case collectionExecutables:
+	switch t.Type {
+	case typeExecutables:
 		f.exec = t.Resource
-	case collectionApplications:
+	case typeApplications:
 		f.isExpansion = true
 	}
 
 	if action != "" && started {
 		why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(action, ifRunning), c.OrderNum)
-		f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
+		f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Type, t.Resource), Why: why, Secret: c.Secrets}
 	}
 
 	return f

@@ -68,7 +68,7 @@ func (p *planner) action(handler *model.Handler, do model.Action, edit func(*mod
 
 func (p *planner) execute(f *model.File) model.Task {
 	t := p.taskFor(f, verbAct, "Execute file "+f.Path)
-	t.Collection = collectionExecutables
+	t.Type = typeExecutables
 	t.Action = "run"
 	t.Args = model.ToJSON(map[string]any{"argv": []string{f.Path}})
 	return t
@@ -123,7 +123,7 @@ func (p *planner) act(t model.Task) {
 	old.IfNotified = t.IfNotified
 	old.Description = t.Description
 	updated := slices.ContainsFunc(p.draft.Tasks[before+1:], func(o model.Task) bool { return o.Verb == VerbApply })
-	if t.Collection == model.TypeServices && updated {
+	if t.Type == model.TypeServices && updated {
 		p.removeTask(before)
 		p.add(t)
 	}

@@ -191,7 +191,7 @@ func (x *impact) hostOf(o model.Owner) model.Owner {
 }
 
 func (x *impact) host(h *model.HostRow) {
-	if _, ok := state.Get[model.InstanceRow](x.r, h.ID); ok {
+	if _, ok := state.Get[model.MachineRow](x.r, h.ID); ok {
 		for _, ctx := range sortContexts(state.List[model.ContextRow](x.r, model.ContextsOf(h.ID))) {
 			x.context(h, ctx)
 		}
@@ -249,7 +249,7 @@ func (x *impact) entries(
 	h *model.HostRow, o model.Owner, app *model.ApplicationRow, keys []string, written map[string]bool,
 ) {
 	for _, e := range app.Document.Entries {
-		name := e.Collection + "/" + e.Name
+		name := e.Type + "/" + e.Name
 		uses, ok := x.uses[app.ID+"#"+name]
 		if !ok {
 			uses = entryUses(x.r, app.OrgID, e)

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // InputsDigest returns a digest of everything that a task may be rendered from: its application, its template, and the
@@ -35,14 +35,14 @@ func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string
 	// The stamps keep an author from storing a guess and then watching whether a plan's ID stays the same.
 	inputs := []string{state.Digest(text), committedStamp(app.Stamp)}
 	inTemplate := func(string) bool { return false }
-	if expanded, ok := ApplicationOn(r, installation); ok && task.Collection == model.TypeFiles {
+	if expanded, ok := ApplicationOn(r, installation); ok && task.Type == model.TypeFiles {
 		if f := expanded.Document.File(task.Origin.Name); f != nil {
 			inputs = append(inputs, expanded.Files[f.Name].Content)
 			inTemplate = usesOf(r, expanded, f).Reads
 		}
 	}
 
-	if task.Collection == collection.Playbooks {
+	if task.Type == resourcetype.Playbooks {
 		inputs = append(inputs, task.Content, host.Name) // the manifest of its tree, and the default of host
 	}
 

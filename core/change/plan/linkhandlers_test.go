@@ -48,7 +48,7 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		return err
 	}
 
-	forget := func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, back(tx)) }
+	forget := func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, back(tx)) }
 	remove := func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, back(tx)) }
 	move := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {

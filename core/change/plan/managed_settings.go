@@ -88,7 +88,7 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 		if task.AppID == app.ID && !stays[keyOfTask(task)] && !bytes.Contains(task.Want, []byte(`"ensure":"absent"`)) {
 			return model.Errorf(model.Invalid, "application %s on %s: the list of hosts %q is empty, which must not remove %s: "+
 				"wait for a host, or set the value [] to accept that",
-				app.Name, host.Name, key, title(task.Collection, task.Resource))
+				app.Name, host.Name, key, title(task.Type, task.Resource))
 		}
 	}
 

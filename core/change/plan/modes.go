@@ -16,7 +16,7 @@ func switchDraft(description string) Draft {
 		Tasks: []model.Task{{
 			Description: description,
 			Status:      model.TaskPending,
-			Collection:  "agent",
+			Type:        "agent",
 			Resource:    "mode",
 			Verb:        verbForget,
 		}},
@@ -46,7 +46,7 @@ func Manage(view revision.View) Draft {
 	draft := Join(drafts...)
 	draft.Description = drafts[0].Description
 	if left := UnreleasedTasks(view, applied, draft.Tasks); len(left) > 0 {
-		what := title(left[0].Collection, left[0].Resource)
+		what := title(left[0].Type, left[0].Resource)
 		if len(left) > 1 {
 			what += fmt.Sprintf(" and %d more", len(left)-1)
 		}

@@ -199,7 +199,7 @@ func TestServiceWithoutStateKeepsAnotherApplicationsState(t *testing.T) {
 			} {
 				var watched string
 				for _, task := range tasks {
-					if task.Collection == model.TypeServices && task.Resource == "web" && task.Monitor != nil {
+					if task.Type == model.TypeServices && task.Resource == "web" && task.Monitor != nil {
 						watched = task.Origin.Application + " " + string(task.Want)
 					}
 				}

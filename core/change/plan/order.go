@@ -17,7 +17,7 @@ func WithRun(tasks []model.Task, i int) []model.Task {
 	tasks = slices.Insert(slices.Clone(tasks), i+1, model.Task{
 		Description: "Execute " + stored.Label(),
 		Status:      model.TaskPending,
-		Collection:  stored.Collection,
+		Type:        stored.Type,
 		Resource:    stored.Resource,
 		Verb:        verbAct,
 		Action:      actionRun,
@@ -56,8 +56,8 @@ func HasFailedRun(tasks []model.Task, i int) bool {
 // HasInstalled reports whether a host's machine has finished installing some applications.
 func HasInstalled(view revision.View, appIDs []string) bool {
 	hostID := view.HostID()
-	instance, ok := state.Get[model.InstanceRow](view, hostID)
-	if !ok || instance.Provisioning {
+	machine, ok := state.Get[model.MachineRow](view, hostID)
+	if !ok || machine.Provisioning {
 		return false
 	}
 
@@ -73,7 +73,7 @@ func HasInstalled(view revision.View, appIDs []string) bool {
 		return false
 	}
 
-	for _, f := range Failures(view, instance) {
+	for _, f := range Failures(view, machine) {
 		change, ok := state.Get[model.Change](view, f.Change)
 		if ok && isWanted(f.AppID) && slices.Contains(change.Installs, f.AppID) {
 			return false

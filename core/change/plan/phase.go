@@ -14,7 +14,7 @@ func isRemoval(t *model.Task) bool { return string(t.Want) == `{"ensure":"absent
 func phase(t *model.Task, early bool) int {
 	const first, beforeRepositories, last = "first", "before repositories", "last"
 	const directories, files, removed, entries, parts = 0, 1, 2, 3, 4 // of one place
-	kind := cmp.Or(string(t.Place), t.Collection)
+	kind := cmp.Or(string(t.Place), t.Type)
 	part := entries
 	switch {
 	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast(), kind):

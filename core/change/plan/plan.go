@@ -13,8 +13,8 @@ import (
 
 // Collections and verbs of tasks, as in dispatch/wire.
 const (
-	collectionExecutables = "executables"
-	collectionMounts      = "mounts"
+	typeExecutables = "executables"
+	typeMounts      = "mounts"
 
 	VerbApply   = "apply"
 	verbAct     = "act"
@@ -262,14 +262,14 @@ func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
 }
 
 // resourceKey identifies a resource of a machine.
-type resourceKey struct{ collection, resource string }
+type resourceKey struct{ resourceType, resource string }
 
 // task returns a new task for the current application.
 func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {
 	return model.Task{
 		Description: description,
 		Status:      model.TaskPending,
-		Collection:  r.Type,
+		Type:        r.Type,
 		Resource:    r.Key,
 		Verb:        verb,
 		Origin:      model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name},
@@ -287,7 +287,7 @@ func (p *planner) add(t model.Task) int {
 
 // doneKey identifies what a task does. A draft normally has one task for each key.
 func doneKey(t *model.Task) string {
-	return t.Collection + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
+	return t.Type + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
 }
 
 // want adds a task that brings a resource into the state want and then watches it, unless the draft already has that
@@ -545,12 +545,12 @@ func (p *planner) supersedeStateless(res model.Resource, task *model.Task) {
 // keepWatchedState stops the task of a service without a state from replacing the state that another application
 // declares. The agent watches only one state for each service.
 func (p *planner) keepWatchedState(res model.Resource, task *model.Task) {
-	if task.Collection != model.TypeServices || hasServiceState(p.ctx, res) {
+	if task.Type != model.TypeServices || hasServiceState(p.ctx, res) {
 		return
 	}
 
 	others, positions := declarations(p.r, p.host.ID, p.ctx.ID)
-	i, shared := positions[sharedKey(task.Collection, task.Resource)]
+	i, shared := positions[sharedKey(task.Type, task.Resource)]
 	if shared && others[i].Ref().Key == task.Resource && hasServiceState(others[i].ctx, others[i].Resource) {
 		task.Monitor = nil
 	}

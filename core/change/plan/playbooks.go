@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxTreeDiffs is the number of changed files of a playbook's tree that a dry run names and compares.
@@ -85,7 +85,7 @@ func (o *HostPlan) playbookTree(r revision.View, task *model.Task) (*model.Tree,
 		return nil, nil
 	}
 
-	entry := app.Document.Entry(task.Collection + "/" + task.Origin.Name)
+	entry := app.Document.Entry(task.Type + "/" + task.Origin.Name)
 	if entry == nil {
 		return nil, nil
 	}
@@ -97,7 +97,7 @@ func (o *HostPlan) playbookTree(r revision.View, task *model.Task) (*model.Tree,
 // them. For a new tree, it only counts the files.
 func (o *HostPlan) compareTrees(before, after []model.TreeEntry) (diffs, note string) {
 	if len(before) == 0 {
-		return "", fmt.Sprintf("%d files are copied to the host", len(collection.PlaybookContents(after)))
+		return "", fmt.Sprintf("%d files are copied to the host", len(resourcetype.PlaybookContents(after)))
 	}
 
 	// pairs has the old and the new entry of each path. A missing entry is the zero value.
@@ -165,7 +165,7 @@ func (o *HostPlan) playbookWarnings(task *model.Task) (warnings []string) {
 		}
 	}
 
-	var playbook collection.Playbook
+	var playbook resourcetype.Playbook
 	_ = json.Unmarshal(model.ToJSON(attributes), &playbook) // validation has checked the literal values
 
 	type key struct{ manifest, playbook, roles string }

@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // hazard is something in an Ansible project that behaves differently when each host runs the playbook by itself. Its
@@ -64,9 +64,9 @@ func scanProject(
 	for _, e := range entries {
 		role, isExample := roleOf(e.Path, roleDirs)
 		switch {
-		case e.Vault == collection.VaultEncrypted:
+		case e.Vault == resourcetype.VaultEncrypted:
 			s.add(hasEncryptedFile, e.Path)
-		case e.Vault == collection.VaultPassword:
+		case e.Vault == resourcetype.VaultPassword:
 			s.add(hasPasswordFile, e.Path)
 		case e.Link != "" && !isExample: // it may be another name for a role or a playbook
 			mentioned = append(mentioned, e.Link)

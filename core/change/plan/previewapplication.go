@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxPreviewBytes is how many bytes of contents PreviewApplication renders.
@@ -69,7 +69,7 @@ func PreviewApplication(
 	// Entries are the items of the application's "resources" list, such as cron jobs.
 	for i := range doc.Entries {
 		entry := &doc.Entries[i]
-		want, _ := collection.ParseObject(entry.Attributes) // Validate has checked them
+		want, _ := resourcetype.ParseObject(entry.Attributes) // Validate has checked them
 		if _, _, err := renderer.entry(entry, want); err != nil {
 			return doc, model.InvalidAt(declaredEntryPath(&app.Document, entry),
 				"application %s: %s on %s: %v", app.Name, entry.Label(), host.Name, err)
@@ -92,7 +92,7 @@ func declaredFilePath(doc *model.Application, file *model.File) string {
 func declaredEntryPath(doc *model.Application, entry *model.Entry) string {
 	return model.ItemPath("resources", slices.IndexFunc(doc.Entries, func(e model.Entry) bool {
 		hasName := e.Name == entry.Name || (doc.IsTemplate() && e.Name == model.InstanceOf(entry.Name))
-		return hasName && e.Collection == entry.Collection
+		return hasName && e.Type == entry.Type
 	}))
 }
 

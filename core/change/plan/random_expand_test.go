@@ -224,7 +224,7 @@ func (x *expanding) check(byMachine bool) {
 		x.seen[c.ID] = true
 		x.note("  -> %s", coretest.TaskLine(x.T, c.Tasks))
 		for _, t := range c.Tasks {
-			resource := t.Collection + " " + t.Resource
+			resource := t.Type + " " + t.Resource
 			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && c.Retries == "") ||
 				declared["a"][resource] || declared["b"][resource]) {
 				x.T.Fatalf("%s is released", resource)
@@ -266,7 +266,7 @@ func (x *expanding) run(c *model.Change, failAt int) []agents.StepOutcome {
 
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
 		if t.Monitor != nil && t.Action == "" {
-			x.machine[t.Collection+" "+t.Resource] = *t.Monitor
+			x.machine[t.Type+" "+t.Resource] = *t.Monitor
 		}
 	}
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Reaction is one action of a handler that runs when a resource changes on the machine.
@@ -15,8 +15,8 @@ type Reaction struct {
 	// can run an action that an earlier one missed.
 	Handles string
 	// Collection, Resource and Action say what the agent does after a correction, which never starts a service.
-	Collection, Resource, Action string
-	Risky                        *model.Risky
+	Type, Resource, Action string
+	Risky                  *model.Risky
 
 	handler *model.Handler
 	do      model.Action
@@ -95,15 +95,15 @@ func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reac
 	switch kind, name, _ := do.Target(); {
 	case kind == "service" && doc.Service(name) != nil: // applications share a service
 		target = doc.Service(name)
-		x.Collection = model.TypeServices
+		x.Type = model.TypeServices
 		x.Action = ifRunning + do.Action
 		x.Handles = do.Action + " " + do.Resource
 	case kind == "resource" && doc.Entry(name) != nil:
 		target = doc.Entry(name)
-		x.Collection = collection.Commands
+		x.Type = resourcetype.Commands
 	case kind == "file" && doc.File(name) != nil:
 		target = doc.File(name)
-		x.Collection = collectionExecutables
+		x.Type = typeExecutables
 	default:
 		return x, false
 	}
@@ -244,7 +244,7 @@ func (p *planner) addRestarts() {
 	var files []int
 	for _, r := range own.doc.Resources() {
 		if ref := r.Ref(); own.reapplied[resourceKey{ref.Type, ref.Key}] && own.Restarts(r) {
-			files = append(files, p.done[doneKey(&model.Task{Collection: ref.Type, Resource: ref.Key, Verb: VerbApply})])
+			files = append(files, p.done[doneKey(&model.Task{Type: ref.Type, Resource: ref.Key, Verb: VerbApply})])
 		}
 	}
 
@@ -289,9 +289,9 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 
 	for _, reaction := range own.All {
 		// An action that runs a file counts as reapplied if that file is.
-		subject := resourceKey{reaction.Collection, reaction.Resource}
-		if reaction.Collection == collectionExecutables {
-			subject.collection = model.TypeFiles
+		subject := resourceKey{reaction.Type, reaction.Resource}
+		if reaction.Type == typeExecutables {
+			subject.resourceType = model.TypeFiles
 		}
 
 		if wanted(reaction) && (due[reaction.Handles] || own.reapplied[subject]) {
@@ -311,8 +311,8 @@ func (p *planner) overdueNotifications() map[string]bool {
 		return due
 	}
 
-	if instance, ok := state.Get[model.InstanceRow](p.r, p.host.ID); ok {
-		for _, f := range Failures(p.r, instance) {
+	if machine, ok := state.Get[model.MachineRow](p.r, p.host.ID); ok {
+		for _, f := range Failures(p.r, machine) {
 			due[f.handles] = true
 		}
 	}

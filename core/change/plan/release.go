@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // uninstall plans to remove the current application from the host. If runHandlers is true, its _uninstall handlers run
@@ -44,12 +44,12 @@ func (p *planner) uninstall(runHandlers, purge bool) Draft {
 }
 
 // sharedKey returns a key that is the same for all spellings of a resource, such as nginx and nginx.service.
-func sharedKey(collection, id string) resourceKey {
-	if collection == model.TypeServices {
+func sharedKey(resourceType, id string) resourceKey {
+	if resourceType == model.TypeServices {
 		id = strings.TrimSuffix(id, ".service")
 	}
 
-	return resourceKey{collection, id}
+	return resourceKey{resourceType, id}
 }
 
 // declaration is a resource of an application on a host.
@@ -249,7 +249,7 @@ func (m *removal) stopServices(refs []model.ResourceRef) {
 // sortForRelease moves the resource types of releasedLast to the end, and otherwise keeps the order.
 func sortForRelease(refs []model.ResourceRef) {
 	last := releasedLast()
-	nested := []string{model.TypeDirectories, collectionMounts}
+	nested := []string{model.TypeDirectories, typeMounts}
 	slices.SortStableFunc(refs, func(a, b model.ResourceRef) int {
 		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
 			// A path goes before its parent, and a mount before its directory.
@@ -268,14 +268,14 @@ func (m *removal) react() {
 	}
 
 	m.reacted = true
-	m.p.addReactionsOf(func(x Reaction) bool { return x.Collection == collection.Commands })
+	m.p.addReactionsOf(func(x Reaction) bool { return x.Type == resourcetype.Commands })
 }
 
 // releasedLast returns the resource types that are released after all others, in order. Accounts can only go when
 // nothing refers to them. Directories may contain home directories and files of packages, and all of these may be on a
 // mount.
 func releasedLast() []string {
-	return []string{model.TypeUsers, model.TypeDirectories, collectionMounts, model.TypeGroups, model.TypeServices}
+	return []string{model.TypeUsers, model.TypeDirectories, typeMounts, model.TypeGroups, model.TypeServices}
 }
 
 // finish releases the remaining resources. Services that keep running are restarted if files have changed.
@@ -300,7 +300,7 @@ func (m *removal) restartCauses(ref model.ResourceRef) (nums []int) {
 
 	for num := range m.p.draft.Tasks {
 		task := &m.p.draft.Tasks[num]
-		resource := model.ResourceRef{Type: task.Collection, Key: task.Resource, Name: task.Origin.Name}
+		resource := model.ResourceRef{Type: task.Type, Key: task.Resource, Name: task.Origin.Name}
 
 		// An edit has removed the service from the handlers too, so the earlier handlers count as well.
 		notifications := slices.Concat(task.Notifies, m.p.former.Notified(resource))

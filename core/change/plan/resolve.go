@@ -357,7 +357,7 @@ func (e *Effective) readSetting(r state.Reader, hostID string, row *model.Settin
 		e.stored = model.SecretRef{}
 		e.Owner = model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: hostID}
 		e.property = hostID + "/" + row.Property
-		if inst, ok := lookup.AcceptedInstance(r, hostID); ok {
+		if inst, ok := lookup.AcceptedMachine(r, hostID); ok {
 			if v, ok := inst.Property(row.Property); ok {
 				e.Value, _ = json.Marshal(v)
 			}

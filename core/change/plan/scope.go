@@ -268,7 +268,7 @@ func valueAt(r state.Reader, c Chain, key string) string {
 // Concerns reports whether the scope may matter to a host, without comparing values or parsing templates. It is false
 // for a host without a machine.
 func (s *Scope) Concerns(hostID string) bool {
-	if i, ok := state.Get[model.InstanceRow](s.states[0], hostID); !ok || i.Provisioning {
+	if i, ok := state.Get[model.MachineRow](s.states[0], hostID); !ok || i.Provisioning {
 		return false
 	}
 
@@ -317,7 +317,7 @@ func (p *planner) difference(oldDoc *model.Application, work *backlog, before, a
 
 		// A service restarts only for tasks that made it into the draft, and for released files.
 		task.Restart = keepRenumbered(task.Restart, renumbered)
-		if task.Collection == model.TypeServices {
+		if task.Type == model.TypeServices {
 			service := p.app.Document.Service(task.Origin.Name)
 			if p.followsFiles(service) {
 				task.Restart = append(task.Restart, removal.files...)
@@ -361,7 +361,7 @@ func isSameTask(old, t *model.Task, oldTemplate, template string) bool {
 	// With secrets, any edit of the template is a change. Whether it renders the same would tell its author something
 	// about them. A user's literal password is a secret too. An edit of a template that still fails must report that,
 	// because a secret may have been unshared since the template was last applied.
-	if t.Secret || old.Secret || t.Fail != "" || t.Collection == model.TypeUsers {
+	if t.Secret || old.Secret || t.Fail != "" || t.Type == model.TypeUsers {
 		return oldTemplate == template
 	}
 

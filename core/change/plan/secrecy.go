@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // See reports whether a caller may see the values of an owner's settings. If secret is true, it asks about the secret
@@ -188,7 +188,7 @@ func HasSecrets(r state.Reader, host *model.HostRow) bool {
 }
 
 func hasSecretAttribute(e model.Entry) bool {
-	d, _ := collection.Get(e.Collection)
+	d, _ := resourcetype.Get(e.Type)
 	_, want := e.Apply()
 	return slices.ContainsFunc(slices.Collect(maps.Keys(want)), d.IsSecret)
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // taskRange has the numbers of the first and last task of a set. The zero value is empty.
@@ -41,7 +41,7 @@ func (s taskRanges) add(key string, num int) { s[key] = s[key].with(taskRange{nu
 // applyIndex indexes the tasks of a change that apply resources by what those resources occupy on the machine.
 type applyIndex struct {
 	all           taskRange
-	collections   taskRanges
+	types         taskRanges
 	shares        taskRanges // by the file that they share with others
 	paths         taskRanges
 	occupied      taskRanges // by their path, if nothing else can be below it
@@ -54,11 +54,11 @@ type applyIndex struct {
 // pathOf returns the path of a resource, or "".
 func pathOf(t *model.Task) string {
 	// A permission rule only adjusts what is there, so it is in nobody's way.
-	if !path.IsAbs(t.Resource) || t.Collection == collection.PermissionsName {
+	if !path.IsAbs(t.Resource) || t.Type == resourcetype.PermissionsName {
 		return ""
 	}
 
-	if slices.Contains([]string{"lines", "blocks", "ini", "archives"}, t.Collection) {
+	if slices.Contains([]string{"lines", "blocks", "ini", "archives"}, t.Type) {
 		name, _, _ := strings.Cut(t.Resource, "#")
 		return name
 	}
@@ -69,7 +69,7 @@ func pathOf(t *model.Task) string {
 // shareOf returns a key that is the same for resources that may write the same lines of a shared file, or exclude each
 // other. It returns "" for other resources.
 func shareOf(t *model.Task) string {
-	switch t.Collection {
+	switch t.Type {
 	case "lines", "blocks", "ini":
 		return pathOf(t)
 	case "sshkeys":
@@ -79,26 +79,26 @@ func shareOf(t *model.Task) string {
 		_, name, _ := strings.Cut(t.Resource, "#")
 		return "cron#" + name
 	case "hosts", "sudoers", model.TypeRepositories:
-		return t.Collection
+		return t.Type
 	}
 
 	return ""
 }
 
-// filesOfCollections returns, by resource type, substrings of the paths that the type writes without naming them in its
+// filesOfTypes returns, by resource type, substrings of the paths that the type writes without naming them in its
 // IDs.
-func filesOfCollections() map[string][]string {
+func filesOfTypes() map[string][]string {
 	return map[string][]string{
-		"certificates":   {"/ca-certificates/", "/anchors/"},
-		"cron":           {"/etc/cron.d/"},
-		"hostname":       {"/etc/hostname"},
-		"hosts":          {"/etc/hosts"},
-		collectionMounts: {"/etc/fstab"},
-		"sshkeys":        {"/.ssh/authorized_keys"},
-		"sudoers":        {"/etc/sudoers"},
-		"sysctl":         {"/etc/sysctl."},
-		"timers":         {"/etc/systemd/system/"},
-		"timezone":       {"/etc/localtime", "/etc/timezone"},
+		"certificates": {"/ca-certificates/", "/anchors/"},
+		"cron":         {"/etc/cron.d/"},
+		"hostname":     {"/etc/hostname"},
+		"hosts":        {"/etc/hosts"},
+		typeMounts:     {"/etc/fstab"},
+		"sshkeys":      {"/.ssh/authorized_keys"},
+		"sudoers":      {"/etc/sudoers"},
+		"sysctl":       {"/etc/sysctl."},
+		"timers":       {"/etc/systemd/system/"},
+		"timezone":     {"/etc/localtime", "/etc/timezone"},
 		model.TypeRepositories: {
 			"/etc/apt/sources.list", "/repos.d/", "/etc/yum.repos.d/", "/etc/apk/repositories", "/etc/pacman.conf",
 		},
@@ -106,14 +106,14 @@ func filesOfCollections() map[string][]string {
 }
 
 // writersOf returns the collections that may write a path.
-func writersOf(name string, files map[string][]string) (collections []string) {
+func writersOf(name string, files map[string][]string) (types []string) {
 	for resourceType, parts := range files {
 		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) }) {
-			collections = append(collections, resourceType)
+			types = append(types, resourceType)
 		}
 	}
 
-	return collections
+	return types
 }
 
 // indexApplies indexes the tasks that apply resources by their type and by the paths and shared files that they occupy,
@@ -121,7 +121,7 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 // type, the paths that the type writes implicitly.
 func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 	index := applyIndex{
-		collections: taskRanges{},
+		types:       taskRanges{},
 		shares:      taskRanges{},
 		paths:       taskRanges{},
 		occupied:    taskRanges{},
@@ -137,12 +137,12 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 		}
 
 		index.all = index.all.with(taskRange{i, i, true})
-		index.collections.add(task.Collection, i)
+		index.types.add(task.Type, i)
 		if share := shareOf(task); share != "" {
 			index.shares.add(share, i)
 		}
 
-		if task.Collection == model.TypeUsers && isRemoval(task) {
+		if task.Type == model.TypeUsers && isRemoval(task) {
 			index.absentUsers.add(task.Resource, i)
 			index.anyAbsentUser = index.anyAbsentUser.with(taskRange{i, i, true})
 		}
@@ -157,7 +157,7 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 			index.paths.add(name, i)
 		}
 
-		if task.Collection != model.TypeDirectories || isRemoval(task) {
+		if task.Type != model.TypeDirectories || isRemoval(task) {
 			index.occupied.add(name, i)
 		}
 
@@ -183,18 +183,18 @@ func indexApplies(tasks []model.Task, files map[string][]string) applyIndex {
 // implicitly.
 func (a applyIndex) needing(release *model.Task, files map[string][]string) taskRange {
 	// The agent finds a user's keys only while the account exists.
-	if user, _, _ := strings.Cut(release.Resource, "#"); release.Collection == "sshkeys" && a.absentUsers[user].found {
+	if user, _, _ := strings.Cut(release.Resource, "#"); release.Type == "sshkeys" && a.absentUsers[user].found {
 		return a.absentUsers[user]
 	}
 
-	sharing := a.shares[shareOf(release)].with(a.inFilesOf[release.Collection])
+	sharing := a.shares[shareOf(release)].with(a.inFilesOf[release.Type])
 	name := pathOf(release)
 	if name == "" {
 		return sharing.until(a.all)
 	}
 
 	for _, writer := range writersOf(name, files) {
-		sharing = sharing.with(a.collections[writer])
+		sharing = sharing.with(a.types[writer])
 	}
 
 	// taking collects the applies that need the path itself.
@@ -204,7 +204,7 @@ func (a applyIndex) needing(release *model.Task, files map[string][]string) task
 	}
 
 	// Nothing can be created below a path while something other than a directory is there.
-	if release.Collection != model.TypeDirectories {
+	if release.Type != model.TypeDirectories {
 		taking = taking.with(a.below[name])
 	}
 
@@ -250,10 +250,10 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		task.Successor = ""
 		if need := needs[i]; need.found {
 			position[i] = 3 * need.first
-			task.Successor = tasks[need.last].Collection + "/" + tasks[need.last].Resource
+			task.Successor = tasks[need.last].Type + "/" + tasks[need.last].Resource
 		} else if task.Verb == VerbRelease && i < firstAction {
 			position[i] = 3 * firstAction
-		} else if i < firstAction && waiting[task.Collection] && isRemoval(task) {
+		} else if i < firstAction && waiting[task.Type] && isRemoval(task) {
 			position[i] = 3*firstAction + 1
 		}
 	}
@@ -294,9 +294,9 @@ func waitingRemovals(tasks []model.Task) map[string]bool {
 	for i := range tasks {
 		switch task := &tasks[i]; {
 		case task.Verb != VerbRelease:
-		case task.Collection == model.TypePackages:
+		case task.Type == model.TypePackages:
 			waiting[model.TypeDirectories] = true
-		case task.Collection == model.TypeUsers:
+		case task.Type == model.TypeUsers:
 			waiting[model.TypeGroups] = true
 		}
 	}
@@ -307,19 +307,19 @@ func waitingRemovals(tasks []model.Task) map[string]bool {
 // listNeeds returns, for each task that releases (removes or restores) a resource, the range of apply tasks that it
 // must run before. The range is empty for other tasks, and for releases that can wait until the end.
 func listNeeds(tasks []model.Task) []taskRange {
-	files := filesOfCollections()
+	files := filesOfTypes()
 	index := indexApplies(tasks, files)
 	restarts := restartedBy(tasks)
 
 	// A new service or container may need the port of one that stops. If packages are replaced, installing one may start
 	// it. A user cannot be removed while a service runs as that user.
-	starting := index.collections[model.TypeServices].with(index.collections[collection.Containers])
+	starting := index.types[model.TypeServices].with(index.types[resourcetype.Containers])
 	starting = starting.with(index.anyAbsentUser)
 	releasesPackage := func(task model.Task) bool {
-		return task.Verb == VerbRelease && task.Collection == model.TypePackages
+		return task.Verb == VerbRelease && task.Type == model.TypePackages
 	}
 	if slices.ContainsFunc(tasks, releasesPackage) {
-		starting = starting.with(index.collections[model.TypePackages])
+		starting = starting.with(index.types[model.TypePackages])
 	}
 
 	needs := make([]taskRange, len(tasks))
@@ -332,14 +332,14 @@ func listNeeds(tasks []model.Task) []taskRange {
 			continue
 		}
 
-		sameType := index.collections[task.Collection]
+		sameType := index.types[task.Type]
 		switch {
 		case task.Action == actionStop:
 			needs[i] = starting
 			stop = starting
-		case task.Collection == collection.Containers:
+		case task.Type == resourcetype.Containers:
 			needs[i] = starting
-		case stop.found && model.IsEntryType(task.Collection):
+		case stop.found && model.IsEntryType(task.Type):
 			// This item of the application's "resources" list comes before a service's stop, because it may need the service
 			// running. The stop moves ahead of certain applies, so the item has to move at least as far. The call to until
 			// extends the range to the last apply of the same type, which may be the item's replacement.
@@ -348,7 +348,7 @@ func listNeeds(tasks []model.Task) []taskRange {
 			// Release a file before the service that restarts for it, unless the service may still be running from a replaced
 			// archive or checkout.
 			needs[i] = index.needing(task, files)
-			runsFromIt := sameType.found && (task.Collection == "archives" || task.Collection == "git")
+			runsFromIt := sameType.found && (task.Type == "archives" || task.Type == "git")
 			if !needs[i].found && restarts[i].found && !runsFromIt {
 				needs[i] = restarts[i].until(sameType)
 			}

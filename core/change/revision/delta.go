@@ -100,8 +100,8 @@ func (b *deltaBuilder) addRow(old, current state.Row) {
 		b.addPaths(old, current)
 	case *model.MembershipRow:
 		b.addMembership(versions[model.MembershipRow](old, current))
-	case *model.InstanceRow:
-		b.addProperties(versions[model.InstanceRow](old, current))
+	case *model.MachineRow:
+		b.addProperties(versions[model.MachineRow](old, current))
 	case *model.EnvironmentRow:
 		b.addEnvironment(versions[model.EnvironmentRow](old, current))
 		b.addPaths(old, current)
@@ -197,7 +197,7 @@ func (b *deltaBuilder) addRole(old, current, row *model.RoleRow) {
 		b.delta.Roles = true
 	}
 
-	sameHosts := old.Assigned == current.Assigned && old.Query == current.Query
+	sameHosts := old.Assigned == current.Assigned && old.Selector == current.Selector
 
 	// After decides the order in which a host with several roles installs their applications.
 	sameApps := slices.Equal(old.AppIDs, current.AppIDs) && slices.Equal(old.After, current.After)
@@ -243,7 +243,7 @@ func (b *deltaBuilder) addMembership(old, current, row *model.MembershipRow) {
 	}
 }
 
-func (b *deltaBuilder) addProperties(old, current, row *model.InstanceRow) {
+func (b *deltaBuilder) addProperties(old, current, row *model.MachineRow) {
 	if slices.Equal(old.Properties, current.Properties) {
 		return
 	}

@@ -106,9 +106,9 @@ func (f *fixture) createApp(name string) coretest.Write {
 	}
 }
 
-func (f *fixture) createRole(name, query string, apps ...string) coretest.Write {
+func (f *fixture) createRole(name, selector string, apps ...string) coretest.Write {
 	return func(tx *state.Tx) error {
-		return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: query, Applications: apps}))
+		return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Selector: selector, Applications: apps}))
 	}
 }
 
@@ -137,7 +137,7 @@ func (f *fixture) renameEnvironment(id, name string) coretest.Write {
 
 func (f *fixture) deleteHost(id string) {
 	f.T.Helper()
-	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, f.Org, id) })
+	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, f.Org, id) })
 	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, id) })
 }
 

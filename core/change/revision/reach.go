@@ -188,7 +188,7 @@ func (b *reachBuilder) addRole(id string) {
 	b.addHosts(state.Keys[model.MembershipRow](b.latest, model.MembersOf(id)))
 	for _, r := range b.states {
 		if role, ok := state.Get[model.RoleRow](r, id); ok && role.Assigned {
-			b.addEnvironments(role.Query)
+			b.addEnvironments(role.Selector)
 		}
 	}
 }
@@ -226,7 +226,7 @@ func (b *reachBuilder) addApplication(id string) {
 
 		for _, role := range lookup.AssignedRoles(r, b.orgID) {
 			if slices.Contains(role.AppIDs, id) {
-				b.addEnvironments(role.Query)
+				b.addEnvironments(role.Selector)
 			}
 		}
 
@@ -307,7 +307,7 @@ func (b *reachBuilder) canChangeList(diff Diff, name state.RowName, text string)
 		return existed && exists && old.Name != current.Name && b.mayReadApplications(text)
 	case tableRole:
 		old, current, _ := versions[model.RoleRow](diff.Before.Row(b.latest, name), diff.After.Row(b.latest, name))
-		isEdited := old.Name != current.Name || old.Query != current.Query || !slices.Equal(old.AppIDs, current.AppIDs)
+		isEdited := old.Name != current.Name || old.Selector != current.Selector || !slices.Equal(old.AppIDs, current.AppIDs)
 		return readsRoles && isEdited
 	case tableContext:
 		return b.mayReadApplications(text)
@@ -332,7 +332,7 @@ func (b *reachBuilder) mayReadApplications(text string) bool {
 		return true
 	}
 
-	readsApps := func(role *model.RoleRow) bool { return strings.Contains(strings.ToLower(role.Query), "app") }
+	readsApps := func(role *model.RoleRow) bool { return strings.Contains(strings.ToLower(role.Selector), "app") }
 	return strings.Contains(text, "role") && slices.ContainsFunc(b.states, func(r state.Reader) bool {
 		return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(b.orgID)), readsApps)
 	})

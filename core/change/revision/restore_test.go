@@ -29,7 +29,7 @@ func TestRevertRestoresCreatedEditedAndDeletedRows(t *testing.T) {
 	}
 
 	got := f.role(r, "front")
-	if got.ID != role.ID || got.Query != "env:Live" || len(lookup.SettingRows(r, role.ID)) != 1 {
+	if got.ID != role.ID || got.Selector != "env:Live" || len(lookup.SettingRows(r, role.ID)) != 1 {
 		t.Errorf("the role is %s", model.ToJSON(got))
 	}
 

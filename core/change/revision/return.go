@@ -75,8 +75,8 @@ func isSecret(r state.Reader, row state.Row) bool {
 
 // hasEnrolledSince reports whether a host had no machine at a time, or another one than now. It is false for "".
 func hasEnrolledSince(r state.Reader, hostID string, at time.Time) bool {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
-	return hostID != "" && (!ok || instance.Created.After(at))
+	machine, ok := state.Get[model.MachineRow](r, hostID)
+	return hostID != "" && (!ok || machine.Created.After(at))
 }
 
 // IsDirect reports whether all the revisions that have changed a row since then wrote it to the latest state.

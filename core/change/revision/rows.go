@@ -265,7 +265,7 @@ func versionedPart(r state.Reader, row state.Row) any {
 
 		return []any{row.Name, doc, contents, row.FileIndexes, row.Manifests, row.Stamp}
 	case *model.RoleRow:
-		return []any{row.Name, row.Description, row.Query, row.AppIDs, row.After, row.Assigned, row.Priority}
+		return []any{row.Name, row.Description, row.Selector, row.AppIDs, row.After, row.Assigned, row.Priority}
 	case *model.HostgroupRow:
 		return []any{row.Name, row.Description, existingHosts(r, row.Hosts)}
 	case *model.HostRow:
@@ -310,13 +310,13 @@ func withLiveParts(latest state.Reader, name state.RowName, old state.Row) state
 		host.Labels = old.Labels
 		return &host
 	case *model.RoleRow:
-		query := renamedSelector(latest, old.OrgID, old.Query, old.Anchors)
-		if query == old.Query {
+		selector := renamedSelector(latest, old.OrgID, old.Selector, old.Anchors)
+		if selector == old.Selector {
 			return old
 		}
 
 		role := *old
-		role.Query = query
+		role.Selector = selector
 		return &role
 	case *model.SettingRow:
 		return settingInView(latest, old)
@@ -392,7 +392,7 @@ func anchored(r state.Reader, row state.Row) state.Row {
 	switch row := row.(type) {
 	case *model.RoleRow:
 		role := *row
-		if role.Anchors = selectorAnchors(r, role.OrgID, role.Query); len(role.Anchors) > 0 {
+		if role.Anchors = selectorAnchors(r, role.OrgID, role.Selector); len(role.Anchors) > 0 {
 			return &role
 		}
 	case *model.SettingRow:

@@ -127,7 +127,7 @@ func TestEarlierLinksAndSelectorsFollowRenames(t *testing.T) {
 		t.Errorf("the earlier link is %q", got)
 	}
 
-	if got := f.role(f.view("h00"), "front").Query; got != "env:Test label.env:Default" {
+	if got := f.role(f.view("h00"), "front").Selector; got != "env:Test label.env:Default" {
 		t.Errorf("the earlier selector is %q", got)
 	}
 }

@@ -30,7 +30,7 @@ type World struct {
 	Grants access.Source
 	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
 	// runs.
-	Select func(r state.Reader, orgID string, actor model.JobActor, query string) ([]*model.HostRow, error)
+	Select func(r state.Reader, orgID string, actor model.JobActor, selector string) ([]*model.HostRow, error)
 	// OrderTTL is how long an agent has to start the order that its host's turn creates. The default is a day.
 	OrderTTL time.Duration
 }
@@ -495,13 +495,13 @@ func (t *target) power() error {
 }
 
 func (t *target) skipIfPowered() error {
-	done := map[model.InstanceState][]string{
-		model.InstanceRunning: {"start", "resume"},
-		model.InstanceStopped: {"stop", "off"},
-		model.InstancePaused:  {"pause"},
+	done := map[model.MachineState][]string{
+		model.MachineRunning: {"start", "resume"},
+		model.MachineStopped: {"stop", "off"},
+		model.MachinePaused:  {"pause"},
 	}
 
-	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
+	if i, ok := state.Get[model.MachineRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
 		return needless("its machine is " + strings.ToLower(string(i.State)) + " already")
 	}
 
@@ -513,7 +513,7 @@ func (t *target) provision() error {
 }
 
 func (t *target) skipIfProvisioned() error {
-	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
+	if i, ok := state.Get[model.MachineRow](t.tx, t.host.ID); ok && i.State != model.MachineError {
 		return needless("it has a machine already")
 	}
 
@@ -521,7 +521,7 @@ func (t *target) skipIfProvisioned() error {
 }
 
 func (t *target) skipWithoutMachine() error {
-	if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
+	if _, ok := state.Get[model.MachineRow](t.tx, t.host.ID); !ok {
 		return needless(errNoMachine)
 	}
 

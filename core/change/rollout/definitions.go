@@ -332,7 +332,7 @@ func machineActions() []Action {
 
 	lockAction := func(name, title string, locked bool) Action {
 		a := newAction(name, title, Route{Name: routePrefix + name}, func(tx *state.Tx, orgID, hostID string) error {
-			return instances.LockInstance(tx, orgID, hostID, locked)
+			return instances.LockMachine(tx, orgID, hostID, locked)
 		})
 		a.harmless = true
 		return a
@@ -369,7 +369,7 @@ func machineActions() []Action {
 			driver:  true,
 		},
 		destroy,
-		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, orchestrate.DeleteInstance),
+		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, orchestrate.DeleteMachine),
 		lockAction("lock", "Lock the machine", true),
 		lockAction("unlock", "Unlock the machine", false),
 	}

@@ -233,7 +233,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 	}
 
 	if len(visible.rows) == len(all.rows) { // the query may name hidden hosts
-		doc.Query = visible.Query
+		doc.Selector = visible.Selector
 	}
 
 	if visible.Orchestration != nil {

@@ -133,12 +133,12 @@ func markRunning(row *model.RolloutHostRow, ro *model.RolloutRow) {
 // act runs a rollout's action on a host, and records the undo in row. If the action destroys the machine, it also
 // records the machine's ID, so that the rollout can wait for the driver.
 func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (err error) {
-	i, had := state.Get[model.InstanceRow](tx, row.HostID)
+	i, had := state.Get[model.MachineRow](tx, row.HostID)
 	if row.Undo, err = w.runCheckedAction(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
 		return err
 	}
 
-	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has || ro.Action.Action == string(model.ActionDestroy) {
+	if _, has := state.Get[model.MachineRow](tx, row.HostID); !has || ro.Action.Action == string(model.ActionDestroy) {
 		row.Destroys = i.ID
 	}
 
@@ -215,7 +215,7 @@ func hasMoved(r state.Reader, row *model.RolloutHostRow) bool {
 // the changes failed, for example because they were deleted, it applies the host's whole desired state instead. It
 // returns a skip if the host has no machine.
 func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
-	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
+	machine, ok := state.Get[model.MachineRow](tx, row.HostID)
 	if !ok {
 		return errNoMachine
 	}
@@ -226,7 +226,7 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 	}
 
 	unresolved := false
-	for _, failure := range plan.Failures(tx, instance) {
+	for _, failure := range plan.Failures(tx, machine) {
 		unresolved = unresolved || failure.Num >= changes[0].OrderNum
 	}
 
@@ -320,34 +320,34 @@ func isDriverDone(r state.Reader, row *model.RolloutHostRow) bool {
 		return !working || work.Do != model.ActionDestroy || work.Error != ""
 	}
 
-	instance, ok := state.Get[model.InstanceRow](r, row.HostID)
-	if !ok || instance.State == model.InstanceError {
+	machine, ok := state.Get[model.MachineRow](r, row.HostID)
+	if !ok || machine.State == model.MachineError {
 		return true
 	}
 
 	// The changes below the number Installs are the machine's initial installation.
 	first := agents.FirstOpen(r, row.HostID)
-	installing := first != nil && first.OrderNum < instance.Installs
-	if installing && !instance.Created.Before(row.Started) {
+	installing := first != nil && first.OrderNum < machine.Installs
+	if installing && !machine.Created.Before(row.Started) {
 		return false
 	}
 
-	work, working := state.Get[model.MachineWork](r, instance.ID)
-	return (working && work.Failed) || (!working && !instance.Provisioning)
+	work, working := state.Get[model.MachineWork](r, machine.ID)
+	return (working && work.Failed) || (!working && !machine.Provisioning)
 }
 
 // endDriverWork ends a host's turn in a rollout once the driver of its platform has finished creating, powering or
 // destroying its machine. The host fails if the driver failed, or if a machine that was created in this turn has failed
 // tasks. row.Destroys is the id of the machine that the turn destroys, if any.
 func endDriverWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	instance, ok := state.Get[model.InstanceRow](tx, row.HostID)
+	machine, ok := state.Get[model.MachineRow](tx, row.HostID)
 	work, hasWork := state.Get[model.MachineWork](tx, row.Destroys)
 	switch destroying := hasWork && work.Do == model.ActionDestroy; {
 	case destroying && work.Error == "": // it was retried meanwhile
 		return nil
 	case destroying:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
-	case ok && instance.ID == row.Destroys:
+	case ok && machine.ID == row.Destroys:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "the destruction of its machine was called off")
 	case row.Destroys != "":
 		if text, isRemoved := machines.Removal(tx, row.HostID, row.Destroys); isRemoved {
@@ -358,11 +358,11 @@ func endDriverWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 			"its machine was forgotten before the platform confirmed the destruction, so it may still exist")
 	case !ok:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "its machine was deleted")
-	case instance.Error != "" || instance.State == model.InstanceError:
-		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(instance.Error, "its machine has failed"))
-	case !instance.Created.Before(row.Started) && len(plan.Failures(tx, instance)) > 0:
+	case machine.Error != "" || machine.State == model.MachineError:
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(machine.Error, "its machine has failed"))
+	case !machine.Created.Before(row.Started) && len(plan.Failures(tx, machine)) > 0:
 		// Attach the failed changes to the host, so that they explain the failure and a retry repeats them.
-		for _, f := range plan.Failures(tx, instance) {
+		for _, f := range plan.Failures(tx, machine) {
 			row.Changes = append(row.Changes, f.Num)
 		}
 

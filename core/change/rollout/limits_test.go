@@ -57,7 +57,7 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 	platform, _ := s.PlatformAndDistribution()
 	s.Do(func(tx *state.Tx) error {
 		for _, id := range s.IDs {
-			i, _ := state.Edit[model.InstanceRow](tx, id)
+			i, _ := state.Edit[model.MachineRow](tx, id)
 			i.PlatformID = platform
 			if err := state.Put(tx, i); err != nil {
 				return err
@@ -70,7 +70,7 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 	answer := func(result provisioning.DriverResult) {
 		s.Lead()
 		for _, w := range state.List[model.MachineWork](s.DB.Local(), model.MachineWorkOf(s.Org)) {
-			s.Do(func(tx *state.Tx) error { return provisioning.RecordDriverResult(tx, w.InstanceID, w.Mark, result) })
+			s.Do(func(tx *state.Tx) error { return provisioning.RecordDriverResult(tx, w.MachineID, w.Mark, result) })
 		}
 	}
 

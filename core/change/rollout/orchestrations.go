@@ -23,7 +23,7 @@ type RunRequest struct {
 	Author        model.JobActor
 	Hosts         []*model.HostRow // in order; nil selects the orchestration's own hosts
 	Waves         model.Waves      // the fields that are set replace the orchestration's
-	Query         string           // if Hosts is nil, a selector that replaces the orchestration's hosts
+	Selector      string           // if Hosts is nil, a selector that replaces the orchestration's hosts
 	Scheduled     bool             // a job starts the run, so it skips unreachable hosts
 
 	after, pipeline string // see model.OrchestrationRun
@@ -99,9 +99,9 @@ func (w World) previewOperations(
 // or hosts or an operation is invalid, and a Forbidden error if the author lacks a permission.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
 	orch := req.Orchestration
-	if req.Query != "" {
+	if req.Selector != "" {
 		redirected := *orch
-		redirected.Query = req.Query
+		redirected.Selector = req.Selector
 		orch = &redirected
 	}
 
@@ -111,14 +111,14 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 			return nil, err
 		}
 
-		ro.Query = strings.ToValidUTF8(orch.Query[:min(len(orch.Query), maxQuery)], "")
+		ro.Selector = strings.ToValidUTF8(orch.Selector[:min(len(orch.Selector), maxQuery)], "")
 	}
 
 	switch {
 	case len(orch.Operations) == 0:
 		return nil, model.Errorf(model.Invalid, "workflow %q has no steps: add some", orch.Name)
-	case len(hosts) == 0 && orch.Query != "":
-		return nil, model.Errorf(model.Invalid, "workflow %q has no hosts: none match %.200q", orch.Name, orch.Query)
+	case len(hosts) == 0 && orch.Selector != "":
+		return nil, model.Errorf(model.Invalid, "workflow %q has no hosts: none match %.200q", orch.Name, orch.Selector)
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid,
 			"workflow %q has no hosts: specify a selector, or add hosts to its host groups", orch.Name)
@@ -156,7 +156,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 // HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. It
 // can fail with an Invalid error.
 func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
-	if o.Query == "" {
+	if o.Selector == "" {
 		return groupedHosts(r, o.OrgID, o.Hostgroups), nil
 	}
 
@@ -164,7 +164,7 @@ func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Jo
 		return nil, model.Errorf(model.Unavailable, "this server cannot select hosts")
 	}
 
-	return w.Select(state.Committed(r), o.OrgID, actor, o.Query)
+	return w.Select(state.Committed(r), o.OrgID, actor, o.Selector)
 }
 
 // groupedHosts returns the hosts of groups in their order, each once. A host is a member if its own view says so. The

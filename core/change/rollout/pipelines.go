@@ -113,7 +113,7 @@ func (w World) checkStep(r state.Reader, orgID string, step model.StepRow, autho
 // stepRequest returns the request for the orchestration of a step.
 func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
 	req.Author = author
-	req.Query = step.Query
+	req.Selector = step.Selector
 	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, orgID, step.Hostgroups)
 	}

@@ -56,16 +56,16 @@ func retireTitle(action *model.HostAction) string {
 // before each step. In a dry run it also queues the teardown, so that the plan shows it.
 func (t *target) retire() error {
 	revision.NoteDeletion(t.tx, t.host)
-	instance, ok := state.Get[model.InstanceRow](t.tx, t.host.ID)
+	machine, ok := state.Get[model.MachineRow](t.tx, t.host.ID)
 	if !ok {
 		return nil
 	}
 
-	if instance.Lock.CheckUnlocked("the machine") != nil {
+	if machine.Lock.CheckUnlocked("the machine") != nil {
 		return model.Errorf(model.Conflict, "the machine is locked. Unlock it with muster machine unlock")
 	}
 
-	if t.Destroy && instance.PlatformID == "" {
+	if t.Destroy && machine.PlatformID == "" {
 		return model.Errorf(model.Conflict, "Muster didn't create the machine, so it can't destroy it. Omit --destroy")
 	}
 
@@ -77,11 +77,11 @@ func (t *target) retire() error {
 		machines.NoteDestruction(t.tx, t.host.ID)
 	}
 
-	if t.SkipCleanup || instance.Agentless {
+	if t.SkipCleanup || machine.Agentless {
 		return nil
 	}
 
-	isClean := !instance.Provisioning && agents.FirstOpen(t.tx, t.host.ID) == nil && leftOn(t.tx, t.host.ID) == nil
+	isClean := !machine.Provisioning && agents.FirstOpen(t.tx, t.host.ID) == nil && leftOn(t.tx, t.host.ID) == nil
 	if why := unreachableReason(t.tx, t.host); why != "" && !isClean {
 		return model.Errorf(model.Conflict, "the applications can't be uninstalled: %s. %s", why, skipCleanupHint)
 	}
@@ -118,7 +118,7 @@ func leftOn(r state.Reader, hostID string) []model.Task {
 func beginRetirement(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	row.Retirement = model.RetirementLeaving
 	row.Leaving = true
-	if _, hasMachine := state.Get[model.InstanceRow](tx, row.HostID); !hasMachine {
+	if _, hasMachine := state.Get[model.MachineRow](tx, row.HostID); !hasMachine {
 		row.Retirement = model.RetirementDeleting
 	}
 
@@ -204,7 +204,7 @@ func (w World) retirementStep(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 		return err
 	}
 
-	instance, hasMachine := state.Get[model.InstanceRow](tx, row.HostID)
+	machine, hasMachine := state.Get[model.MachineRow](tx, row.HostID)
 	switch {
 	case !hasMachine && row.Retirement == model.RetirementDeleting:
 		return deleteRetired(tx, ro, row, "deleted; it had no machine")
@@ -229,7 +229,7 @@ func (w World) retirementStep(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	}
 
 	// A change that has followed the teardown may have put something back.
-	if !instance.Agentless && (isLeaving || hasLaterChange(tx, row)) {
+	if !machine.Agentless && (isLeaving || hasLaterChange(tx, row)) {
 		if isQueued, err := queueTeardown(tx, ro, row); isQueued || err != nil {
 			return err
 		}
@@ -275,12 +275,12 @@ func deleteRetired(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 		return err
 	}
 
-	switch instance, hasMachine := state.Get[model.InstanceRow](tx, row.HostID); {
+	switch machine, hasMachine := state.Get[model.MachineRow](tx, row.HostID); {
 	case hasMachine && ro.Action.Destroy:
-		row.Destroys = instance.ID
+		row.Destroys = machine.ID
 		err = machines.Destroy(tx, row.OrgID, row.HostID)
 	case hasMachine:
-		err = orchestrate.DeleteInstance(tx, row.OrgID, row.HostID)
+		err = orchestrate.DeleteMachine(tx, row.OrgID, row.HostID)
 	}
 
 	if err != nil {

@@ -44,7 +44,7 @@ func (w World) Start(
 	ro := orchestrate.NewRollout(tx, orgID)
 	ro.Subjects = req.Subjects()
 	ro.Action = &req.HostAction
-	ro.Query = strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
+	ro.Selector = strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
 	var err error
 	if ro.Title, err = describe(ro.Action); err != nil {
 		return nil, model.Plan{}, err

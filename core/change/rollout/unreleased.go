@@ -194,6 +194,6 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 }
 
 func hasFailures(r state.Reader, hostID string) bool {
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
-	return ok && len(plan.Failures(r, instance)) > 0
+	machine, ok := state.Get[model.MachineRow](r, hostID)
+	return ok && len(plan.Failures(r, machine)) > 0
 }

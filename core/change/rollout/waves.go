@@ -307,7 +307,7 @@ func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
 func brokenServiceReason(r state.Reader, row *model.RolloutHostRow) string {
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(row.HostID)) {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(row.HostID)) {
 		// The service of a host that was already failing these revisions may have broken in an earlier turn.
 		isRecent := !c.Since.Before(row.Started) || row.Failing == model.FailingThis
 		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && isRecent {

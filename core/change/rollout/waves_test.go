@@ -169,7 +169,7 @@ func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
 	s.Expect(id, "running", counts{Pending: 2, Running: 1})
 	s.ExpectJSON(s.Viewer().Describe(s.Rollout(id)), "resume without them")
 	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Running: 1})
-	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.IDs["h00"]) })
+	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, s.Org, s.IDs["h00"]) })
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, s.Org, s.IDs["h00"]) })
 	s.Expect(id, "failed", counts{Succeeded: 2, Failed: 1}) // nobody knows whether its order took effect
 }
@@ -182,7 +182,7 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 	s.Work()
 	s.Do(func(tx *state.Tx) error {
 		service := model.Origin{Application: "web", Type: "services", Name: "nginx"}
-		return agents.PutCompliance(tx, s.IDs["h01"], service, coretest.Value(`{"running":true}`),
+		return agents.PutDrift(tx, s.IDs["h01"], service, coretest.Value(`{"running":true}`),
 			coretest.Value(`{"running":false}`))
 	})
 
@@ -198,7 +198,7 @@ func TestCorrectionWaitsForTheCanaryToReportItsRepairedService(t *testing.T) {
 	s.Work()
 	s.Do(func(tx *state.Tx) error {
 		service := model.Origin{Application: "web", Type: "services", Name: "nginx"}
-		return agents.PutCompliance(tx, s.IDs["h01"], service, coretest.Value(`{"running":true}`),
+		return agents.PutDrift(tx, s.IDs["h01"], service, coretest.Value(`{"running":true}`),
 			coretest.Value(`{"running":false}`))
 	})
 
@@ -210,7 +210,7 @@ func TestCorrectionWaitsForTheCanaryToReportItsRepairedService(t *testing.T) {
 	s.Work()
 	s.Must(coretest.Err(s.Runner().Step(t.Context(), state.NewWatchSet())))
 	s.Do(func(tx *state.Tx) error {
-		return agents.Dismiss(tx, state.List[model.ComplianceRow](tx, model.ComplianceOf(s.IDs["h01"]))[0])
+		return agents.Dismiss(tx, state.List[model.DriftRow](tx, model.DriftOf(s.IDs["h01"]))[0])
 	})
 
 	s.Expect(correction, "succeeded", counts{Succeeded: 3})

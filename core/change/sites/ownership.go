@@ -49,14 +49,14 @@ func ResolveClaims(tx *state.Tx, orgID string, doc model.SiteWrites, claims []mo
 // CheckDestructions returns a Conflict error if a site's writes destroy a machine that the site neither owns nor has
 // just claimed, or that no driver can destroy. Call it after the writes, and before Record.
 func CheckDestructions(tx *state.Tx, orgID, site string, claimed []string) error {
-	for _, instance := range destroyedMachines(tx) {
-		host, _ := state.Get[model.HostRow](tx.Before(), instance.HostID)
+	for _, machine := range destroyedMachines(tx) {
+		host, _ := state.Get[model.HostRow](tx.Before(), machine.HostID)
 		name := lookup.HostPath(tx.Before(), host)
 		switch {
-		case lookup.SiteOf(tx.Before(), orgID, instance.ID) != site && !slices.Contains(claimed, instance.ID):
+		case lookup.SiteOf(tx.Before(), orgID, machine.ID) != site && !slices.Contains(claimed, machine.ID):
 			return model.Errorf(model.Conflict, "site %s does not own the machine of %s; nothing was done: "+
 				"see muster plan, and apply again", site, name)
-		case instance.PlatformID == "":
+		case machine.PlatformID == "":
 			return model.Errorf(model.Conflict, "Muster didn't create the machine of %s, so it can't destroy it; "+
 				"nothing was done: run muster host retire %[1]s first", name)
 		}
@@ -66,8 +66,8 @@ func CheckDestructions(tx *state.Tx, orgID, site string, claimed []string) error
 }
 
 // destroyedMachines returns the earlier versions of the instances that a transaction deletes or starts to destroy.
-func destroyedMachines(tx *state.Tx) (destroyed []*model.InstanceRow) {
-	for _, change := range state.Changed[model.InstanceRow](tx) {
+func destroyedMachines(tx *state.Tx) (destroyed []*model.MachineRow) {
+	for _, change := range state.Changed[model.MachineRow](tx) {
 		if change.New == nil && change.Old != nil {
 			destroyed = append(destroyed, change.Old)
 		}
@@ -75,8 +75,8 @@ func destroyedMachines(tx *state.Tx) (destroyed []*model.InstanceRow) {
 
 	for _, change := range state.Changed[model.MachineWork](tx) {
 		if work := change.New; work != nil && work.Do == model.ActionDestroy {
-			if instance, ok := state.Get[model.InstanceRow](tx.Before(), work.HostID); ok {
-				destroyed = append(destroyed, instance)
+			if machine, ok := state.Get[model.MachineRow](tx.Before(), work.HostID); ok {
+				destroyed = append(destroyed, machine)
 			}
 		}
 	}
@@ -108,12 +108,12 @@ func claimedRow(r state.Reader, orgID string, claim model.SiteClaim) (id string,
 	}
 
 	if claim.Type == model.MachineClaim {
-		instance, ok := state.Get[model.InstanceRow](r, claim.ID)
-		if !ok || instance.OrgID != orgID {
+		machine, ok := state.Get[model.MachineRow](r, claim.ID)
+		if !ok || machine.OrgID != orgID {
 			return "", nil, false
 		}
 
-		return instance.ID, instance, true
+		return machine.ID, machine, true
 	}
 
 	tables := []string{claim.Type}
@@ -197,8 +197,8 @@ func EditWarnings(tx *state.Tx, orgID string, isTarget func(model.Owner) bool) (
 		warn(row.Key(), row, "changes to what the site declares")
 	}
 
-	for _, instance := range destroyedMachines(tx) {
-		warn(instance.ID, instance, "this change")
+	for _, machine := range destroyedMachines(tx) {
+		warn(machine.ID, machine, "this change")
 	}
 
 	for _, change := range state.Changed[model.SettingRow](tx) {

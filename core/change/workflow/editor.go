@@ -158,7 +158,7 @@ func orchestrationOf(doc model.Workflow, existing []model.Operation) model.Orche
 		Name:        doc.Name,
 		Description: doc.Description,
 		Hostgroups:  model.OrderedHostgroups(doc.Hostgroups),
-		Query:       doc.Hosts,
+		Selector:    doc.Hosts,
 		Waves:       doc.Waves,
 	}
 

@@ -155,7 +155,7 @@ func inputPrefix(org string) string { return "organizations/" + org + "/" }
 
 func addSteps(r state.Reader, doc *model.Workflow, row *model.OrchestrationRow) {
 	doc.Description = row.Description
-	doc.Hosts = row.Query
+	doc.Hosts = row.Selector
 	doc.Waves = row.Waves
 	for _, id := range row.Hostgroups {
 		if group, ok := state.Get[model.HostgroupRow](r, id); ok {
@@ -187,7 +187,7 @@ func addStages(r state.Reader, doc *model.Workflow, row *model.PipelineRow) {
 			flat := model.WorkflowStage{
 				Name:     stage.Name + "/" + step.Name,
 				Workflow: step.Orchestration,
-				Hosts:    step.Query,
+				Hosts:    step.Selector,
 				Webhook:  step.Webhook,
 			}
 

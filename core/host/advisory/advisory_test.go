@@ -141,7 +141,7 @@ func TestRolesAndHostListsCannotSelectByVulnerability(t *testing.T) {
 		}
 
 		s.Refused(model.Invalid, "a role cannot select by", func(tx *state.Tx) error {
-			role := &model.RoleRow{Object: model.Object{ID: model.NewID(), OrgID: s.orgID(), OwnerID: s.orgID(), Name: "r"}, Query: query}
+			role := &model.RoleRow{Object: model.Object{ID: model.NewID(), OrgID: s.orgID(), OwnerID: s.orgID(), Name: "r"}, Selector: query}
 			s.Must(state.Put(tx, role))
 			return new(fleet.Index).Get(tx, s.orgID()).CheckRoles(tx, fleet.FullAccess())
 		})

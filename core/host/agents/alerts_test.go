@@ -38,7 +38,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 	at := time.Now()
 	errors := func() int {
 		t.Helper()
-		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +64,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 	}
 
 	w.WritesNothing("an alert of an agent that is not", func() { w.Alert("a9", 9, at, false, `{}`) })
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n != 0 {
 		t.Errorf("%d marks of a forgotten agent", n)
 	}
@@ -86,13 +86,13 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 	at := time.Now()
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
-			Origin:     model.Origin{Application: "web", Type: "files", Name: "conf"},
-			Collection: "files",
-			Resource:   "/conf",
-			Sequence:   5,
-			Expected:   coretest.Value(`{"error":""}`),
-			Observed:   coretest.Value(`{"error":"/conf/tr0ub4dor is a directory"}`),
-			At:         at,
+			Origin:   model.Origin{Application: "web", Type: "files", Name: "conf"},
+			Type:     "files",
+			Resource: "/conf",
+			Sequence: 5,
+			Expected: coretest.Value(`{"error":""}`),
+			Observed: coretest.Value(`{"error":"/conf/tr0ub4dor is a directory"}`),
+			At:       at,
 		}, coretest.AlertLimits)
 	})
 
@@ -100,14 +100,14 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 		t.Errorf("the host is %s", doc.State)
 	}
 
-	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != 1 ||
 		!slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
 		t.Fatalf("compliance errors: %+v %v", list, err)
 	}
 
 	w.Alert("a1", 6, at.Add(time.Second), true, "")
-	if list, err = agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	if list, err = agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("after the check works again: %+v %v", list, err)
 	}
 }
@@ -127,18 +127,18 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 	for kind, attribute := range attributes {
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
-				Origin:     model.Origin{Application: "web", Type: kind, Name: "x"},
-				Collection: kind,
-				Resource:   "x",
-				Sequence:   1,
-				At:         time.Now(),
-				Expected:   model.ToJSON(map[string]string{attribute: "a"}),
-				Observed:   model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
+				Origin:   model.Origin{Application: "web", Type: kind, Name: "x"},
+				Type:     kind,
+				Resource: "x",
+				Sequence: 1,
+				At:       time.Now(),
+				Expected: model.ToJSON(map[string]string{attribute: "a"}),
+				Observed: model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
 			}, coretest.AlertLimits)
 		})
 	}
 
-	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) ||
 		strings.Contains(shown, "tr0ub4dor") {
 		t.Errorf("compliance errors: %s %v", shown, err)
@@ -162,7 +162,7 @@ func TestAlertsAreBounded(t *testing.T) {
 
 	huge, _ := json.Marshal(attrs)
 	w.Alert("a1", 1, time.Now(), false, string(huge))
-	got, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
+	got, err := agents.GetDrift(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
 	if err != nil || len(got.CurrentState) > 10<<10 {
 		t.Fatalf("%d bytes, %v", len(got.CurrentState), err)
 	}
@@ -176,11 +176,11 @@ func TestAlertsAreBounded(t *testing.T) {
 	for _, name := range []string{"a\x00b", "a\nb", strings.Repeat("n", 300)} {
 		w.Refused(model.Invalid, "invalid resource name", func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
-				Origin:     model.Origin{Application: "web", Type: "files", Name: name},
-				Collection: "files",
-				Resource:   "/conf",
-				Sequence:   9,
-				At:         time.Now(),
+				Origin:   model.Origin{Application: "web", Type: "files", Name: name},
+				Type:     "files",
+				Resource: "/conf",
+				Sequence: 9,
+				At:       time.Now(),
 			}, coretest.AlertLimits)
 		})
 	}
@@ -193,16 +193,16 @@ func TestInventedDriftIsBounded(t *testing.T) {
 	w := coretest.New(t)
 	w.App(coretest.WebApp)
 	h := enrollWithWeb(w)
-	few := agents.ComplianceLimits{Errors: 20, Bytes: 10_000}
+	few := agents.DriftLimits{Errors: 20, Bytes: 10_000}
 	for i := range 60 {
 		name := fmt.Sprintf("n%02d", i)
 		o := agents.Observation{
-			Origin:     model.Origin{Application: "web", Type: "files", Name: name},
-			Collection: "files",
-			Resource:   name,
-			Sequence:   uint64(i + 1),
-			Observed:   coretest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`),
-			At:         time.Now().Add(time.Duration(i) * time.Second),
+			Origin:   model.Origin{Application: "web", Type: "files", Name: name},
+			Type:     "files",
+			Resource: name,
+			Sequence: uint64(i + 1),
+			Observed: coretest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`),
+			At:       time.Now().Add(time.Duration(i) * time.Second),
 		}
 
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, few) })
@@ -211,14 +211,14 @@ func TestInventedDriftIsBounded(t *testing.T) {
 		}
 	}
 
-	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != few.Errors {
 		t.Fatalf("%d errors, %v", len(list), err)
 	}
 
 	size := 0
 	omitted := 0
-	for _, row := range state.List[model.ComplianceRow](w.DB.Local(), model.ComplianceOf(h)) {
+	for _, row := range state.List[model.DriftRow](w.DB.Local(), model.DriftOf(h)) {
 		size += len(row.Expected) + len(row.Observed)
 		if strings.Contains(string(row.Observed), "omitted") {
 			omitted++
@@ -258,7 +258,7 @@ func TestPresenceTransitions(t *testing.T) {
 
 	is := func(want string) {
 		t.Helper()
-		if doc, err := document.Instance(w.DB.Local(), w.Org, h); err != nil || doc.SynapseState != want {
+		if doc, err := document.Machine(w.DB.Local(), w.Org, h); err != nil || doc.SynapseState != want {
 			t.Errorf("the agent is %q, want %q, %v", doc.SynapseState, want, err)
 		}
 	}
@@ -306,7 +306,7 @@ func TestComplianceAfterARestore(t *testing.T) {
 		})
 
 		return r, func() int {
-			list, err := agents.ComplianceErrors(r.DB.Local(), r.Org, r.hostID, plan.SeeAll)
+			list, err := agents.ListDrift(r.DB.Local(), r.Org, r.hostID, plan.SeeAll)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -372,7 +372,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"kept", "gone"} {
-			if err := agents.PutCompliance(tx, h, model.Origin{Application: "web", Type: model.TypePackages, Name: name},
+			if err := agents.PutDrift(tx, h, model.Origin{Application: "web", Type: model.TypePackages, Name: name},
 				nil, nil); err != nil {
 				return err
 			}
@@ -405,7 +405,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	o := w.Order(h, "O1")
 	for i, left := range []int{2, 1} { // the service had none
 		w.Reply("a1", o.ID, agents.StepOutcome{Step: i, OK: true})
-		if errs, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(errs) != left {
+		if errs, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(errs) != left {
 			t.Errorf("after step %d: %+v, %v", i, errs, err)
 		}
 	}
@@ -421,14 +421,14 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 	report := func(seq uint64, name string, compliant bool) string {
 		t.Helper()
 		o := agents.Observation{
-			Origin:     model.Origin{Application: "web", Type: "files", Name: name},
-			Collection: "files",
-			Resource:   "/" + name,
-			Sequence:   seq,
-			Compliant:  compliant,
-			Expected:   coretest.Value(`{}`),
-			Observed:   coretest.Value(`{}`),
-			At:         time.Now(),
+			Origin:    model.Origin{Application: "web", Type: "files", Name: name},
+			Type:      "files",
+			Resource:  "/" + name,
+			Sequence:  seq,
+			Compliant: compliant,
+			Expected:  coretest.Value(`{}`),
+			Observed:  coretest.Value(`{}`),
+			At:        time.Now(),
 		}
 
 		if name != "other" {
@@ -436,7 +436,7 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 		}
 
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, coretest.AlertLimits) })
-		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ const spareCatalogs = 8
 func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) error) error {
 	old, ok := state.Get[model.AppliedRow](tx, hostID)
 	if !ok {
-		i, ok := state.Get[model.InstanceRow](tx, hostID)
+		i, ok := state.Get[model.MachineRow](tx, hostID)
 		if !ok || i.Provisioning {
 			return nil
 		}

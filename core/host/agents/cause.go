@@ -19,7 +19,7 @@ func cleanCause(text string) string {
 }
 
 // keepCause keeps the likely cause when the same drift is reported again without one.
-func keepCause(row, old *model.ComplianceRow) {
+func keepCause(row, old *model.DriftRow) {
 	if row.Cause == "" && bytes.Equal(old.Observed, row.Observed) {
 		row.Cause = old.Cause
 	}

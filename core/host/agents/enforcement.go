@@ -83,14 +83,14 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 // not nil.
 func enforcedResources(r state.Reader, h *model.HostRow, hostRule model.EffectiveDrift) []model.EnforcedResource {
 	notes := map[string]string{} // by resourceID
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(h.ID)) {
 		if c.Correction.Hindered() {
 			notes[c.Resource] = c.Correction.String()
 		}
 	}
 
 	for _, s := range Suspensions(r, h.ID) {
-		notes[resourceID(s.Collection, s.ID)] = "its drift is waived or being adopted"
+		notes[resourceID(s.Type, s.ID)] = "its drift is waived or being adopted"
 	}
 
 	resources := []model.EnforcedResource{}
@@ -158,7 +158,7 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 
 // addCorrection appends the agent's failed attempts at correcting drift to the message of a compliance error. It logs
 // the first failure, and again when the agent gives up. old is the previous version of the error, or nil.
-func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
+func addCorrection(tx *state.Tx, o Observation, row, old *model.DriftRow) error {
 	c := row.Correction
 	if !c.Hindered() {
 		return nil

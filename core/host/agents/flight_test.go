@@ -89,7 +89,7 @@ func (f *flight) step() {
 		f.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, f.Org, h, f.rnd.IntN(2) == 0) })
 	case 5:
 		if f.rnd.IntN(4) == 0 {
-			_ = f.Try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, f.Org, h) })
+			_ = f.Try(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, f.Org, h) })
 		}
 	case 6:
 		if len(f.sent) > 0 {
@@ -115,11 +115,11 @@ func (f *flight) draftOn(h string) {
 		d := plan.Draft{Description: "walk"}
 		for i := range 1 + f.rnd.IntN(3) {
 			d.Tasks = append(d.Tasks, model.Task{
-				OrderNum:   i,
-				Status:     model.TaskPending,
-				Collection: "files",
-				Resource:   "/x",
-				Verb:       "apply",
+				OrderNum: i,
+				Status:   model.TaskPending,
+				Type:     "files",
+				Resource: "/x",
+				Verb:     "apply",
 			})
 		}
 

@@ -42,13 +42,13 @@ func report(w *coretest.Synced, name string, compliant bool, limit int) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
-			Origin:     model.Origin{Application: "site", Type: "files", Name: name},
-			Collection: "files",
-			Resource:   "/etc/" + name,
-			Sequence:   tx.Index(),
-			Compliant:  compliant,
-			At:         time.Now(),
-		}, agents.ComplianceLimits{Errors: limit, Bytes: 1 << 20})
+			Origin:    model.Origin{Application: "site", Type: "files", Name: name},
+			Type:      "files",
+			Resource:  "/etc/" + name,
+			Sequence:  tx.Index(),
+			Compliant: compliant,
+			At:        time.Now(),
+		}, agents.DriftLimits{Errors: limit, Bytes: 1 << 20})
 	})
 }
 
@@ -73,7 +73,7 @@ func TestRebuildEndsDeletedErrorOfUndeclaredResource(t *testing.T) {
 	t.Parallel()
 	w := coretest.NewSynced(t)
 	report(w, "gone", false, 9)
-	w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, w.Org, w.HostID) })
+	w.Do(func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, w.Org, w.HostID) })
 	w.Repair()
 }
 

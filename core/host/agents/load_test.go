@@ -45,7 +45,7 @@ func TestAgentThatFloodsWithDriftCanBeRevoked(t *testing.T) {
 		report(w, fmt.Sprint("t/", strings.Repeat("n", 300), i), false, coretest.AlertLimits.Errors)
 	}
 
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, w.HostID) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, w.HostID) })
 	if left := state.Keys[model.UnlistedDrift](w.DB.Local(), model.UnlistedDriftOf(w.HostID)); len(left) > 0 {
 		t.Errorf("rows are left: %v", left)
 	}

@@ -68,11 +68,11 @@ func isRebooting(r state.Reader, hostID string) bool {
 		}
 	}
 
-	instance, ok := state.Get[model.InstanceRow](r, hostID)
+	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		return false
 	}
 
-	work, ok := state.Get[model.MachineWork](r, instance.ID)
+	work, ok := state.Get[model.MachineWork](r, machine.ID)
 	return ok && work.Do == model.ActionReboot && !work.Failed && work.Error == ""
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // watchedHost is a host with the agent a1, in an organization whose only channel subscribes to one event.
@@ -95,9 +95,9 @@ func TestPlannedRebootIsReportedOnlyIfTheHostStaysAway(t *testing.T) {
 
 func TestRebootThroughThePlatformIsReportedOnlyIfItFails(t *testing.T) {
 	h := newWatchedHost(t, "offline")
-	instance, _ := state.Get[model.InstanceRow](h.DB.Local(), h.id)
+	machine, _ := state.Get[model.MachineRow](h.DB.Local(), h.id)
 	putWork := func(hasFailed bool) {
-		work := model.MachineWork{InstanceID: instance.ID, OrgID: h.Org, HostID: h.id, Do: model.ActionReboot}
+		work := model.MachineWork{MachineID: machine.ID, OrgID: h.Org, HostID: h.id, Do: model.ActionReboot}
 		work.Failed = hasFailed
 		h.Do(func(tx *state.Tx) error { return state.Put(tx, &work) })
 	}

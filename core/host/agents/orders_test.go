@@ -163,7 +163,7 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 				OrderNum:    i,
 				Description: "step",
 				Status:      model.TaskPending,
-				Collection:  "files",
+				Type:        "files",
 				Resource:    fmt.Sprint("/x", i),
 				Verb:        "apply",
 				Origin:      model.Origin{Application: fmt.Sprint("app", i/1000)},
@@ -287,7 +287,7 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	waiting := w.Draft(h, 1)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
 	row := w.Row(out)
 	if !row.Done || row.Tasks[0].Status != model.TaskOK || !row.Tasks[1].Interrupted ||
 		!strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {

@@ -112,7 +112,7 @@ func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.R
 // hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, and leaves a
 // placeholder. Those errors are program output, and the rest of the row reaches users who may not see the secrets,
 // through logs, events and notifications. Checking a file or directory runs no program, so that error stays.
-func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
+func hideOutput(tx *state.Tx, row *model.DriftRow) {
 	var found checkError
 	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&
 		json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
@@ -133,7 +133,7 @@ func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 
 // WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the
 // host.
-func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
+func WithOutput(c *model.DriftRow) *model.DriftRow {
 	out := *c
 	if text := c.Output.Check; text != "" {
 		out.Observed = model.ToJSON(checkError{text})

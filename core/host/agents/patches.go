@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 func isPatchTask(t model.Task) bool { return patch.IsVerb(t.Verb) }

@@ -179,18 +179,18 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	ids := map[string]bool{}
 	origins := map[model.Origin]bool{}
 	for _, t := range tasks {
-		ids[resourceID(t.Collection, t.Resource)] = true
+		ids[resourceID(t.Type, t.Resource)] = true
 		origins[t.Origin] = true
 	}
 
 	DeleteWaivers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] })
-	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+	for _, c := range state.List[model.DriftRow](tx, model.DriftOf(hostID)) {
 		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{
 			Application: c.Application,
 			Type:        c.Type,
 			Name:        c.Name,
 		}]) {
-			state.Delete[model.ComplianceRow](tx, c.Key())
+			state.Delete[model.DriftRow](tx, c.Key())
 		}
 	}
 }
@@ -208,7 +208,7 @@ func finishOrder(tx *state.Tx, o *model.Order, final bool) error {
 // Observation is the content of a verified alert.
 type Observation struct {
 	Origin     model.Origin
-	Collection string
+	Type       string
 	Resource   string
 	Sequence   uint64 // number of the alert
 	Compliant  bool
@@ -223,15 +223,15 @@ type Observation struct {
 func (o Observation) mark(agentID string) *model.AlertMark {
 	return &model.AlertMark{
 		AgentID:  agentID,
-		Resource: resourceID(o.Collection, o.Resource),
+		Resource: resourceID(o.Type, o.Resource),
 		Sequence: o.Sequence,
 		At:       o.At,
 	}
 }
 
 // resourceID returns a short string that identifies a resource on a machine.
-func resourceID(collection, resource string) string {
-	return state.Digest([]byte(collection + "\x00" + resource))[:32]
+func resourceID(resourceType, resource string) string {
+	return state.Digest([]byte(resourceType + "\x00" + resource))[:32]
 }
 
 // AlertRecorded reports whether an alert, or a newer one for its resource, was recorded.
@@ -247,13 +247,13 @@ func AlertRecorded(r state.Reader, agentID string, o Observation) bool {
 //
 // Agents are not trusted, so names are validated, states are shortened, and secrets are masked. It returns an Invalid
 // error for a name that no resource can have.
-func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceLimits) error {
+func RecordAlert(tx *state.Tx, agentID string, o Observation, limits DriftLimits) error {
 	a, ok := state.Get[model.Agent](tx, agentID)
 	if !ok {
 		return nil
 	}
 
-	for _, name := range []string{o.Collection, o.Resource} {
+	for _, name := range []string{o.Type, o.Resource} {
 		if len(name) > maxAlertName || strings.ContainsRune(name, 0) {
 			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
 		}
@@ -278,14 +278,14 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return err
 	}
 
-	// Drift beyond the host's limit is kept in a set without details. Remove the resource from that set; putCompliance
+	// Drift beyond the host's limit is kept in a set without details. Remove the resource from that set; putDrift
 	// adds it again if necessary.
 	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
 		return err
 	}
 
 	if o.Compliant {
-		return clearCompliance(tx, a.HostID, o, mark)
+		return clearDrift(tx, a.HostID, o, mark)
 	}
 
 	o.Expected = shortenState(o.Expected)
@@ -297,5 +297,5 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 	}
 
 	o.Cause = cleanCause(o.Cause)
-	return putCompliance(tx, a.HostID, o, mark, limits)
+	return putDrift(tx, a.HostID, o, mark, limits)
 }

@@ -166,9 +166,9 @@ func deleteStaleErrors(tx *state.Tx, hostID string, alertsReset uint64) {
 		return
 	}
 
-	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+	for _, c := range state.List[model.DriftRow](tx, model.DriftOf(hostID)) {
 		if c.Sequence <= alertsReset {
-			state.Delete[model.ComplianceRow](tx, c.Key())
+			state.Delete[model.DriftRow](tx, c.Key())
 		}
 	}
 }

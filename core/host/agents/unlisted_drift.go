@@ -71,9 +71,9 @@ func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
 
 // Dismiss deletes compliance errors. That does not repair the machine, so the host is not in sync until the resources
 // are applied, released, or reported again.
-func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
+func Dismiss(tx *state.Tx, errs ...*model.DriftRow) error {
 	for _, c := range errs {
-		state.Delete[model.ComplianceRow](tx, c.Key())
+		state.Delete[model.DriftRow](tx, c.Key())
 		if err := setUnlisted(tx, c.HostID, c.Resource, c.Resource != ""); err != nil {
 			return err
 		}
@@ -92,12 +92,12 @@ func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error 
 
 	untouched := map[slot]bool{}
 	for _, t := range plan.AppliedTasks(tx, a) {
-		untouched[slotOf(resourceID(t.Collection, t.Resource))] = true
+		untouched[slotOf(resourceID(t.Type, t.Resource))] = true
 	}
 
 	for _, t := range c.Tasks {
 		if t.Monitor != nil && t.Status == model.TaskOK {
-			delete(untouched, slotOf(resourceID(t.Collection, t.Resource)))
+			delete(untouched, slotOf(resourceID(t.Type, t.Resource)))
 		}
 	}
 

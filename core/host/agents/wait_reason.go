@@ -13,7 +13,7 @@ import (
 func HostWaitReason(r state.Reader, hostID string) string {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
-		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
+		if i, ok := state.Get[model.MachineRow](r, hostID); ok && i.Agentless {
 			return model.NoAgent
 		}
 
@@ -38,8 +38,8 @@ func HostWaitReason(r state.Reader, hostID string) string {
 		text += " since " + formatTime(p.Since)
 	}
 
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok &&
-		(i.State == model.InstanceStopped || i.State == model.InstancePaused) {
+	if i, ok := state.Get[model.MachineRow](r, hostID); ok &&
+		(i.State == model.MachineStopped || i.State == model.MachinePaused) {
 		return text + fmt.Sprintf(", as its machine is %s", i.State)
 	}
 

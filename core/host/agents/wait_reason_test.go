@@ -75,8 +75,8 @@ func TestChangeSaysThatItsAgentIsOffline(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		i, _ := state.Edit[model.InstanceRow](tx, h)
-		i.State = model.InstanceStopped
+		i, _ := state.Edit[model.MachineRow](tx, h)
+		i.State = model.MachineStopped
 		return state.Put(tx, i)
 	})
 

@@ -17,8 +17,8 @@ import (
 
 // Suspension identifies a resource whose drift the agent must not correct for now.
 type Suspension struct {
-	Collection, ID string
-	Until          time.Time // zero unless it is waived
+	Type, ID string
+	Until    time.Time // zero unless it is waived
 }
 
 // Suspensions returns the resources of a host that the agent must not correct because they have a waiver or an
@@ -26,12 +26,12 @@ type Suspension struct {
 func Suspensions(r state.Reader, hostID string) []Suspension {
 	var out []Suspension
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
-		out = append(out, Suspension{Collection: w.Type, ID: w.ID, Until: w.Until})
+		out = append(out, Suspension{Type: w.Type, ID: w.ID, Until: w.Until})
 	}
 
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(hostID)) {
 		if c.Adopted && awaitsChanges(r, c.OrgID, hostID) {
-			out = append(out, Suspension{Collection: c.Type, ID: declaredKey(r, c)})
+			out = append(out, Suspension{Type: c.Type, ID: declaredKey(r, c)})
 		}
 	}
 
@@ -54,7 +54,7 @@ func awaitsChanges(r state.Reader, orgID, hostID string) bool {
 }
 
 // ResourceOf returns the resource of a compliance error.
-func ResourceOf(r state.Reader, c *model.ComplianceRow) model.HostResource {
+func ResourceOf(r state.Reader, c *model.DriftRow) model.HostResource {
 	id := declaredKey(r, c)
 	return model.HostResource{
 		OrgID:    c.OrgID,
@@ -73,14 +73,14 @@ func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 }
 
 // isAbout reports whether a compliance error concerns res. Both must belong to the same host.
-func isAbout(c *model.ComplianceRow, res *model.HostResource) bool {
+func isAbout(c *model.DriftRow, res *model.HostResource) bool {
 	return c.Resource == res.Resource ||
 		(c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
 }
 
 // DriftOf returns the compliance error of a resource, or nil.
-func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
-	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(res.HostID)) {
+func DriftOf(r state.Reader, res *model.HostResource) *model.DriftRow {
+	for _, c := range state.List[model.DriftRow](r, model.DriftOf(res.HostID)) {
 		if isAbout(c, res) {
 			return c
 		}
@@ -91,7 +91,7 @@ func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
 
 // waiverOf returns the waiver of a drifted resource, or nil. It lists all waivers of the host, which is one tracked
 // read, so that a commit about many errors stays small.
-func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
+func waiverOf(r state.Reader, c *model.DriftRow) *model.WaiverRow {
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(c.HostID)) {
 		if isAbout(c, &w.HostResource) {
 			return w
@@ -103,7 +103,7 @@ func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
 
 // moveWaiver updates the application and name in the waiver of a drifted resource. If the resource has moved to another
 // application, the waiver would otherwise be deleted along with the old application.
-func moveWaiver(tx *state.Tx, c *model.ComplianceRow) error {
+func moveWaiver(tx *state.Tx, c *model.DriftRow) error {
 	w := waiverOf(tx, c)
 	if w == nil || (w.AppID == c.AppID && w.Name == c.Name) {
 		return nil
@@ -116,10 +116,10 @@ func moveWaiver(tx *state.Tx, c *model.ComplianceRow) error {
 }
 
 // HasWaiver reports whether a drifted resource has a waiver, even one for another deviation.
-func HasWaiver(r state.Reader, c *model.ComplianceRow) bool { return waiverOf(r, c) != nil }
+func HasWaiver(r state.Reader, c *model.DriftRow) bool { return waiverOf(r, c) != nil }
 
 // Deviations returns a digest for each attribute that differs, made of its name and its observed value.
-func Deviations(c *model.ComplianceRow) []string {
+func Deviations(c *model.DriftRow) []string {
 	var expected, observed map[string]json.RawMessage
 	if json.Unmarshal(c.Expected, &expected) != nil || json.Unmarshal(c.Observed, &observed) != nil || len(expected) == 0 {
 		return []string{state.Digest(c.Observed)}
@@ -138,7 +138,7 @@ func Deviations(c *model.ComplianceRow) []string {
 }
 
 // isWaived reports whether a waiver covers all differences of a compliance error.
-func isWaived(r state.Reader, c *model.ComplianceRow) bool {
+func isWaived(r state.Reader, c *model.DriftRow) bool {
 	w := waiverOf(r, c)
 	if w == nil {
 		return false
@@ -149,7 +149,7 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 
 // DeleteWaiver deletes a waiver, and logs "the waiver" followed by why. If the waiver covered a compliance error, that
 // error counts as drift again and is returned.
-func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
+func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.DriftRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
 	if err := notify.Resource(tx, "", w.HostID,
 		TitleOf(tx, &w.HostResource)+": the waiver "+why); err != nil {
@@ -168,7 +168,7 @@ func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.Complian
 
 // SupersedeWaiver deletes the waiver of a drifted resource, if it has one, because the actor resolves the drift. verb
 // says how, such as "reapply".
-func SupersedeWaiver(tx *state.Tx, c *model.ComplianceRow, verb string) error {
+func SupersedeWaiver(tx *state.Tx, c *model.DriftRow, verb string) error {
 	w := waiverOf(tx, c)
 	if w == nil {
 		return nil
@@ -188,7 +188,7 @@ func DeleteWaivers(tx *state.Tx, hostID string, match func(*model.HostResource) 
 }
 
 // DriftText returns the message of a compliance error with its waiver and its likely cause.
-func DriftText(r state.Reader, c *model.ComplianceRow) string {
+func DriftText(r state.Reader, c *model.DriftRow) string {
 	text := c.Message
 	if w := waiverOf(r, c); w != nil && c.Sync == model.SyncWaived {
 		text += "; " + w.String()

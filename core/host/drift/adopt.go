@@ -20,13 +20,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // AdoptRequest describes the drift to adopt.
 type AdoptRequest struct {
 	Host  *model.HostRow
-	Drift *model.ComplianceRow
+	Drift *model.DriftRow
 	// Content is the file as it is on the machine. It is required if NeedsContent reports true.
 	Content []byte
 	// See reports which settings the caller may read.
@@ -51,7 +51,7 @@ type Proposal struct {
 }
 
 // observedValues returns the attributes that differ, with their values on the machine.
-func observedValues(c *model.ComplianceRow) map[string]json.RawMessage {
+func observedValues(c *model.DriftRow) map[string]json.RawMessage {
 	var expected, observed map[string]json.RawMessage
 	if json.Unmarshal(c.Expected, &expected) != nil || json.Unmarshal(c.Observed, &observed) != nil {
 		return nil
@@ -62,7 +62,7 @@ func observedValues(c *model.ComplianceRow) map[string]json.RawMessage {
 }
 
 // NeedsContent reports whether adopting a compliance error requires fetching the file from the machine.
-func NeedsContent(c *model.ComplianceRow) bool {
+func NeedsContent(c *model.DriftRow) bool {
 	return c.Type == model.TypeFiles && observedValues(c)["content"] != nil
 }
 
@@ -126,7 +126,7 @@ func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) 
 // diffs for the reviewer. An error explains why the drift cannot be adopted, which includes the case that nothing would
 // change.
 func (p *Proposal) edit() error {
-	if p.Drift.Type == collection.Playbooks {
+	if p.Drift.Type == resourcetype.Playbooks {
 		return errors.New("only the playbook changes what its tasks manage: edit the role, reapply or waive")
 	}
 
@@ -199,7 +199,7 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 	// If the declaration applies only to some hosts, another one with the same or a computed name may be the real source.
 	if model.IsConditional(res) && slices.ContainsFunc(p.app.Document.Resources(), func(other model.Resource) bool {
 		return other != res && other.Ref().Type == p.Drift.Type &&
-			(other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
+			(other.Ref().Name == p.Drift.Name || resourcetype.IsTemplate(other.Ref().Name))
 	}) {
 		return errors.New(
 			"several declarations may specify it, depending on the host: edit the application, reapply or waive")
@@ -221,7 +221,7 @@ func (p *Proposal) checkObserved() error {
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster drift list")
 	// The agent reports only that the resource differs, without the values.
-	case p.observed[collection.Differs] != nil:
+	case p.observed[resourcetype.Differs] != nil:
 		return errors.New(
 			"the machine reports no values that a description could state: edit the application, reapply or waive")
 	case plan.IneffectiveReason(p.Drift) != "":
@@ -252,9 +252,9 @@ func (p *Proposal) checkObserved() error {
 
 // isIncomplete reports whether the machine would still differ from the desired state after adopting the observed
 // values.
-func isIncomplete(c *model.ComplianceRow) bool {
-	observed, _ := collection.ParseObject(c.Observed) // observedValues has decoded it
-	return observed[collection.Incomplete] == true
+func isIncomplete(c *model.DriftRow) bool {
+	observed, _ := resourcetype.ParseObject(c.Observed) // observedValues has decoded it
+	return observed[resourcetype.Incomplete] == true
 }
 
 func isOffline(r state.Reader, hostID string) bool {
@@ -300,7 +300,7 @@ func (p *Proposal) Apply() error {
 		return err
 	}
 
-	if drift, ok := state.Edit[model.ComplianceRow](p.tx, p.Drift.Key()); ok {
+	if drift, ok := state.Edit[model.DriftRow](p.tx, p.Drift.Key()); ok {
 		drift.Adopted = true
 		if err := state.Put(p.tx, drift); err != nil {
 			return err

@@ -196,7 +196,7 @@ func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
 	adopt := func(resource, observed string) coretest.Write {
 		kind, name, _ := strings.Cut(resource, "/")
 		s.Do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name},
+			return agents.PutDrift(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name},
 				[]byte(observed), []byte(observed))
 		})
 

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // definitionOf returns the definition of a resource for a diff, without its secrets. It returns "" for nil.
@@ -28,7 +28,7 @@ func definitionOf(res model.Resource) string {
 			res = &masked
 		}
 	case *model.Entry:
-		d, _ := collection.Get(r.Collection)
+		d, _ := resourcetype.Get(r.Type)
 		_, attributes := r.Apply()
 		maps.DeleteFunc(attributes, func(name string, _ any) bool { return d.IsSecret(name) })
 		masked := *r
@@ -139,7 +139,7 @@ func errCannotDeclare(name string) error {
 }
 
 // noun names the resource for messages, such as "file motd".
-func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + p.Drift.Title() }
+func (p *Proposal) noun() string { return resourcetype.Noun(p.Drift.Type) + " " + p.Drift.Title() }
 
 // remove deletes a resource from the application.
 func (p *Proposal) remove(res model.Resource) {
@@ -215,7 +215,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	}
 
 	// Convert the report to the attributes that an entry declares, such as "ensure: absent" for a missing resource.
-	p.translateObserved(e.Collection)
+	p.translateObserved(e.Type)
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		if err := p.checkAttribute(e, attributes, name); err != nil {
 			return err
@@ -272,7 +272,7 @@ func (p *Proposal) translateObserved(resourceType string) {
 // checkAttribute returns an error if the observed value of the attribute name must not be copied into e. attributes
 // holds the decoded attributes of e.
 func (p *Proposal) checkAttribute(e *model.Entry, attributes map[string]any, name string) error {
-	definition, builtIn := collection.Get(e.Collection)
+	definition, builtIn := resourcetype.Get(e.Type)
 	if builtIn && name == "edits" {
 		return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
 	}
@@ -294,7 +294,7 @@ func (p *Proposal) checkAttribute(e *model.Entry, attributes map[string]any, nam
 // canDeclare reports whether e can have the attribute name: attributes already contains it, or the entry's built-in
 // resource type defines it.
 func canDeclare(e *model.Entry, attributes map[string]any, name string) bool {
-	definition, builtIn := collection.Get(e.Collection)
+	definition, builtIn := resourcetype.Get(e.Type)
 	return attributes[name] != nil || (builtIn && hasAttribute(definition, name))
 }
 
@@ -312,7 +312,7 @@ func isInstruction(name string) bool {
 }
 
 // hasAttribute reports whether a built-in collection has an attribute.
-func hasAttribute(d collection.Definition, name string) bool {
+func hasAttribute(d resourcetype.Definition, name string) bool {
 	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeOf(d.New()).Elem()), func(f reflect.StructField) bool {
 		return strings.HasPrefix(f.Tag.Get("json")+",", name+",")
 	})

@@ -21,9 +21,9 @@ const (
 
 // Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its
 // path. It can return a NotFound error, or an Invalid error if several resources match.
-func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, error) {
-	all := state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID))
-	c, err := find(r, all, name, func(c *model.ComplianceRow) model.HostResource { return agents.ResourceOf(r, c) })
+func Find(r state.Reader, h *model.HostRow, name string) (*model.DriftRow, error) {
+	all := state.List[model.DriftRow](r, model.DriftOf(h.ID))
+	c, err := find(r, all, name, func(c *model.DriftRow) model.HostResource { return agents.ResourceOf(r, c) })
 	if c == nil && err == nil {
 		err = model.Errorf(model.NotFound, "host %q has no drift of %.200q: see muster drift list", h.Name, name)
 	}
@@ -186,7 +186,7 @@ func DescribeWaiver(r state.Reader, w *model.WaiverRow) model.HostWaiver {
 	}
 }
 
-func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) model.Subject {
+func subjectOf(r state.Reader, res *model.HostResource, c *model.DriftRow) model.Subject {
 	s := model.Subject{Resource: agents.OriginOf(r, res).ID()}
 	if h, ok := state.Get[model.HostRow](r, res.HostID); ok {
 		s.Host = h.Name

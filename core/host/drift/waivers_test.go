@@ -123,7 +123,7 @@ func TestWaivedDriftIsNotDismissed(t *testing.T) {
 	s := newSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "an audit"}))
-	s.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, s.Org, s.IDs["h00"]) })
+	s.Do(func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, s.Org, s.IDs["h00"]) })
 	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll), ": an audit; likely cause: a login of root")
 }
 

@@ -347,7 +347,7 @@ func enrollCandidate(
 // Reenroll does. It returns a Conflict error if that agent is connected.
 func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error {
 	token.HostID = h.ID
-	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {
+	if _, ok := state.Get[model.MachineRow](tx, h.ID); !ok {
 		return nil
 	}
 

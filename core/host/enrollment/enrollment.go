@@ -125,7 +125,7 @@ func Enroll(tx *state.Tx, request Enrollment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrollToken](tx, request.TokenID)
 	if ok {
 		_, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
-		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
+		ok = err == nil || token.MachineID != "" // the host of a provisioned machine may have moved
 	}
 
 	if !ok {
@@ -251,7 +251,7 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 // token can be bound to an instance, to a host, or only to an environment.
 func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
 	switch {
-	case token.InstanceID != "":
+	case token.MachineID != "":
 		if h, ok := state.Get[model.HostRow](tx, token.HostID); ok && e.Report != nil {
 			if err := e.Report(tx, h); err != nil {
 				return nil, err
@@ -341,13 +341,13 @@ func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) stri
 // warnOfSharedMachineID logs a warning if another machine in the organization has the same /etc/machine-id as a host's
 // machine. It does not name the other host, because the reader may not have permission to see it.
 func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	i, ok := state.Get[model.MachineRow](tx, hostID)
 	if !ok {
 		return nil
 	}
 
 	id, _ := i.Property(model.MachineIDProperty)
-	same := state.Keys[model.InstanceRow](tx.Before(), model.InstancesWithMachineID(i.OrgID, id))
+	same := state.Keys[model.MachineRow](tx.Before(), model.WithMachineID(i.OrgID, id))
 	if !slices.ContainsFunc(same, func(other string) bool { return other != hostID }) {
 		return nil
 	}
@@ -356,9 +356,9 @@ func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 		"empty that file in the image"
 	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
 		notify.MachineEntry(tx, hostID, model.MachineEntry{
-			Instance: i.ID,
-			Step:     string(model.StepEnroll),
-			Result:   model.StepWarning,
-			Text:     text,
+			MachineID: i.ID,
+			Step:      string(model.StepEnroll),
+			Result:    model.StepWarning,
+			Text:      text,
 		}))
 }

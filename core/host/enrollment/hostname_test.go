@@ -54,7 +54,7 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 	w.Set(w.Context(describeHost(w, "context", "web"), "web"), own)
 	forgotten := w.Enroll("former", "forgotten")
 	w.Do(w.Install(forgotten, "db"))
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, forgotten) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, forgotten) })
 	for _, name := range []string{"file", "attribute", "setting", "context", "forgotten"} {
 		w.Refused(model.Forbidden, "muster token create --host "+name, enrollAs("old", name))
 		w.Do(enrollAs("allowed", name))

@@ -61,7 +61,7 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 		}
 	}
 
-	i, _ := state.Edit[model.InstanceRow](tx, hostID)
+	i, _ := state.Edit[model.MachineRow](tx, hostID)
 	i.Created = tx.Now() // plan.Failures ignores the changes from before this time
 	return state.Put(tx, i)
 }
@@ -71,25 +71,25 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 // caller stores the token. why is used in log messages. It can fail with a NotFound error, or a Conflict error if a
 // driver is working on the machine.
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
-	instance, err := instances.Edit(tx, orgID, hostID)
+	machine, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if w, ok := state.Get[model.MachineWork](tx, instance.ID); ok && w.Blocks() {
+	if w, ok := state.Get[model.MachineWork](tx, machine.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict,
 			"the machine is being worked on: wait until muster machine list --operations does not show it")
 	}
 
 	// Revoke unused tokens from earlier calls.
 	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
-		if t.InstanceID == instance.ID && t.Used < t.Uses {
+		if t.MachineID == machine.ID && t.Used < t.Uses {
 			state.Delete[model.EnrollToken](tx, t.ID)
 		}
 	}
 
 	token.HostID = hostID
-	token.InstanceID = instance.ID
+	token.MachineID = machine.ID
 
 	// Passing true marks the order's unfinished tasks as interrupted.
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
@@ -100,14 +100,14 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	}
 
 	instances.DeleteAgent(tx, hostID)
-	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		state.Delete[model.ComplianceRow](tx, k)
+	for _, k := range state.Keys[model.DriftRow](tx, model.DriftOf(hostID)) {
+		state.Delete[model.DriftRow](tx, k)
 	}
 
-	instance.Provisioning = true
-	instance.Agentless = false
-	instance.Version++
-	if err := state.Put(tx, instance); err != nil {
+	machine.Provisioning = true
+	machine.Agentless = false
+	machine.Version++
+	if err := state.Put(tx, machine); err != nil {
 		return err
 	}
 

@@ -77,7 +77,7 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 		return err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, found.ID); ok {
+	if _, ok := state.Get[model.MachineRow](tx, found.ID); ok {
 		return model.Errorf(model.Conflict,
 			"the host %q has a machine already: use muster agent reenroll, or muster token create --machine while it is "+
 				"provisioned",

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 	"github.com/muster-hq/muster/internal/selector"
 )
 
@@ -22,8 +22,8 @@ type test func(h *Host, value string) bool
 //
 // Lists can be long, so plain values go into sets and take one lookup per host value. Only patterns, networks and
 // ordered comparisons are tested one by one.
-func (q *query) compareKey(key string, operator selector.Operator, values ...selector.Value) (predicate, error) {
-	f, err := q.field(key)
+func (m *matcher) compareKey(key string, operator selector.Operator, values ...selector.Value) (predicate, error) {
+	f, err := m.field(key)
 	if err != nil {
 		return nil, err
 	}
@@ -40,14 +40,14 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 
 	set := &valueSet{exact: map[string]bool{}, folded: map[string]bool{}}
 	for _, v := range values {
-		if err := q.addValue(set, f, operator, v, choices); err != nil {
+		if err := m.addValue(set, f, operator, v, choices); err != nil {
 			return nil, err
 		}
 	}
 
 	// If a value does not compile, the predicate is returned along with the error and must not be used.
-	tests, err := compileEach(q, set.others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
-	return q.anyValue(f, func(h *Host, value string) bool {
+	tests, err := compileEach(m, set.others, func(v selector.Value) (test, error) { return m.test(f, operator, v) })
+	return m.anyValue(f, func(h *Host, value string) bool {
 		return set.contains(value) || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
 	}), err
 }
@@ -67,7 +67,7 @@ func (s *valueSet) contains(value string) bool {
 // addValue validates and normalizes one value of a selector term, such as prod in env:prod,test, and adds it to set. f
 // describes the term's key, and choices lists the key's possible values if it has a fixed list. It returns an error if
 // the value is invalid for the key.
-func (q *query) addValue(
+func (m *matcher) addValue(
 	set *valueSet, f *field, operator selector.Operator, v selector.Value, choices []string,
 ) error {
 	if f.normalize != nil && !v.Pattern {
@@ -88,7 +88,7 @@ func (q *query) addValue(
 	case f.choices == nil:
 		set.folded[strings.ToLower(v.Text)] = true
 	default:
-		choice, err := q.choose(f.key, v.Text, choices)
+		choice, err := m.choose(f.key, v.Text, choices)
 		if err != nil {
 			return err
 		}
@@ -101,8 +101,8 @@ func (q *query) addValue(
 
 // choose returns the choice that equals text, preferring an exact match to a case-insensitive one. If there is none,
 // the error suggests a similar choice.
-func (q *query) choose(key, text string, choices []string) (string, error) {
-	if !q.spend(len(choices) * workPerValue) {
+func (m *matcher) choose(key, text string, choices []string) (string, error) {
+	if !m.spend(len(choices) * workPerValue) {
 		return "", errors.New("there are too many values: use a pattern")
 	}
 
@@ -114,7 +114,7 @@ func (q *query) choose(key, text string, choices []string) (string, error) {
 		return choices[i], nil
 	}
 
-	if !q.isFromCaller() && !q.access.Complete { // A role's choices may include names that the caller cannot see.
+	if !m.isFromCaller() && !m.access.Complete { // A role's choices may include names that the caller cannot see.
 		choices = nil
 	}
 
@@ -123,10 +123,10 @@ func (q *query) choose(key, text string, choices []string) (string, error) {
 
 // anyValue returns a predicate that matches a host if one of its values for the field f, or a synonym, passes the test.
 // The predicate reuses a buffer, so it is not safe for concurrent use.
-func (q *query) anyValue(f *field, passes test) predicate {
+func (m *matcher) anyValue(f *field, passes test) predicate {
 	var values []string
 	return func(h *Host) bool {
-		if !q.spend(0) {
+		if !m.spend(0) {
 			return false
 		}
 
@@ -135,21 +135,21 @@ func (q *query) anyValue(f *field, passes test) predicate {
 			values = f.synonyms(h, values)
 		}
 
-		return slices.ContainsFunc(values, func(value string) bool { return q.spend(len(value)) && passes(h, value) })
+		return slices.ContainsFunc(values, func(value string) bool { return m.spend(len(value)) && passes(h, value) })
 	}
 }
 
 // test compiles the comparison with one value that cannot be looked up in a set: a wildcard pattern, a network in CIDR
 // notation, or a value that is compared by order or by the field's own compare function. Each call of the result is
 // charged to the query's work budget.
-func (q *query) test(f *field, operator selector.Operator, v selector.Value) (test, error) {
+func (m *matcher) test(f *field, operator selector.Operator, v selector.Value) (test, error) {
 	switch {
 	case v.Pattern && operator != selector.Equal:
 		return nil, fmt.Errorf("%s cannot compare with the pattern %.80q: specify a number or a version", operator, v.Text)
 	case v.Pattern:
 		pattern := strings.ToLower(v.Text)
 		return func(_ *Host, value string) bool {
-			return q.spend(len(value)*len(pattern)/4) && selector.Match(pattern, strings.ToLower(value))
+			return m.spend(len(value)*len(pattern)/4) && selector.Match(pattern, strings.ToLower(value))
 		}, nil
 	case f.key == keyAddress && operator == selector.Equal:
 		network, err := netip.ParsePrefix(v.Text)
@@ -159,12 +159,12 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 
 		return func(_ *Host, value string) bool {
 			address, err := netip.ParseAddr(value)
-			return q.spend(0) && err == nil && network.Contains(address)
+			return m.spend(0) && err == nil && network.Contains(address)
 		}, nil
 	}
 
 	return func(h *Host, value string) bool {
-		return q.spend(len(value)+len(v.Text)) && q.holds(f, h, value, operator, v.Text)
+		return m.spend(len(value)+len(v.Text)) && m.holds(f, h, value, operator, v.Text)
 	}, nil
 }
 
@@ -175,7 +175,7 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 // Decimals are ambiguous: 3.10 is less than 3.9 as a number, but greater as a version. If the field doesn't say which
 // is meant and the results differ, holds compares numbers and records a doubt, which is a warning that makes an action
 // on the selected hosts ask for confirmation.
-func (q *query) holds(f *field, h *Host, value string, operator selector.Operator, other string) bool {
+func (m *matcher) holds(f *field, h *Host, value string, operator selector.Operator, other string) bool {
 	if f.compare != nil {
 		return operator.Holds(f.compare(h, value, other))
 	}
@@ -196,7 +196,7 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 	result := operator.Holds(cmp.Compare(x, y))
 	couldBeVersions := !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0
 	if couldBeVersions && result != operator.Holds(version.Debian(value, other)) {
-		q.doubt(unsafe, fmt.Sprintf(
+		m.doubt(unsafe, fmt.Sprintf(
 			"%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
 				"write v%.40[2]s to compare versions", f.key, other))
 	}

@@ -26,28 +26,28 @@ func facetKeys() []string {
 
 // distinctOf returns a host's values, sorted and without duplicates. It reuses buffer, and returns nil once the query's
 // work budget is used up.
-func (q *query) distinctOf(values valuesFunc, h *Host, buffer []string) []string {
-	if q.work < 0 {
+func (m *matcher) distinctOf(values valuesFunc, h *Host, buffer []string) []string {
+	if m.work < 0 {
 		return nil
 	}
 
 	buffer = values(h, buffer[:0])
 	if len(buffer) < 2 {
-		q.spend(0)
+		m.spend(0)
 		return buffer
 	}
 
-	q.spend(len(buffer) * workPerValue)
+	m.spend(len(buffer) * workPerValue)
 	slices.Sort(buffer)
 	return slices.Compact(buffer)
 }
 
 // count returns how many hosts have each of the first maxGroups values.
-func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
+func (m *matcher) count(values valuesFunc, hosts []*Host) map[string]int {
 	counts := map[string]int{}
 	var buffer []string
 	for _, h := range hosts {
-		buffer = q.distinctOf(values, h, buffer)
+		buffer = m.distinctOf(values, h, buffer)
 		for _, value := range buffer {
 			if len(counts) < maxGroups || counts[value] > 0 {
 				counts[value]++
@@ -65,7 +65,7 @@ func (s *Selection) Facets() map[string][]model.Facet {
 	all := map[string][]model.Facet{}
 	matching := classify(s.Hosts)
 	for _, key := range facetKeys() {
-		f, _ := s.query.field(key) // the keys are known
+		f, _ := s.matcher.field(key) // the keys are known
 		facets := []model.Facet{}
 		counts := map[string]int{}
 		for _, c := range append(classify(s.nearMisses[key]), matching...) {
@@ -75,7 +75,7 @@ func (s *Selection) Facets() map[string][]model.Facet {
 		}
 
 		for value, count := range counts {
-			facets = append(facets, model.Facet{Value: value, Count: count, Query: model.Term(key, value)})
+			facets = append(facets, model.Facet{Value: value, Count: count, Selector: model.Term(key, value)})
 		}
 
 		slices.SortFunc(facets, func(a, b model.Facet) int { return compareFacets(key, a, b) })
@@ -123,7 +123,7 @@ func urgency(status model.HostStatus) int { return slices.Index(model.HostStatus
 // term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns an Invalid error
 // for an unknown key, for too many groups, or if the query has exceeded its limit on computation.
 func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
-	f, err := s.query.groupField(key)
+	f, err := s.matcher.groupField(key)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "group: %v", err)
 	}
@@ -131,12 +131,12 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	groups := map[model.Facet]*model.HostCount{}
 
 	// count adds h to the group for value. An empty query stands for the usual term, key:value.
-	count := func(value, query string, h *Host) {
-		id := model.Facet{Value: value, Query: query}
+	count := func(value, selector string, h *Host) {
+		id := model.Facet{Value: value, Selector: selector}
 		g := groups[id]
 		if g == nil {
 			g = &model.HostCount{
-				Facet:  model.Facet{Value: shorten(value), Query: cmp.Or(query, model.Term(f.key, shorten(value)))},
+				Facet:  model.Facet{Value: shorten(value), Selector: cmp.Or(selector, model.Term(f.key, shorten(value)))},
 				States: model.StatusCounts{},
 			}
 
@@ -145,7 +145,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 
 		addToCount(g, &h.Summary)
 		if f.key == keyReason && g.Hosts[0] == h.Summary.Name {
-			g.Failure = h.SummaryFor(s.query.access.Output).Failure
+			g.Failure = h.SummaryFor(s.matcher.access.Output).Failure
 		}
 	}
 
@@ -154,7 +154,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	// This selector term means "has no value for the key".
 	withoutValue := "-" + f.key + ":*"
 	for _, h := range s.Hosts {
-		values = s.query.distinctOf(f.values, h, values)
+		values = s.matcher.distinctOf(f.values, h, values)
 		if len(values) == 0 {
 			count("", withoutValue, h)
 		}
@@ -168,27 +168,27 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	}
 
 	sorted := slices.SortedFunc(maps.Values(groups), func(a, b *model.HostCount) int {
-		return cmp.Or(compareFacets(f.key, a.Facet, b.Facet), strings.Compare(a.Query, b.Query))
+		return cmp.Or(compareFacets(f.key, a.Facet, b.Facet), strings.Compare(a.Selector, b.Selector))
 	})
-	return sorted, s.query.checkWork()
+	return sorted, s.matcher.checkWork()
 }
 
 // groupField returns the field to group by. A host has no list of all its roles, because a role that assigns nothing
 // is only a selector, so grouping by role tests each host against each role.
-func (q *query) groupField(key string) (*field, error) {
+func (m *matcher) groupField(key string) (*field, error) {
 	if key != keyRole {
-		return q.field(key)
+		return m.field(key)
 	}
 
-	if !q.access.Read("", "") {
+	if !m.access.Read("", "") {
 		return nil, errors.New("roles belong to the organization, which you may not read")
 	}
 
-	names := objectNames[model.RoleRow](q, nil)
+	names := objectNames[model.RoleRow](m, nil)
 	hasRole := make([]predicate, len(names))
 	for i, name := range names {
 		var err error
-		if hasRole[i], err = q.role(selector.Value{Text: name}); err != nil {
+		if hasRole[i], err = m.role(selector.Value{Text: name}); err != nil {
 			return nil, fmt.Errorf("role %s: %w", name, err)
 		}
 	}

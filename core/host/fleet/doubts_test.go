@@ -26,7 +26,7 @@ func (f *seededFleet) expectQuestions(cases map[string]string) {
 func (f *seededFleet) save(name, selector string) {
 	f.T.Helper()
 	f.Do(func(tx *state.Tx) error {
-		return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector}))
+		return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Selector: selector}))
 	})
 }
 

@@ -29,19 +29,19 @@ const (
 
 // finding is a compliance error of a host.
 type finding struct {
-	*model.ComplianceRow
+	*model.DriftRow
 	host     *Host
 	resource string // its id
 }
 
 // resourceIDs returns a function that returns the API identifier of a compliance error's resource.
-func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
+func (m *matcher) resourceIDs() func(c *model.DriftRow) string {
 	id := memoize(func(o model.Origin) string {
-		o.Application = cmp.Or(lookup.ApplicationName(q.shared, o.Application), o.Application)
+		o.Application = cmp.Or(lookup.ApplicationName(m.shared, o.Application), o.Application)
 		return o.ID()
 	})
 
-	return func(c *model.ComplianceRow) string {
+	return func(c *model.DriftRow) string {
 		return id(model.Origin{Application: cmp.Or(c.AppID, c.Application), Type: c.Type, Name: c.Name})
 	}
 }
@@ -66,9 +66,9 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		return list, model.Errorf(model.Invalid, "sort: %v", unknown("order", order, known))
 	}
 
-	resourceID := s.query.resourceIDs()
+	resourceID := s.matcher.resourceIDs()
 	groups := map[string][]finding{}
-	wanted := func(c *model.ComplianceRow) bool {
+	wanted := func(c *model.DriftRow) bool {
 		return resource == "" || resource == c.Name || resource == c.Path || resource == resourceID(c)
 	}
 	drifted := s.narrowed(func(h *Host) bool { return slices.ContainsFunc(h.drift, wanted) })
@@ -76,7 +76,7 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	for _, h := range drifted.Hosts {
 		for _, c := range h.drift {
 			// Once the query has used up its budget, spend returns false, and checkWork reports that below.
-			if f := (finding{c, h, resourceID(c)}); wanted(c) && s.query.spend(len(f.resource)) {
+			if f := (finding{c, h, resourceID(c)}); wanted(c) && s.matcher.spend(len(f.resource)) {
 				group := f.group(by)
 				groups[group] = append(groups[group], f)
 				list.Errors++
@@ -103,13 +103,13 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		list.LastDrift = model.FormatTime(s.lastDrift())
 	}
 
-	return list, s.query.checkWork()
+	return list, s.matcher.checkWork()
 }
 
 // narrowed returns the selection with one more condition.
 func (s *Selection) narrowed(matches predicate) *Selection {
 	out := &Selection{
-		query:      s.query,
+		matcher:    s.matcher,
 		Hosts:      slices.DeleteFunc(slices.Clone(s.Hosts), selector.Negate(matches)),
 		nearMisses: map[string][]*Host{},
 	}
@@ -190,13 +190,13 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		g.Type = first.Type
 
 		// Prefer the application's current name to the one that was stored with the report.
-		g.Application = cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
+		g.Application = cmp.Or(lookup.ApplicationName(s.matcher.shared, first.AppID), first.Application)
 	}
 
 	if by == byHost || by == byNothing {
 		g.Host = host.Name
 		g.Environment = host.Environment
-		g.Query = model.Term(keyID, host.UUID)
+		g.Selector = model.Term(keyID, host.UUID)
 	}
 
 	switch by {
@@ -207,14 +207,14 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		}
 
 		g.Message = fmt.Sprintf("%s %s on %s", first.Title(), verb, model.Quantity(hosts, "host"))
-		g.Query = model.Term(keyDrift, first.resource)
+		g.Selector = model.Term(keyDrift, first.resource)
 	case byHost:
 		g.Name = host.Name
 		g.Message = g.ID + " has " + model.Quantity(len(findings), "drifted resource")
 	case byEnvironment:
 		g.Name = host.Environment
 		g.Message = g.ID + " has " + model.Quantity(hosts, "drifted host")
-		g.Query = model.Term(keyEnvironment, host.Environment) + " drift:*"
+		g.Selector = model.Term(keyEnvironment, host.Environment) + " drift:*"
 	default:
 		g.Message = first.Message
 	}
@@ -252,7 +252,7 @@ func differences(findings []finding) []*model.DriftDifference {
 // lastDrift returns when one of the hosts last had drift.
 func (s *Selection) lastDrift() (last time.Time) {
 	times := map[string]time.Time{}
-	for _, row := range state.List[model.HostStateRow](s.query.shared, model.EverDriftedIn(s.query.orgID)) {
+	for _, row := range state.List[model.HostStateRow](s.matcher.shared, model.EverDriftedIn(s.matcher.orgID)) {
 		times[row.HostID] = row.LastDrift
 	}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -16,7 +16,7 @@ import (
 // and a name, such as label.tier or fact.cpus. It returns an error if the name looks like a typo or belongs to a secret
 // setting. When a host has not reported the data, the field calls noteMissing, so that callers can tell missing data
 // from a mismatch.
-func (q *query) namedField(family, name string) (f *field, err error) {
+func (m *matcher) namedField(family, name string) (f *field, err error) {
 	f = &field{key: family + "." + model.QuoteWord(name), versions: strings.Contains(strings.ToLower(name), "version")}
 	switch family {
 	case keyLabel:
@@ -28,13 +28,13 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 			return list
 		}
 
-		err = q.checkSpelling(family, name)
+		err = m.checkSpelling(family, name)
 	case keyFact:
 		// Facts are what an agent reports about its machine. Some have aliases.
 		canonical, known := inventory.FactName(name)
 		f.values = single(func(h *Host) string {
-			value := h.fact(canonical, q.own.Now())
-			q.noteMissing(value == "" && h.facts == nil, "their facts")
+			value := h.fact(canonical, m.own.Now())
+			m.noteMissing(value == "" && h.facts == nil, "their facts")
 			return value
 		})
 
@@ -52,16 +52,16 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 
 		// An unknown fact that no host has is probably a typo. Only the caller's own selector is rejected for that, not the
 		// stored selector of a role.
-		if !known && q.isFromCaller() && !q.someHostHas(family, name) {
-			err = unknown(family, name, q.knownNames(family))
+		if !known && m.isFromCaller() && !m.someHostHas(family, name) {
+			err = unknown(family, name, m.knownNames(family))
 		}
 	case keyPackage:
-		q.packageField(f, name)
+		m.packageField(f, name)
 	case keyDocument:
-		f.values = func(h *Host, list []string) []string { return append(list, q.documentValues(h, name)...) }
-		err = q.checkSpelling(family, name)
+		f.values = func(h *Host, list []string) []string { return append(list, m.documentValues(h, name)...) }
+		err = m.checkSpelling(family, name)
 	case keySetting:
-		f.values, err = q.settingValues(name)
+		f.values, err = m.settingValues(name)
 	}
 
 	return f, err
@@ -70,23 +70,23 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 // packageField sets up f for the selector key package.NAME. Its values are the installed versions of the package, which
 // are compared by the rules of each host's OS family. It warns if no host has the package, or if hosts have not
 // reported their packages yet.
-func (q *query) packageField(f *field, name string) {
+func (m *matcher) packageField(f *field, name string) {
 	versions := func(h *Host) []string {
-		return q.orSourceVersions(inventory.PackagesIn(q.own, h.packages).Versions(name), h, name)
+		return m.orSourceVersions(inventory.PackagesIn(m.own, h.packages).Versions(name), h, name)
 	}
 
 	installed := func(h *Host) bool { return versions(h) != nil }
-	if q.isFromCaller() && !slices.ContainsFunc(q.hosts, installed) {
-		q.warn(fmt.Sprintf("no host has the package %.80q", name))
+	if m.isFromCaller() && !slices.ContainsFunc(m.hosts, installed) {
+		m.warn(fmt.Sprintf("no host has the package %.80q", name))
 	}
 
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
-		q.noteMissing(h.packages == nil, "their packages")
+		m.noteMissing(h.packages == nil, "their packages")
 
 		// A host without a machine (instance) has nothing to report, so it causes no warning.
-		if h.instance != nil && h.packages == nil {
-			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
+		if h.machine != nil && h.packages == nil {
+			m.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
 
 		return append(list, versions(h)...)
@@ -105,19 +105,19 @@ func (q *query) packageField(f *field, name string) {
 // documentValues returns the values at name, which has the form COMMAND.PATH, in the document that an inventory command
 // produced on a host. A plugin's document may contain secrets, so it is searched only if the caller may see the host's
 // secrets.
-func (q *query) documentValues(h *Host, name string) []string {
+func (m *matcher) documentValues(h *Host, name string) []string {
 	for _, d := range slices.Backward(h.documents) { // the longer of two commands like "a" and "a.b" comes first
 		path, ok := cutName(name, d.Command)
 		switch {
 		case !ok || d.Latest.Version == 0:
-		case !inventory.Native(d.Command) && !q.access.Secrets(h.profile.environment, h.Summary.UUID):
-			q.warn("documents of plugins match only on hosts whose secrets you may see")
-		case q.spend(d.Latest.Size):
-			return inventory.Values(q.own, d.HostID, d.Command, path)
+		case !inventory.Native(d.Command) && !m.access.Secrets(h.profile.environment, h.Summary.UUID):
+			m.warn("documents of plugins match only on hosts whose secrets you may see")
+		case m.spend(d.Latest.Size):
+			return inventory.Values(m.own, d.HostID, d.Command, path)
 		}
 	}
 
-	q.noteMissing(true, "the document")
+	m.noteMissing(true, "the document")
 	return nil
 }
 
@@ -132,16 +132,16 @@ func cutName(path, name string) (rest string, ok bool) {
 
 // namesIn returns a function that lists the names a host has in a family, such as the keys of its labels or the names
 // of its packages.
-func (q *query) namesIn(family string) valuesFunc {
+func (m *matcher) namesIn(family string) valuesFunc {
 	switch family {
 	case keySetting:
-		return q.settingKeys()
+		return m.settingKeys()
 	case keyLabel:
 		return func(h *Host, list []string) []string { return slices.AppendSeq(list, maps.Keys(h.Summary.Labels)) }
 	case keyFact:
 		return appendFactNames
 	case keyPackage:
-		return q.appendPackageNames
+		return m.appendPackageNames
 	case keyDocument:
 		return appendDocumentNames
 	}
@@ -152,8 +152,8 @@ func (q *query) namesIn(family string) valuesFunc {
 // appendFactNames appends the names of a host's facts, and of its machine's properties, which selectors treat as facts.
 func appendFactNames(h *Host, list []string) []string {
 	list = slices.AppendSeq(list, maps.Keys(h.facts))
-	if h.instance != nil {
-		for _, p := range h.instance.Properties {
+	if h.machine != nil {
+		for _, p := range h.machine.Properties {
 			list = append(list, p.Key)
 		}
 	}
@@ -162,9 +162,9 @@ func appendFactNames(h *Host, list []string) []string {
 }
 
 // appendPackageNames appends the names of a host's installed packages.
-func (q *query) appendPackageNames(h *Host, list []string) []string {
-	q.noteMissing(h.packages == nil, "their packages")
-	for name := range inventory.PackagesIn(q.own, h.packages).All() {
+func (m *matcher) appendPackageNames(h *Host, list []string) []string {
+	m.noteMissing(h.packages == nil, "their packages")
+	for name := range inventory.PackagesIn(m.own, h.packages).All() {
 		list = append(list, name)
 	}
 
@@ -183,21 +183,21 @@ func appendDocumentNames(h *Host, list []string) []string {
 }
 
 // knownNames returns the names in a family that the caller can know of.
-func (q *query) knownNames(family string) []string {
+func (m *matcher) knownNames(family string) []string {
 	switch family {
 	case keyFact:
 		return inventory.FactNames()
 	case keySetting:
-		return append(q.declaredKeys(), q.distinct(q.namesIn(family))...)
+		return append(m.declaredKeys(), m.distinct(m.namesIn(family))...)
 	}
 
-	return q.distinct(q.namesIn(family))
+	return m.distinct(m.namesIn(family))
 }
 
 // someHostHas reports whether a readable host has the name in a family, such as a label with that key. A dotted path
 // also matches the name that it begins with.
-func (q *query) someHostHas(family, path string) bool {
-	return slices.ContainsFunc(q.hosts, q.anyValue(&field{values: q.namesIn(family)}, func(_ *Host, name string) bool {
+func (m *matcher) someHostHas(family, path string) bool {
+	return slices.ContainsFunc(m.hosts, m.anyValue(&field{values: m.namesIn(family)}, func(_ *Host, name string) bool {
 		rest, ok := cutName(path, name)
 		return ok && (rest == "" || family == keySetting || family == keyDocument)
 	}))
@@ -205,8 +205,8 @@ func (q *query) someHostHas(family, path string) bool {
 
 // checkSpelling returns an error if no host has the given label or document and its name is close to one that exists.
 // If nothing is similar, it only warns, because -label.hold:yes must work while no host has that label.
-func (q *query) checkSpelling(family, name string) error {
-	if !q.isFromCaller() || q.someHostHas(family, name) {
+func (m *matcher) checkSpelling(family, name string) error {
+	if !m.isFromCaller() || m.someHostHas(family, name) {
 		return nil
 	}
 
@@ -214,8 +214,8 @@ func (q *query) checkSpelling(family, name string) error {
 		name, _, _ = strings.Cut(name, ".")
 	}
 
-	for _, known := range q.knownNames(family) {
-		if q.spend(len(name)*len(known)) && (strings.EqualFold(name, known) || typo.Likely(name, known)) {
+	for _, known := range m.knownNames(family) {
+		if m.spend(len(name)*len(known)) && (strings.EqualFold(name, known) || typo.Likely(name, known)) {
 			return fmt.Errorf("no host has the %s %.80q: did you mean %q?", family, name, known)
 		}
 	}
@@ -228,6 +228,6 @@ func (q *query) checkSpelling(family, name string) error {
 		warning += fmt.Sprintf(": to select hosts by their %s, write %s:VALUE with a colon", canonicalKey(name), name)
 	}
 
-	q.warn(warning)
+	m.warn(warning)
 	return nil
 }

@@ -116,9 +116,9 @@ func single(value func(h *Host) string) valuesFunc {
 }
 
 // field returns the field for a selector key. For an unknown key, the error suggests a similar one.
-func (q *query) field(key string) (*field, error) {
-	q.noteKey(key)
-	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
+func (m *matcher) field(key string) (*field, error) {
+	m.noteKey(key)
+	if f := cmp.Or(m.hostField(canonicalKey(key)), m.objectField(canonicalKey(key))); f != nil {
 		return f, nil
 	}
 
@@ -130,23 +130,23 @@ func (q *query) field(key string) (*field, error) {
 	case family == keyCVE:
 		return nil, fmt.Errorf("a vulnerability can only be selected: write %s:ID", keyCVE)
 	case family == keyVulns && !dotted:
-		return q.vulnsField()
+		return m.vulnsField()
 	case !slices.Contains(families(), family):
-		return nil, q.unknownKey(key)
+		return nil, m.unknownKey(key)
 	case !dotted:
-		return &field{key: family, values: q.namesIn(family)}, nil
+		return &field{key: family, values: m.namesIn(family)}, nil
 	case name == "" || strings.ContainsAny(name, "*?"):
 		return nil, fmt.Errorf("%.80q needs a name without wildcards after the dot; %s:PATTERN matches names", key, family)
 	}
 
-	return q.namedField(family, name)
+	return m.namedField(family, name)
 }
 
 // unknownKey returns the error for an unknown selector key. It suggests a label, setting or fact with that name, or
 // else a similar key.
-func (q *query) unknownKey(key string) error {
+func (m *matcher) unknownKey(key string) error {
 	for _, family := range []string{keyLabel, keySetting, keyFact} {
-		if slices.Contains(q.knownNames(family), key) {
+		if slices.Contains(m.knownNames(family), key) {
 			return fmt.Errorf("there is no key %.80q: did you mean %q?", key, family+"."+key)
 		}
 	}
@@ -166,7 +166,7 @@ func (q *query) unknownKey(key string) error {
 // hostField returns the field (how to read and compare a host's values) for a selector key that describes the host
 // itself, such as its name, state or agent. The key must come from canonicalKey. A field's synonyms are additional
 // values that match, but are not counted in groups. It returns nil for any other key.
-func (q *query) hostField(key string) *field {
+func (m *matcher) hostField(key string) *field {
 	f := &field{key: key}
 	switch key {
 	case keyName:
@@ -178,14 +178,14 @@ func (q *query) hostField(key string) *field {
 		f.normalize = func(resourceID string) (string, error) { return strings.ToUpper(resourceID), nil }
 	case keyAddress:
 		f.values = func(h *Host, list []string) []string {
-			q.noteMissing(h.instance != nil && len(h.addresses) == 0, "their addresses")
+			m.noteMissing(h.machine != nil && len(h.addresses) == 0, "their addresses")
 			return append(list, h.addresses...)
 		}
 	case keyReason:
 		f.values = single(func(h *Host) string { return h.Summary.Reason })
 	case keyOS:
 		f.values = single(func(h *Host) string {
-			q.noteMissing(h.Summary.OS == "", "their facts")
+			m.noteMissing(h.Summary.OS == "", "their facts")
 			return h.Summary.OS
 		})
 
@@ -203,21 +203,21 @@ func (q *query) hostField(key string) *field {
 	case keyAgent:
 		// The value is the agent's connection state. Its version matches too, as a synonym.
 		f.values = single(func(h *Host) string { return h.Summary.Agent })
-		f.normalize = q.agentWord
+		f.normalize = m.agentWord
 		f.versions = true
 		f.synonyms = single(func(h *Host) string { return h.Summary.AgentVersion })
 	case keyMode:
 		f.values = single(func(h *Host) string { return string(model.ModeOf(h.Summary.Observed)) })
 		f.choices = func() []string { return []string{string(model.ModeManaged), string(model.ModeObserved)} }
 	case keyUpdates:
-		return q.updatesField()
+		return m.updatesField()
 	case keyReboot:
-		return q.rebootField()
+		return m.rebootField()
 	case keyAgentVersion:
 		f.values = single(func(h *Host) string { return h.Summary.AgentVersion })
 		f.versions = true
 	case keyDrift:
-		resourceID := q.resourceIDs()
+		resourceID := m.resourceIDs()
 		f.values = func(h *Host, list []string) []string {
 			for _, c := range h.drift {
 				list = append(list, resourceID(c))
@@ -249,19 +249,19 @@ func (q *query) hostField(key string) *field {
 // hosts refer to: an environment, application, platform, distribution or host group. It returns nil for any other key.
 // The field's choices are limited to the names that the caller can see, so that error messages and suggestions don't
 // reveal others. Host groups belong to the organization, so they match only for callers who can read it.
-func (q *query) objectField(key string) *field {
+func (m *matcher) objectField(key string) *field {
 	f := &field{key: key}
 	switch key {
 	case keyEnvironment:
 		f.values = single(func(h *Host) string { return h.Summary.Environment })
 		f.choices = func() (names []string) {
 			// A caller who may read a host but not its environment still knows the environment's name from the host.
-			if !q.access.Complete {
-				names = q.distinct(f.values)
+			if !m.access.Complete {
+				names = m.distinct(f.values)
 			}
 
-			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
-				if q.access.Read(env.ID, "") || !q.isFromCaller() { // the author of a role may see more
+			for _, env := range lookup.All[model.EnvironmentRow](m.shared, m.orgID) {
+				if m.access.Read(env.ID, "") || !m.isFromCaller() { // the author of a role may see more
 					names = append(names, env.Name)
 				}
 			}
@@ -270,16 +270,16 @@ func (q *query) objectField(key string) *field {
 		}
 	case keyApplication:
 		f.values = func(h *Host, list []string) []string { return append(list, h.Summary.Applications...) }
-		f.choices = func() []string { return objectNames[model.ApplicationRow](q, f.values) }
+		f.choices = func() []string { return objectNames[model.ApplicationRow](m, f.values) }
 	case keyPlatform:
 		f.values = single(func(h *Host) string { return h.Summary.Platform })
-		f.choices = func() []string { return objectNames[model.PlatformRow](q, f.values) }
+		f.choices = func() []string { return objectNames[model.PlatformRow](m, f.values) }
 	case keyDistribution:
 		f.values = single(func(h *Host) string { return h.Summary.Distribution })
-		f.choices = func() []string { return objectNames[model.DistributionRow](q, f.values) }
+		f.choices = func() []string { return objectNames[model.DistributionRow](m, f.values) }
 	case keyHostgroup:
 		// Two empty IDs ask about the organization itself.
-		visible := q.access.Read("", "")
+		visible := m.access.Read("", "")
 		f.values = func(h *Host, list []string) []string {
 			if visible {
 				return append(list, h.names.hostgroups...)
@@ -288,7 +288,7 @@ func (q *query) objectField(key string) *field {
 			return list
 		}
 
-		f.choices = func() []string { return objectNames[model.HostgroupRow](q, nil) }
+		f.choices = func() []string { return objectNames[model.HostgroupRow](m, nil) }
 	default:
 		return nil
 	}
@@ -302,22 +302,22 @@ func objectNames[T any, P interface {
 	*T
 	state.Row
 	Base() *model.Object
-}](q *query, shown valuesFunc) (names []string) {
+}](m *matcher, shown valuesFunc) (names []string) {
 	switch {
-	case q.access.Read("", ""):
-		for _, row := range lookup.All[T, P](q.shared, q.orgID) {
+	case m.access.Read("", ""):
+		for _, row := range lookup.All[T, P](m.shared, m.orgID) {
 			names = append(names, P(row).Base().Name)
 		}
 	case shown != nil:
-		names = q.distinct(shown)
+		names = m.distinct(shown)
 	}
 
 	return names
 }
 
 // distinct returns the sorted values that the readable hosts have.
-func (q *query) distinct(values valuesFunc) []string {
-	return slices.Sorted(maps.Keys(q.count(values, q.hosts)))
+func (m *matcher) distinct(values valuesFunc) []string {
+	return slices.Sorted(maps.Keys(m.count(values, m.hosts)))
 }
 
 func stateWords() []string {
@@ -330,7 +330,7 @@ func stateWords() []string {
 }
 
 // agentWord validates a value of the selector key agent, which is a connection state or a version.
-func (q *query) agentWord(word string) (string, error) {
+func (m *matcher) agentWord(word string) (string, error) {
 	switch strings.ToLower(word) {
 	case agentOnline, "up", "connected":
 		return agentOnline, nil
@@ -340,8 +340,8 @@ func (q *query) agentWord(word string) (string, error) {
 		return agentNone, nil
 	}
 
-	if !q.isFromCaller() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
-		slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
+	if !m.isFromCaller() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
+		slices.Contains(m.distinct(m.hostField(keyAgentVersion).values), word) {
 		return word, nil
 	}
 

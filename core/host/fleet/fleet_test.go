@@ -44,7 +44,7 @@ func selected(t testing.TB, index *fleet.Index, db *statetest.DB, text string) *
 func repair(t testing.TB, db *statetest.DB) {
 	id := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Hosts[0].Row.ID
 	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
-		state.Delete[model.ComplianceRow](tx, state.Keys[model.ComplianceRow](tx, model.ComplianceOf(id))[0])
+		state.Delete[model.DriftRow](tx, state.Keys[model.DriftRow](tx, model.DriftOf(id))[0])
 		return nil
 	}))
 }

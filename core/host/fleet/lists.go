@@ -25,7 +25,7 @@ const (
 // HostList is the compiled selector of a setting whose value is a list of hosts. Like RoleMatcher, it does not use the
 // Index, so it sees the writes of a transaction. It is not safe for concurrent use.
 type HostList struct {
-	query   *query
+	matcher *matcher
 	tree    selector.Node
 	matches predicate
 	keys    []string // that the selector reads, also through roles
@@ -56,10 +56,10 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	l := &HostList{
 		tree:     tree,
 		networks: networks,
-		query:    &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true},
+		matcher:  &matcher{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true},
 	}
 
-	if l.matches, err = l.query.compile(tree); err != nil {
+	if l.matches, err = l.matcher.compile(tree); err != nil {
 		return nil, err
 	}
 
@@ -129,7 +129,7 @@ func (l *HostList) MayRead(app string) bool { return l.apps && l.mayName(l.tree,
 func (l *HostList) SelectsBy(role AssignedRole) bool {
 	isRole := func(name selector.Value) bool { return name.Text == role.Name }
 	isSharedLabel := func(key string) bool { return strings.HasPrefix(key, keyLabel+".") && slices.Contains(l.keys, key) }
-	isRead := func(appID string) bool { return l.apps && l.MayRead(lookup.ApplicationName(l.query.own, appID)) }
+	isRead := func(appID string) bool { return l.apps && l.MayRead(lookup.ApplicationName(l.matcher.own, appID)) }
 	return slices.ContainsFunc(selector.ValuesOf(l.tree, keyRole), isRole) ||
 		slices.ContainsFunc(role.keys, isSharedLabel) || slices.ContainsFunc(role.AppIDs, isRead)
 }
@@ -147,7 +147,7 @@ func (l *HostList) Lists(r state.Reader, hostID string, appIDs []string) bool {
 		return false
 	}
 
-	l.query.work = maxRoleWork
+	l.matcher.work = maxRoleWork
 	_, ok = l.entryWith(env, row, appIDs)
 	return ok
 }
@@ -167,17 +167,17 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	}
 
 	var keys []string
-	q := &query{
-		own:        l.query.own,
-		shared:     l.query.shared,
-		orgID:      l.query.orgID,
+	m := &matcher{
+		own:        l.matcher.own,
+		shared:     l.matcher.shared,
+		orgID:      l.matcher.orgID,
 		access:     FullAccess(),
 		work:       maxRoleWork,
 		keys:       &keys,
 		bySelector: true,
 	}
 
-	matches, err := q.compile(node)
+	matches, err := m.compile(node)
 	if term, ok := node.(selector.Term); err != nil || !ok || canonicalKey(term.Key) != keyApplication {
 		return err != nil || slices.Contains(keys, keyApplication)
 	}
@@ -187,7 +187,7 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	with.Summary.Applications = []string{app}
 
 	// A negative q.work means that the work budget ran out, so the two results cannot be trusted.
-	return matches(with) != matches(without) || q.work < 0
+	return matches(with) != matches(without) || m.work < 0
 }
 
 // ListHosts returns the members of a host list, by name. Each host is matched against its own view, so it is listed
@@ -279,12 +279,12 @@ func (v *listsByView) entryFor(env *model.EnvironmentRow, row *model.HostRow) (m
 	}
 
 	if v.hasVersions {
-		row, _ = state.Get[model.HostRow](list.query.own, row.ID) // views differ in labels, not in hosts
+		row, _ = state.Get[model.HostRow](list.matcher.own, row.ID) // views differ in labels, not in hosts
 	}
 
-	list.query.work = v.work
+	list.matcher.work = v.work
 	listed, ok := list.entryFor(env, row)
-	v.work = list.query.work
+	v.work = list.matcher.work
 	return listed, ok
 }
 
@@ -295,7 +295,7 @@ func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (mode
 	// Read the host's applications only if the selector uses them. A context row is one application on one host.
 	var appIDs []string
 	if l.apps {
-		for _, installed := range state.List[model.ContextRow](l.query.own, model.ContextsOf(row.ID)) {
+		for _, installed := range state.List[model.ContextRow](l.matcher.own, model.ContextsOf(row.ID)) {
 			appIDs = append(appIDs, installed.AppID)
 		}
 	}
@@ -306,7 +306,7 @@ func (l *HostList) entryFor(env *model.EnvironmentRow, row *model.HostRow) (mode
 // entryWith is like entryFor, for a host that has the applications with the IDs in appIDs.
 func (l *HostList) entryWith(env *model.EnvironmentRow, row *model.HostRow, appIDs []string) (model.ListedHost, bool) {
 	// Fill in only what the selector of a list is allowed to read.
-	r := l.query.own
+	r := l.matcher.own
 	h := &Host{record: &record{
 		Row:  row,
 		base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels},
@@ -324,7 +324,7 @@ func (l *HostList) entryWith(env *model.EnvironmentRow, row *model.HostRow, appI
 
 	// readMachine derives h.addresses from the facts, with the preferred address first.
 	h.facts = inventory.FactsOf(r, row.ID)
-	h.instance, _ = state.Get[model.InstanceRow](r, row.ID)
+	h.machine, _ = state.Get[model.MachineRow](r, row.ID)
 	h.readMachine(r)
 	i := slices.IndexFunc(h.addresses, l.allowsAddress)
 	if i < 0 {
@@ -363,7 +363,7 @@ func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.Enviro
 		}
 
 		// Test the term against a dummy host in each environment, so that names match exactly as they do in selectors.
-		matches, err := (&query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)
+		matches, err := (&matcher{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)
 		for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
 			if err == nil && matches(&Host{record: &record{}, Summary: model.HostSummary{Environment: env.Name}}) {
 				all = append(all, env)

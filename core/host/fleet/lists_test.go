@@ -58,8 +58,8 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 	var reasons []string
 	for _, g := range groups {
 		reasons = append(reasons, g.Value)
-		if len(f.selection(g.Query).Hosts) != g.Count {
-			t.Errorf("%s does not select the %d hosts of its group", g.Query, g.Count)
+		if len(f.selection(g.Selector).Hosts) != g.Count {
+			t.Errorf("%s does not select the %d hosts of its group", g.Selector, g.Count)
 		}
 	}
 
@@ -153,7 +153,7 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	})
 	write("a move", atOnce, f.UpdateHost(f.host(0).ID, `{"environment": "staging"}`))
 	write("deleting drift", atOnce, func(tx *state.Tx) error {
-		return agents.DeleteComplianceErrors(tx, f.Org, drifted.ID)
+		return agents.DeleteAllDrift(tx, f.Org, drifted.ID)
 	})
 	write("an installation", atOnce, f.Install(f.host(2).ID, "web"))
 	added := f.selection("name:new").Hosts[0].Row
@@ -190,8 +190,8 @@ func TestHostWhoseStatusChangesBetweenPagesIsListedOnce(t *testing.T) {
 	drifted := f.host(1).ID
 	inSync := f.host(9).ID
 	f.Do(func(tx *state.Tx) error { // they exchange their statuses
-		row := *state.List[model.ComplianceRow](tx, model.ComplianceOf(drifted))[0]
-		state.Delete[model.ComplianceRow](tx, row.Key())
+		row := *state.List[model.DriftRow](tx, model.DriftOf(drifted))[0]
+		state.Delete[model.DriftRow](tx, row.Key())
 		row.HostID = inSync
 		return state.Put(tx, &row)
 	})

@@ -101,7 +101,7 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 	}
 
 	hosts, next = page(all, req)
-	return hosts, next, s.query.checkWork()
+	return hosts, next, s.matcher.checkWork()
 }
 
 // SortByName sorts the hosts by name and environment.
@@ -138,10 +138,10 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 	}
 
 	// If the key is unknown, the function is returned along with the error and must not be called.
-	f, err := s.query.field(key)
+	f, err := s.matcher.field(key)
 	var values []string
 	return func(h *Host) string {
-		values = s.query.distinctOf(f.values, h, values)
+		values = s.matcher.distinctOf(f.values, h, values)
 		if len(values) == 0 {
 			return ""
 		}

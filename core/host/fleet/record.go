@@ -39,11 +39,11 @@ type record struct {
 	rollout      string             // key of the rollout that the host's next change belongs to, or ""
 	halt         model.RolloutState // the rollout's halted state, or ""
 
-	instance  *model.InstanceRow // nil without a machine
+	machine   *model.MachineRow  // nil without a machine
 	failure   *model.HostFailure // nil unless a failed change determines the status
 	contexts  []*model.ContextRow
 	settings  []*model.SettingRow // settings of the host and its applications
-	drift     []*model.ComplianceRow
+	drift     []*model.DriftRow
 	documents []*model.DocumentRow
 	facts     inventory.Facts
 	packages  *model.DocumentRow // nil until they are reported
@@ -115,7 +115,7 @@ func readRecord(r state.Reader, id string) *record {
 		rec.profile.distribution = c.OfID
 	}
 
-	rec.instance, _ = state.Get[model.InstanceRow](r, id)
+	rec.machine, _ = state.Get[model.MachineRow](r, id)
 	rec.readMachine(r)
 	rec.readLastChange(r)
 	rec.readStatus(r)
@@ -125,13 +125,13 @@ func readRecord(r state.Reader, id string) *record {
 // readMachine fills in the addresses, operating system, power state, need for a reboot and pending updates of the
 // host's machine. rec.facts and rec.instance must already be set. It does nothing if the host has no machine.
 func (rec *record) readMachine(r state.Reader) {
-	if rec.instance == nil {
+	if rec.machine == nil {
 		return
 	}
 
 	fact := func(name string) string { return rec.fact(name, r.Now()) }
 	candidates := []string{fact("publicIp"), fact("address"), fact("ip.eth0")}
-	for _, p := range rec.instance.Properties {
+	for _, p := range rec.machine.Properties {
 		if strings.HasPrefix(p.Key, "ip.") {
 			candidates = append(candidates, fact(p.Key))
 		}
@@ -156,8 +156,8 @@ func (rec *record) readMachine(r state.Reader) {
 
 	// Thousands of cached hosts have the same family, so share one copy of the string.
 	rec.osFamily = unique.Make(fact("osFamily")).Value()
-	rec.base.Power = rec.instance.State
-	rec.base.Locked = rec.instance.Locked
+	rec.base.Power = rec.machine.State
+	rec.base.Locked = rec.machine.Locked
 	updates, reported := inventory.CountUpdates(r, rec.Row.ID)
 	rec.base.Updates = &updates
 	switch {
@@ -173,8 +173,8 @@ func (rec *record) readMachine(r state.Reader) {
 // fact returns the named fact of the host. It falls back to the machine's property with that name, and then to "".
 func (rec *record) fact(name string, now time.Time) string {
 	value, ok := rec.facts.Get(name, now)
-	if !ok && rec.instance != nil {
-		value, _ = rec.instance.Property(name)
+	if !ok && rec.machine != nil {
+		value, _ = rec.machine.Property(name)
 	}
 
 	return value
@@ -304,7 +304,7 @@ func (rec *record) readStatus(r state.Reader) {
 	// The error concerns the machine or its agent. On an idle host, the same state stands for drift, which follows below.
 	case host.State == model.HostError && !rec.idle:
 		summary.Status = model.StatusFailed
-	case rec.instance.Agentless:
+	case rec.machine.Agentless:
 		summary.Status = model.StatusNoAgent
 	case len(rec.drift) > 0:
 		summary.Status = model.StatusDrifted
@@ -319,7 +319,7 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Status = model.StatusOffline
 		summary.Reason = "agent offline"
 		since = agentSince
-		if summary.Power == model.InstanceStopped || summary.Power == model.InstancePaused {
+		if summary.Power == model.MachineStopped || summary.Power == model.MachinePaused {
 			summary.Reason += ", as its machine is " + string(summary.Power)
 		}
 	case summary.Agent == agentNone || host.Sync == model.SyncUnknown:
@@ -362,8 +362,8 @@ func currentStep(r state.Reader, c *model.Change) string {
 	return ""
 }
 
-func driftReason(drift []*model.ComplianceRow) (reason string, since time.Time) {
-	first := slices.MinFunc(drift, func(a, b *model.ComplianceRow) int { return a.Since.Compare(b.Since) })
+func driftReason(drift []*model.DriftRow) (reason string, since time.Time) {
+	first := slices.MinFunc(drift, func(a, b *model.DriftRow) int { return a.Since.Compare(b.Since) })
 	switch {
 	case len(drift) > 1:
 		return fmt.Sprintf("%d drifted resources", len(drift)), first.Since

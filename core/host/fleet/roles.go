@@ -33,7 +33,7 @@ const (
 // Index, so it sees the writes of a transaction. It is not safe for concurrent use.
 type RoleMatcher struct {
 	Roles   []AssignedRole // by name
-	query   *query
+	matcher *matcher
 	machine bool // a role reads what machines report
 }
 
@@ -53,7 +53,7 @@ func (role AssignedRole) readsName() bool { return slices.Contains(role.keys, ke
 // selector is invalid or reads a forbidden key gets an Err instead. It also notes which roles read values that a
 // machine can choose itself, such as facts.
 func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
-	m := &RoleMatcher{query: &query{own: r, shared: r, orgID: orgID, access: FullAccess()}}
+	m := &RoleMatcher{matcher: &matcher{own: r, shared: r, orgID: orgID, access: FullAccess()}}
 	roles := lookup.AssignedRoles(r, orgID)
 	if len(roles) == 0 {
 		return m
@@ -61,7 +61,7 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
-		role.matches, role.keys, role.Err = m.query.compileWithKeys(row)
+		role.matches, role.keys, role.Err = m.matcher.compileWithKeys(row)
 		for _, key := range role.keys {
 			if role.Err == nil {
 				role.Err = checkAssignable(key)
@@ -98,7 +98,7 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 	// Load the facts only if some selector needs them.
 	if m.machine {
 		rec.facts = inventory.AcceptedFacts(r, row.ID)
-		rec.instance, _ = lookup.AcceptedInstance(r, row.ID)
+		rec.machine, _ = lookup.AcceptedMachine(r, row.ID)
 		rec.readMachine(r)
 	}
 
@@ -115,11 +115,11 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 		}
 
 		// Each role gets a fresh budget. Evaluation sets missing if it needs data that the host has not reported.
-		m.query.work = maxRoleWork
-		m.query.missing = ""
+		m.matcher.work = maxRoleWork
+		m.matcher.missing = ""
 		switch matches := role.matches(h); {
-		case m.query.work < 0:
-		case m.query.missing != "":
+		case m.matcher.work < 0:
+		case m.matcher.missing != "":
 			results[role.ID] = Unsure
 		case matches:
 			results[role.ID] = Matches
@@ -130,12 +130,12 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 }
 
 // compileWithKeys compiles the selector of a role, and returns the keys that it reads.
-func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []string, err error) {
-	q.terms = 0
-	q.work = maxWork
-	q.keys = &keys
-	defer func() { q.keys = nil }()
-	if matches, err = q.compileRole(row); errors.Unwrap(err) != nil {
+func (m *matcher) compileWithKeys(row *model.RoleRow) (matches predicate, keys []string, err error) {
+	m.terms = 0
+	m.work = maxWork
+	m.keys = &keys
+	defer func() { m.keys = nil }()
+	if matches, err = m.compileRole(row); errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err) // the callers name the role
 	}
 
@@ -143,8 +143,8 @@ func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []s
 }
 
 // noteKey records that the selector reads a key, if q.keys is not nil.
-func (q *query) noteKey(key string) {
-	if q.keys == nil {
+func (m *matcher) noteKey(key string) {
+	if m.keys == nil {
 		return
 	}
 
@@ -158,7 +158,7 @@ func (q *query) noteKey(key string) {
 		key += "." + name
 	}
 
-	*q.keys = append(*q.keys, key)
+	*m.keys = append(*m.keys, key)
 }
 
 // isTrusted reports whether only people, and never machines, choose the values of a key.
@@ -182,7 +182,7 @@ func checkAssignable(key string) error {
 // roles that were already broken are tolerated.
 func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 	compile := func(r state.Reader, row *model.RoleRow) error {
-		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).compileRole(row)
+		_, err := (&matcher{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).compileRole(row)
 		return err
 	}
 
@@ -195,11 +195,11 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 
 		// Run the new selector on the current hosts, which also catches one that takes too much work.
 		if written {
-			q := f.newQuery(access)
+			m := f.newMatcher(access)
 
 			// The selector may name objects that the transaction creates. Untracked reads see them, but cause no conflicts.
-			q.shared = tx.Untracked()
-			if _, err := q.selectHosts(row.Query); err != nil {
+			m.shared = tx.Untracked()
+			if _, err := m.selectHosts(row.Selector); err != nil {
 				return err
 			}
 		}

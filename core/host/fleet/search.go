@@ -21,7 +21,7 @@ const (
 
 // search collects the objects that contain all the search words.
 type search struct {
-	*query
+	*matcher
 	words  []string
 	found  []placed[*model.SearchResult]
 	listed map[string]bool // the paths of the organization's objects in found
@@ -35,7 +35,7 @@ type search struct {
 func (f *Fleet) Search(
 	text string, access Access, req PageRequest,
 ) (results []*model.SearchResult, total int, next string, err error) {
-	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text)), listed: map[string]bool{}}
+	s := &search{matcher: f.newMatcher(access), words: strings.Fields(strings.ToLower(text)), listed: map[string]bool{}}
 	if len(s.words) > maxSearchWords {
 		return nil, 0, "", model.Errorf(model.Invalid, "q: specify at most %d words", maxSearchWords)
 	}
@@ -182,7 +182,7 @@ func (s *search) addSettings(rows []*model.SettingRow, owner string) {
 // after a prefix such as "label." it suggests names, and otherwise it suggests keys. Each suggestion replaces the whole
 // last term. Values and names are sorted by the number of readable hosts that have them.
 func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
-	q := f.newQuery(access)
+	m := f.newMatcher(access)
 	term := text[strings.LastIndexByte(text, ' ')+1:]
 
 	// Skip leading negations and parentheses. typed ends up as the unfinished word that is being completed.
@@ -192,11 +192,11 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	var words []string
 	if key, values, ok := strings.Cut(typed, ":"); ok {
 		typed = values[strings.LastIndexByte(values, ',')+1:]
-		counts, words = q.suggestValues(key)
+		counts, words = m.suggestValues(key)
 	} else if family, name, ok := strings.Cut(typed, "."); ok && slices.Contains(families(), canonicalKey(family)) {
 		typed = name
 		suffix = ":"
-		counts, words = q.suggestValues(family)
+		counts, words = m.suggestValues(family)
 	} else {
 		return suggestKeys(term, typed)
 	}
@@ -236,22 +236,22 @@ func suggestKeys(term, typed string) (all []model.Suggestion) {
 }
 
 // suggestValues returns the values of a key that hosts have, and other possible ones.
-func (q *query) suggestValues(key string) (counts map[string]int, others []string) {
-	q.access.Secrets = func(string, string) bool { return false } // Suggestions must never show secrets.
-	f, err := q.field(key)
+func (m *matcher) suggestValues(key string) (counts map[string]int, others []string) {
+	m.access.Secrets = func(string, string) bool { return false } // Suggestions must never show secrets.
+	f, err := m.field(key)
 	switch {
 	case canonicalKey(key) == keyRole:
-		others = objectNames[model.RoleRow](q, nil)
+		others = objectNames[model.RoleRow](m, nil)
 	case err != nil:
 	case f.key == keyFact:
-		others = q.knownNames(keyFact)
+		others = m.knownNames(keyFact)
 	case f.key == keyPackage:
-		q.hosts = q.hosts[:min(len(q.hosts), hostsForSuggest)]
-		others = q.distinct(f.values)
+		m.hosts = m.hosts[:min(len(m.hosts), hostsForSuggest)]
+		others = m.distinct(f.values)
 	case f.choices != nil:
-		return q.count(f.values, q.hosts), f.choices()
+		return m.count(f.values, m.hosts), f.choices()
 	default:
-		return q.count(f.values, q.hosts), nil
+		return m.count(f.values, m.hosts), nil
 	}
 
 	return map[string]int{}, others

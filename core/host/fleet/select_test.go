@@ -193,7 +193,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 
 	f.Set(org, model.Setting{Key: "zone", Property: "zone"})
 	f.Do(func(tx *state.Tx) error {
-		machine, _ := state.Edit[model.InstanceRow](tx, f.host(8).ID)
+		machine, _ := state.Edit[model.MachineRow](tx, f.host(8).ID)
 		machine.Properties = []model.Property{{Key: "zone", Value: "b"}}
 		return state.Put(tx, machine)
 	})
@@ -228,7 +228,7 @@ func TestFleetSelectsByRoles(t *testing.T) {
 
 	create := func(name, selector string) coretest.Write {
 		return f.checked(func(tx *state.Tx) error {
-			return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector}))
+			return coretest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Selector: selector}))
 		})
 	}
 

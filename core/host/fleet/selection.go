@@ -37,7 +37,7 @@ type Selection struct {
 	Unsafe   bool
 	Warnings []string
 
-	query *query
+	matcher *matcher
 	// nearMisses are the hosts that fail only terms of one facet, by the key of the facet.
 	nearMisses map[string][]*Host
 }
@@ -48,53 +48,53 @@ type condition struct {
 	facet   string // the key of the facet that is counted without it, or ""
 }
 
-func (f *Fleet) newQuery(access Access) *query {
-	q := &query{own: f.view, shared: f.view, orgID: f.orgID, access: access, hosts: f.hosts, work: maxWork}
+func (f *Fleet) newMatcher(access Access) *matcher {
+	m := &matcher{own: f.view, shared: f.view, orgID: f.orgID, access: access, hosts: f.hosts, work: maxWork}
 	if !access.Complete {
-		q.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool {
+		m.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool {
 			return !access.Read(h.profile.environment, h.Summary.UUID)
 		})
 	}
 
-	return q
+	return m
 }
 
 // Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all.
 // It returns an Invalid error for an invalid selector or too much work.
 func (f *Fleet) Select(text string, access Access) (*Selection, error) {
-	return f.newQuery(access).selectHosts(text)
+	return f.newMatcher(access).selectHosts(text)
 }
 
 // selectHosts compiles the selector text and evaluates it for each host that q may read. Along the way it determines
 // whether an exclusion (a negated term) might have missed a host, because the host has not reported the necessary data.
 // The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns an Invalid error for an invalid
 // selector or if the work budget is exceeded.
-func (q *query) selectHosts(text string) (*Selection, error) {
-	conditions, err := q.conditions(text)
+func (m *matcher) selectHosts(text string) (*Selection, error) {
+	conditions, err := m.conditions(text)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
 	}
 
-	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
-	for _, h := range q.hosts {
+	s := &Selection{All: len(m.hosts), matcher: m, nearMisses: map[string][]*Host{}}
+	for _, h := range m.hosts {
 		// Evaluating the conditions sets this field if an exclusion needs data that the host has not reported.
-		q.missingForExclusion = ""
-		if selected := s.add(h, conditions); selected && q.missingForExclusion != "" {
+		m.missingForExclusion = ""
+		if selected := s.add(h, conditions); selected && m.missingForExclusion != "" {
 			level := unsafe
-			if h.instance == nil { // it has no machine to harm yet
+			if h.machine == nil { // it has no machine to harm yet
 				level = unusual
 			}
 
-			q.doubt(level,
+			m.doubt(level,
 				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs",
-					q.missingForExclusion))
+					m.missingForExclusion))
 		}
 	}
 
-	s.NeedsConfirmation = q.doubts >= unusual
-	s.Unsafe = q.doubts == unsafe
-	s.Warnings = q.warnings
-	return s, q.checkWork()
+	s.NeedsConfirmation = m.doubts >= unusual
+	s.Unsafe = m.doubts == unsafe
+	s.Warnings = m.warnings
+	return s, m.checkWork()
 }
 
 // add adds a host to the matches, to the near misses of a facet, or to neither. It reports whether the host matches.
@@ -124,7 +124,7 @@ func (s *Selection) add(h *Host, conditions []condition) bool {
 // conditions parses a selector and compiles each of its top-level parts separately. A host must match all of them.
 // Keeping them apart lets Facets, which computes the counts next to the filters of a host list, count the hosts that
 // fail only the terms for one key. It warns about terms like "env:a env:b", whose author probably meant either value.
-func (q *query) conditions(text string) ([]condition, error) {
+func (m *matcher) conditions(text string) ([]condition, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (q *query) conditions(text string) ([]condition, error) {
 	conditions := make([]condition, len(nodes))
 	seen := map[string]string{}
 	for i, node := range nodes {
-		if conditions[i].matches, err = q.compile(node); err != nil {
+		if conditions[i].matches, err = m.compile(node); err != nil {
 			return nil, err
 		}
 
@@ -153,7 +153,7 @@ func (q *query) conditions(text string) ([]condition, error) {
 		conditions[i].facet = key
 		value := term.Values[0].Text
 		if other, ok := seen[key]; ok && other != value {
-			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s",
+			m.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s",
 				term.Key, model.Term(term.Key, other, value)))
 		}
 

@@ -19,8 +19,8 @@ const maxKeyDots = 8
 // settingValues returns a function that lists the effective values of a setting for each application on a host. name is
 // a setting's key, optionally followed by a dotted path into its value. It returns an error if the setting is unknown
 // or secret. Nobody can select by secrets, because selectors appear in URLs and logs and are not audited.
-func (q *query) settingValues(name string) (valuesFunc, error) {
-	resolvers, err := q.resolversFor(name)
+func (m *matcher) settingValues(name string) (valuesFunc, error) {
+	resolvers, err := m.resolversFor(name)
 	if err != nil {
 		return nil, err
 	}
@@ -51,11 +51,11 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 // resolversFor returns a resolver for each way to split name into a setting's key and a path. Keys can contain dots, so
 // a.b may be the key "a.b", or the field b of the key "a". It returns an error if name is unknown or refers to a
 // secret.
-func (q *query) resolversFor(name string) ([]*resolver, error) {
-	secret := lookup.SecretParameters(q.shared, q.orgID)
-	isDeclared := slices.Contains(q.declaredKeys(), name)
-	if q.isFromCaller() && !isDeclared && !q.someHostHas(keySetting, name) {
-		return nil, unknown(keySetting, name, q.knownNames(keySetting))
+func (m *matcher) resolversFor(name string) ([]*resolver, error) {
+	secret := lookup.SecretParameters(m.shared, m.orgID)
+	isDeclared := slices.Contains(m.declaredKeys(), name)
+	if m.isFromCaller() && !isDeclared && !m.someHostHas(keySetting, name) {
+		return nil, unknown(keySetting, name, m.knownNames(keySetting))
 	}
 
 	var resolvers []*resolver
@@ -63,7 +63,7 @@ func (q *query) resolversFor(name string) ([]*resolver, error) {
 		// A secret key that is only a prefix of another declared key is skipped instead of refused.
 		key := name[:end]
 		if secret[key] == nil {
-			resolvers = append(resolvers, q.newResolver(key, strings.TrimPrefix(name[end:], ".")))
+			resolvers = append(resolvers, m.newResolver(key, strings.TrimPrefix(name[end:], ".")))
 		} else if end == len(name) || !isDeclared {
 			return nil, fmt.Errorf("the setting %q is secret, so hosts cannot be selected by it", key)
 		}
@@ -89,7 +89,7 @@ func (r *resolver) appendHostValues(list []string, h *Host) []string {
 // resolver finds the effective values of one key on many hosts. Unlike plan.Resolve it reads no row of a host, and each
 // shared row once.
 type resolver struct {
-	q           *query
+	q           *matcher
 	key         string
 	inherited   func(placement) *model.SettingRow
 	final       func(usage) bool
@@ -113,16 +113,16 @@ type usage struct {
 // newResolver returns a resolver for the values at path within the setting named key. Selectors use it to find a
 // setting's effective value on each host. An empty path means the whole value. Every step is memoized, so each shared
 // row is read once and each distinct value is decoded once, however many hosts use it.
-func (q *query) newResolver(key, path string) *resolver {
-	r := &resolver{q: q, key: key}
+func (m *matcher) newResolver(key, path string) *resolver {
+	r := &resolver{q: m, key: key}
 	application := memoize(func(id string) model.TemplatedRow {
-		app, _ := lookup.TemplatedByID(q.shared, q.orgID, id) // nil for a host without applications
+		app, _ := lookup.TemplatedByID(m.shared, m.orgID, id) // nil for a host without applications
 		return app
 	})
 
 	// scalars extracts the strings at path from a JSON value. It returns nothing once the work budget is used up.
 	scalars := memoize(func(value string) []string {
-		if !q.spend(len(value)) {
+		if !m.spend(len(value)) {
 			return nil
 		}
 
@@ -138,11 +138,11 @@ func (q *query) newResolver(key, path string) *resolver {
 	// A placement is an application on hosts that inherit from the same owners (host groups, roles, environment and
 	// organization).
 	r.inherited = memoize(func(p placement) *model.SettingRow {
-		return plan.ActiveSetting(q.shared, plan.SharedChain(q.shared, p.names.owners, application(p.appID)), key)
+		return plan.ActiveSetting(m.shared, plan.SharedChain(m.shared, p.names.owners, application(p.appID)), key)
 	})
 
 	// A usage is a setting as it applies to one application. A final setting cannot be overridden by a more specific one.
-	r.final = memoize(func(u usage) bool { return plan.IsFinal(q.shared, u.row, application(u.appID)) })
+	r.final = memoize(func(u usage) bool { return plan.IsFinal(m.shared, u.row, application(u.appID)) })
 	r.values = memoize(func(u usage) []string { return scalars(string(r.value(u.row, application(u.appID)))) })
 	return r
 }
@@ -170,8 +170,8 @@ func (r *resolver) appendValues(list []string, h *Host, appContext *model.Contex
 
 	// The setting refers to a property of the host's machine, so the result must not be cached for similar hosts.
 	r.usesMachine = true
-	if h.instance != nil && r.isVisible(active.row) {
-		if value, ok := h.instance.Property(active.row.Property); ok {
+	if h.machine != nil && r.isVisible(active.row) {
+		if value, ok := h.machine.Property(active.row.Property); ok {
 			return append(list, value)
 		}
 	}
@@ -227,7 +227,7 @@ func (r *resolver) warnHidden() {
 // settingKeys returns a function that lists the keys of the settings and parameters that apply to a host. It omits
 // settings whose own schema marks them as secret, and inherited settings that the caller cannot see. The inherited keys
 // are computed once for all hosts with the same profile (environment, applications, roles and so on).
-func (q *query) settingKeys() valuesFunc {
+func (m *matcher) settingKeys() valuesFunc {
 	appendKeys := func(keys []string, rows []*model.SettingRow) []string {
 		for _, row := range rows {
 			if len(row.Schema) == 0 || model.ParseSecrecy(row.Schema) == nil {
@@ -240,13 +240,13 @@ func (q *query) settingKeys() valuesFunc {
 
 	inherited := memoize(func(n *names) (keys []string) {
 		for _, owner := range n.owners {
-			if q.access.Settings(owner, false) {
-				keys = appendKeys(keys, state.List[model.SettingRow](q.shared, model.SettingsOf(owner.ID)))
+			if m.access.Settings(owner, false) {
+				keys = appendKeys(keys, state.List[model.SettingRow](m.shared, model.SettingsOf(owner.ID)))
 			}
 		}
 
 		for _, name := range n.applications {
-			if app, err := lookup.ByName[model.ApplicationRow](q.shared, q.orgID, name); err == nil {
+			if app, err := lookup.ByName[model.ApplicationRow](m.shared, m.orgID, name); err == nil {
 				keys = appendParameterKeys(keys, app)
 			}
 		}
@@ -260,9 +260,9 @@ func (q *query) settingKeys() valuesFunc {
 }
 
 // declaredKeys returns the keys of the parameters of all applications, if the caller may read them.
-func (q *query) declaredKeys() (keys []string) {
-	if q.access.Read("", "") {
-		for _, app := range lookup.All[model.ApplicationRow](q.shared, q.orgID) {
+func (m *matcher) declaredKeys() (keys []string) {
+	if m.access.Read("", "") {
+		for _, app := range lookup.All[model.ApplicationRow](m.shared, m.orgID) {
 			keys = appendParameterKeys(keys, app)
 		}
 	}

@@ -20,11 +20,11 @@ func (rec *record) updatesWord() string {
 
 // updatesField returns the field (how to read and compare a host's values) for the selector key "updates", which
 // selects hosts by their pending package updates. A host has one main value, and synonyms that match too.
-func (q *query) updatesField() *field {
+func (m *matcher) updatesField() *field {
 	return &field{
 		key: keyUpdates,
 		values: single(func(h *Host) string {
-			q.noteMissing(h.updatesWord() == string(model.UpdatesUnknown), "their updates")
+			m.noteMissing(h.updatesWord() == string(model.UpdatesUnknown), "their updates")
 			return h.updatesWord()
 		}),
 		synonyms: func(h *Host, list []string) []string { return appendUpdateStates(list, h.Summary.Updates) },
@@ -65,11 +65,11 @@ func appendUpdateStates(list []string, u *model.HostUpdates) []string {
 	return list
 }
 
-func (q *query) rebootField() *field {
+func (m *matcher) rebootField() *field {
 	return &field{
 		key: keyReboot,
 		values: single(func(h *Host) string {
-			q.noteMissing(h.reboot == rebootUnknown, "their updates")
+			m.noteMissing(h.reboot == rebootUnknown, "their updates")
 			return h.reboot
 		}),
 		choices: func() []string { return []string{rebootRequired, rebootNo, rebootUnknown} },

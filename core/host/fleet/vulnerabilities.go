@@ -21,19 +21,19 @@ const missingAdvisories = "packages that current advisories cover"
 
 // newJudge returns the judge for a term with a key. It returns an error in the selector of a role, because summaries
 // and memberships are not evaluated again when the advisories change or age.
-func (q *query) newJudge(key string) (*advisory.Judge, error) {
-	if !q.isFromCaller() {
+func (m *matcher) newJudge(key string) (*advisory.Judge, error) {
+	if !m.isFromCaller() {
 		return nil, fmt.Errorf("a role cannot select by %s, because advisories change without a review: "+
 			"use that term in the command instead", key)
 	}
 
-	return advisory.NewJudge(q.own, q.orgID), nil
+	return advisory.NewJudge(m.own, m.orgID), nil
 }
 
 // cve compiles the term cve:ID, which matches the hosts that are known to be affected.
-func (q *query) cve(id selector.Value) (predicate, error) {
-	q.noteKey(keyCVE)
-	judge, err := q.newJudge(keyCVE)
+func (m *matcher) cve(id selector.Value) (predicate, error) {
+	m.noteKey(keyCVE)
+	judge, err := m.newJudge(keyCVE)
 	if err != nil {
 		return nil, err
 	}
@@ -49,16 +49,16 @@ func (q *query) cve(id selector.Value) (predicate, error) {
 
 	warning := fmt.Sprintf("some hosts may have %s, but can't be judged: see muster vuln show %[1]s", filter.ID)
 	return func(h *Host) bool {
-		if !q.spend(0) {
+		if !m.spend(0) {
 			return false
 		}
 
 		host := judge.Host(h.Row.ID)
-		q.spend(4 * (host.Size() + len(filter.CVEs)))
+		m.spend(4 * (host.Size() + len(filter.CVEs)))
 		verdict := host.Verdict(filter)
 		if verdict == vuln.Unknown {
-			q.noteMissing(true, missingAdvisories)
-			q.warn(warning)
+			m.noteMissing(true, missingAdvisories)
+			m.warn(warning)
 		}
 
 		return verdict == vuln.Affected
@@ -66,11 +66,11 @@ func (q *query) cve(id selector.Value) (predicate, error) {
 }
 
 // vulnsField returns the field for the key vulns. A host has a value for each severity among its findings.
-func (q *query) vulnsField() (*field, error) {
-	judge, err := q.newJudge(keyVulns)
+func (m *matcher) vulnsField() (*field, error) {
+	judge, err := m.newJudge(keyVulns)
 	values := func(h *Host, list []string) []string {
 		host := judge.Host(h.Row.ID)
-		q.noteMissing(host.Unknown != "" || host.IsIncomplete, missingAdvisories)
+		m.noteMissing(host.Unknown != "" || host.IsIncomplete, missingAdvisories)
 		add := func(value string, applies bool) {
 			if applies {
 				list = append(list, value)
@@ -100,12 +100,12 @@ func (q *query) vulnsField() (*field, error) {
 
 // orSourceVersions returns the versions of a binary package. If there are none, it returns the versions of the source
 // package with that name, because advisories speak of glibc and not of libc6.
-func (q *query) orSourceVersions(versions []string, h *Host, name string) []string {
-	if versions != nil || !q.spend(0) {
+func (m *matcher) orSourceVersions(versions []string, h *Host, name string) []string {
+	if versions != nil || !m.spend(0) {
 		return versions
 	}
 
-	versions, scanned := inventory.SourceVersions(q.own, h.documents, name)
-	q.spend(scanned)
+	versions, scanned := inventory.SourceVersions(m.own, h.documents, name)
+	m.spend(scanned)
 	return versions
 }

@@ -29,7 +29,7 @@ func DistributionSetting(r state.Reader, h *model.HostRow, key string) json.RawM
 // IsAgentless reports whether a host's machine runs without an agent. For a host that has no machine yet, a setting of
 // its distribution decides.
 func IsAgentless(r state.Reader, h *model.HostRow) bool {
-	if i, ok := state.Get[model.InstanceRow](r, h.ID); ok {
+	if i, ok := state.Get[model.MachineRow](r, h.ID); ok {
 		return i.Agentless
 	}
 
@@ -84,10 +84,10 @@ func CheckAgentSetting(r state.Reader, h *model.HostRow) (agentless bool, err er
 
 // CheckHasAgent returns Conflict if the host has no machine with an agent.
 func CheckHasAgent(r state.Reader, h *model.HostRow) error {
-	i, ok := state.Get[model.InstanceRow](r, h.ID)
+	i, ok := state.Get[model.MachineRow](r, h.ID)
 	switch {
 	case !ok:
-		return document.NoInstance(model.Conflict, h)
+		return document.NoMachine(model.Conflict, h)
 	case i.Agentless:
 		return ErrAgentless(h)
 	case i.Provisioning:

@@ -18,22 +18,22 @@ import (
 
 // Edit returns a modifiable copy of a host's instance. It returns a NotFound error if the host or the instance does not
 // exist.
-func Edit(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error) {
+func Edit(tx *state.Tx, orgID, hostID string) (*model.MachineRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	i, ok := state.Edit[model.InstanceRow](tx, hostID)
+	i, ok := state.Edit[model.MachineRow](tx, hostID)
 	if !ok {
-		return nil, document.NoInstance(model.NotFound, h)
+		return nil, document.NoMachine(model.NotFound, h)
 	}
 
 	return i, nil
 }
 
-// LockInstance locks an instance against deletion, or unlocks it. It can fail with a NotFound error.
-func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
+// LockMachine locks an instance against deletion, or unlocks it. It can fail with a NotFound error.
+func LockMachine(tx *state.Tx, orgID, hostID string, locked bool) error {
 	i, err := Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
@@ -45,21 +45,21 @@ func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
 }
 
 // DeleteRows deletes a host's instance together with its agent, pending driver work, drift records and inventory. It
-// checks no lock and runs no handlers: orchestrate.DeleteInstance does that.
+// checks no lock and runs no handlers: orchestrate.DeleteMachine does that.
 func DeleteRows(tx *state.Tx, hostID string) {
 	DeleteAgent(tx, hostID)
 	deleteMachineWork(tx, hostID)
 	agents.DeleteApplied(tx, hostID)
 	state.Delete[model.FactsRow](tx, hostID)
-	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		state.Delete[model.ComplianceRow](tx, k)
+	for _, k := range state.Keys[model.DriftRow](tx, model.DriftOf(hostID)) {
+		state.Delete[model.DriftRow](tx, k)
 	}
 
 	for _, k := range state.Keys[model.DocumentRow](tx, model.ObjectsOf(hostID)) {
 		state.Delete[model.DocumentRow](tx, k)
 	}
 
-	state.Delete[model.InstanceRow](tx, hostID)
+	state.Delete[model.MachineRow](tx, hostID)
 }
 
 // DeleteAgent deletes the agent of a host, if any, with its orders.
@@ -83,7 +83,7 @@ func DeleteAgent(tx *state.Tx, hostID string) {
 
 // deleteMachineWork deletes the pending driver work and the enrollment token of a host's machine.
 func deleteMachineWork(tx *state.Tx, hostID string) {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	i, ok := state.Get[model.MachineRow](tx, hostID)
 	if !ok {
 		return
 	}
@@ -97,14 +97,14 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 // MachineToken returns the id of an instance's enrollment token, and the seed of the token's private key. Both are
 // derived from the organization's seed instead of being stored, so a new leader that repeats a driver call passes the
 // same token.
-func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
+func MachineToken(r state.Reader, orgID, machineID string) (id string, seed []byte, err error) {
 	key, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
 		return "", nil, model.Errorf(model.NotFound, "the organization has no keys")
 	}
 
 	const idBytes = 8
-	raw, err := hkdf.Key(sha256.New, key.Seed, nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
+	raw, err := hkdf.Key(sha256.New, key.Seed, nil, "muster: token of machine "+machineID, ed25519.SeedSize+idBytes)
 	if err != nil {
 		return "", nil, model.Errorf(model.Internal, "derive the token of a machine: %v", err)
 	}
@@ -113,10 +113,10 @@ func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []b
 }
 
 // CancelStage marks the current stage in a machine's timeline as canceled. It does nothing if the host has no timeline.
-func CancelStage(tx *state.Tx, i *model.InstanceRow) error {
+func CancelStage(tx *state.Tx, i *model.MachineRow) error {
 	if _, ok := state.Get[model.MachineTimeline](tx, i.HostID); !ok {
 		return nil
 	}
 
-	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCanceled})
+	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{MachineID: i.ID, Result: model.StepCanceled})
 }

@@ -83,7 +83,7 @@ func checkValue(p model.Property) error {
 
 // InitialProperties returns the properties that an instance has once its agent has enrolled. The agent's facts take
 // precedence over the properties known before, and hostname defaults to the host's name.
-func InitialProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]string) []model.Property {
+func InitialProperties(h *model.HostRow, i *model.MachineRow, facts map[string]string) []model.Property {
 	return MergeProperties(MergeProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties),
 		PropertiesFromFacts(facts))
 }

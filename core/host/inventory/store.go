@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 // Limits of documents.

@@ -32,7 +32,7 @@ func checkCanReport(r state.Reader, h *model.HostRow) error {
 }
 
 // finishWithoutAgent ends the provisioning of an agentless machine, which runs and has reported done.
-func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
+func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.MachineRow) error {
 	if err := markProvisioned(tx, i); err != nil {
 		return err
 	}

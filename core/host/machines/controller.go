@@ -34,14 +34,14 @@ func CheckController(r state.Reader, orgID, hostID string, ids []string) (isClai
 	}
 
 	address := powerAddress(r, orgID, hostID)
-	own, ok := state.Get[model.InstanceRow](r, hostID)
+	own, ok := state.Get[model.MachineRow](r, hostID)
 	if ok && own.Controller.Address == address && slices.Equal(own.Controller.IDs, ids) {
 		return true, nil
 	}
 
 	// A machine in service may have a BMC that Muster has never used, because it was enrolled with a token or was given
 	// the address later. Only its setting identifies that BMC.
-	for _, other := range state.List[model.InstanceRow](r, model.InstancesOf(orgID)) {
+	for _, other := range state.List[model.MachineRow](r, model.MachinesOf(orgID)) {
 		isVirtual := other.Handle != "" && len(other.Addresses) == 0
 		if other.HostID != hostID && !other.Provisioning && !isVirtual && powerAddress(r, orgID, other.HostID) == address {
 			return false, errControllerTaken()
@@ -58,18 +58,18 @@ func ClaimController(tx *state.Tx, orgID, hostID string, ids []string) error {
 		return err
 	}
 
-	instance, ok := state.Edit[model.InstanceRow](tx, hostID)
+	machine, ok := state.Edit[model.MachineRow](tx, hostID)
 	if !ok {
 		return model.Errorf(model.Conflict, "the host no longer has a machine")
 	}
 
-	instance.Controller = model.Controller{Address: powerAddress(tx, orgID, hostID), IDs: ids}
-	return state.Put(tx, instance)
+	machine.Controller = model.Controller{Address: powerAddress(tx, orgID, hostID), IDs: ids}
+	return state.Put(tx, machine)
 }
 
 func checkNotClaimed(r state.Reader, orgID, hostID string, ids []string) error {
 	for _, id := range ids {
-		for _, other := range state.List[model.InstanceRow](r, model.WithController(orgID, id)) {
+		for _, other := range state.List[model.MachineRow](r, model.WithController(orgID, id)) {
 			// A claim ends when its host gets another address, so that addresses can be reassigned.
 			if other.HostID != hostID && other.Controller.Address == powerAddress(r, orgID, other.HostID) {
 				return errControllerTaken()

@@ -18,7 +18,7 @@ const onlyForgotten = "its machine was only forgotten, because no platform creat
 // machine) and its agent until the driver has succeeded. A machine that no driver created is only forgotten. It can
 // fail with a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
 func Destroy(tx *state.Tx, orgID, hostID string) error {
-	instance, err := instances.Edit(tx, orgID, hostID)
+	machine, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
@@ -30,21 +30,21 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 
 	// If the platform no longer has the machine but its agent is connected, it probably runs elsewhere on the same disk,
 	// which must not be deleted.
-	if err := checkNotMigrated(tx, host, instance); err != nil {
+	if err := checkNotMigrated(tx, host, machine); err != nil {
 		return err
 	}
 
-	if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
+	if err := machine.Lock.CheckUnlocked("the instance"); err != nil {
 		return err
 	}
 
-	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
+	platform, ok := state.Get[model.PlatformRow](tx, machine.PlatformID)
 	if !ok {
-		if err := notify.MachineNote(tx, instance, model.StageRemoved, onlyForgotten); err != nil {
+		if err := notify.MachineNote(tx, machine, model.StageRemoved, onlyForgotten); err != nil {
 			return err
 		}
 
-		return orchestrate.DeleteInstance(tx, orgID, hostID)
+		return orchestrate.DeleteMachine(tx, orgID, hostID)
 	}
 
 	if err := instances.CheckManaged(host); err != nil {
@@ -54,52 +54,52 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	work := model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall}
 
 	// The new work replaces any earlier one, which must not undo a deletion of the host that was already accepted.
-	if earlier, ok := state.Get[model.MachineWork](tx, instance.ID); ok && !earlier.Failed {
+	if earlier, ok := state.Get[model.MachineWork](tx, machine.ID); ok && !earlier.Failed {
 		work.DeletesHost = earlier.DeletesHost
 	}
 
-	if instance.Handle == "" {
+	if machine.Handle == "" {
 		// The platform has never confirmed this machine, so the host is free immediately. The driver is still asked,
 		// because a call to create the machine may be in progress.
-		work.Properties = instance.Properties
-		err = orchestrate.DeleteInstance(tx, orgID, hostID)
+		work.Properties = machine.Properties
+		err = orchestrate.DeleteMachine(tx, orgID, hostID)
 	} else {
-		instance.Error = ""
-		err = putInstance(tx, instance)
+		machine.Error = ""
+		err = putMachine(tx, machine)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, work)
+	return beginWork(tx, host, machine, platform.Document.Driver.ClassName, work)
 }
 
 // IsBeingDestroyed reports whether a driver is trying to destroy the machine with an ID.
-func IsBeingDestroyed(r state.Reader, instanceID string) bool {
-	work, ok := state.Get[model.MachineWork](r, instanceID)
+func IsBeingDestroyed(r state.Reader, machineID string) bool {
+	work, ok := state.Get[model.MachineWork](r, machineID)
 	return ok && work.Do == model.ActionDestroy && !work.Failed
 }
 
 // Removal returns how the destruction of a host's machine has ended. It returns false if the destruction is unfinished,
 // has failed, or was called off.
-func Removal(r state.Reader, hostID, instanceID string) (text string, ok bool) {
+func Removal(r state.Reader, hostID, machineID string) (text string, ok bool) {
 	timeline, ok := state.Get[model.MachineTimeline](r, hostID)
 	if !ok {
 		return "", false
 	}
 
-	return model.RemovalOf(timeline.Entries, instanceID)
+	return model.RemovalOf(timeline.Entries, machineID)
 }
 
 // removalText says what a successful destruction has done, because not every driver deletes anything. instance may be
 // nil.
-func removalText(r state.Reader, work *model.MachineWork, instance *model.InstanceRow) string {
+func removalText(r state.Reader, work *model.MachineWork, machine *model.MachineRow) string {
 	platform, ok := state.Get[model.PlatformRow](r, work.PlatformID)
 	switch {
 	case ok && platform.Document.Driver.ClassName == model.FreeDriver:
 		return onlyForgotten
-	case instance != nil && len(instance.Addresses) > 0:
+	case machine != nil && len(machine.Addresses) > 0:
 		return "its server was released, but its disks were not erased"
 	}
 
@@ -108,36 +108,36 @@ func removalText(r state.Reader, work *model.MachineWork, instance *model.Instan
 
 // finishDestruction records that the platform has destroyed a machine. It deletes the instance unless that is nil, and
 // the host if someone has asked for that in the meantime.
-func finishDestruction(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow) error {
+func finishDestruction(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow) error {
 	if err := finishWork(tx, work, nil, "it was destroyed"); err != nil {
 		return err
 	}
 
 	err := notify.MachineEntry(tx, work.HostID, model.MachineEntry{
-		Instance: work.InstanceID,
-		Step:     model.StageRemoved,
-		Result:   model.StepNote,
-		Text:     removalText(tx, work, instance),
+		MachineID: work.MachineID,
+		Step:      model.StageRemoved,
+		Result:    model.StepNote,
+		Text:      removalText(tx, work, machine),
 	})
-	if err != nil || instance == nil {
+	if err != nil || machine == nil {
 		return err
 	}
 
 	// A lock that was set during the driver's call has nothing left to protect.
-	instance.Lock = model.Lock{}
-	if err := state.Put(tx, instance); err != nil {
+	machine.Lock = model.Lock{}
+	if err := state.Put(tx, machine); err != nil {
 		return err
 	}
 
 	if !work.DeletesHost {
-		return orchestrate.DeleteInstance(tx, work.OrgID, work.HostID)
+		return orchestrate.DeleteMachine(tx, work.OrgID, work.HostID)
 	}
 
 	if err := leaveRollouts(tx, work); err != nil {
 		return err
 	}
 
-	if err := orchestrate.DeleteInstance(tx, work.OrgID, work.HostID); err != nil {
+	if err := orchestrate.DeleteMachine(tx, work.OrgID, work.HostID); err != nil {
 		return err
 	}
 
@@ -175,8 +175,8 @@ func AssumeDestroyed(tx *state.Tx) error {
 			continue
 		}
 
-		if instance := instanceOfWork(tx, change.New); instance != nil {
-			if err := finishDestruction(tx, change.New, instance); err != nil {
+		if machine := machineOfWork(tx, change.New); machine != nil {
+			if err := finishDestruction(tx, change.New, machine); err != nil {
 				return err
 			}
 		}
@@ -199,9 +199,9 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	}
 
 	state.Delete[model.MachineWork](tx, id)
-	if instance := instanceOfWork(tx, work); instance != nil && !instance.Gone {
-		instance.Error = ""
-		err = putInstance(tx, instance)
+	if machine := machineOfWork(tx, work); machine != nil && !machine.Gone {
+		machine.Error = ""
+		err = putMachine(tx, machine)
 	}
 
 	return errors.Join(err,

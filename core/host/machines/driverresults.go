@@ -18,9 +18,9 @@ import (
 
 // MachineStatus is what a driver reports of a machine.
 type MachineStatus struct {
-	State      model.InstanceState // "": unknown
-	Gone       bool                // the machine does not exist
-	Reason     string              // why the machine is in that state
+	State      model.MachineState // "": unknown
+	Gone       bool               // the machine does not exist
+	Reason     string             // why the machine is in that state
 	Properties map[string]string
 }
 
@@ -32,7 +32,7 @@ type DriverResult struct {
 	Seeded    bool              // the driver has to clean up after the agent has enrolled
 	Booted    bool              // an agentless machine is ready without reporting that it is done
 	Image     string            // id of the image that was created
-	Addresses []string          // see model.InstanceRow; nil leaves them unchanged
+	Addresses []string          // see model.MachineRow; nil leaves them unchanged
 
 	Error      string        // "" if the call succeeded
 	Final      bool          // retrying would not help
@@ -54,23 +54,23 @@ const DeletedOnPlatform = "the machine was deleted on the platform, or migrated:
 
 // currentWork returns a modifiable copy of a machine's work. It returns false if the work has failed, or was replaced
 // by work with a different mark.
-func currentWork(tx *state.Tx, instanceID, mark string) (*model.MachineWork, bool) {
-	w, ok := state.Edit[model.MachineWork](tx, instanceID)
+func currentWork(tx *state.Tx, machineID, mark string) (*model.MachineWork, bool) {
+	w, ok := state.Edit[model.MachineWork](tx, machineID)
 	return w, ok && w.Mark == mark && !w.Failed
 }
 
-// instanceOfWork returns a modifiable copy of the instance that w belongs to, or nil if the instance was deleted.
-func instanceOfWork(tx *state.Tx, w *model.MachineWork) *model.InstanceRow {
-	if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok && i.ID == w.InstanceID {
+// machineOfWork returns a modifiable copy of the instance that w belongs to, or nil if the instance was deleted.
+func machineOfWork(tx *state.Tx, w *model.MachineWork) *model.MachineRow {
+	if i, ok := state.Edit[model.MachineRow](tx, w.HostID); ok && i.ID == w.MachineID {
 		return i
 	}
 
 	return nil
 }
 
-// putInstance stores an instance with the next version, unless the fields that drivers report are unchanged.
-func putInstance(tx *state.Tx, i *model.InstanceRow) error {
-	if old, ok := state.Get[model.InstanceRow](tx, i.HostID); ok && hasSameStatus(old, i) {
+// putMachine stores an instance with the next version, unless the fields that drivers report are unchanged.
+func putMachine(tx *state.Tx, i *model.MachineRow) error {
+	if old, ok := state.Get[model.MachineRow](tx, i.HostID); ok && hasSameStatus(old, i) {
 		return nil
 	}
 
@@ -78,21 +78,21 @@ func putInstance(tx *state.Tx, i *model.InstanceRow) error {
 	return state.Put(tx, i)
 }
 
-func hasSameStatus(a, b *model.InstanceRow) bool {
+func hasSameStatus(a, b *model.MachineRow) bool {
 	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone &&
 		a.Handle == b.Handle && a.Seeded == b.Seeded
 }
 
 // RecordProgress adds the steps that a driver has started to a machine's timeline. It does nothing if the work with
 // this mark has failed or was replaced.
-func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.MachineEntry) error {
-	w, ok := currentWork(tx, instanceID, mark)
+func RecordProgress(tx *state.Tx, machineID, mark string, steps []model.MachineEntry) error {
+	w, ok := currentWork(tx, machineID, mark)
 	if !ok || len(steps) == 0 {
 		return nil
 	}
 
 	for _, e := range steps {
-		e.Instance = instanceID
+		e.MachineID = machineID
 		e.Result = model.StepRunning
 		e.Text = model.PlainText(e.Text)
 		w.Stage = e.Step
@@ -112,8 +112,8 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 // RecordDriverResult stores the result of a driver call and advances the machine's work, which is its pending
 // operation, such as creating or stopping it. It records a failure, moves to the next step, or finishes the work. mark
 // identifies the work that the call was made for. A result for work that has failed or been replaced is ignored.
-func RecordDriverResult(tx *state.Tx, instanceID, mark string, result DriverResult) error {
-	work, ok := currentWork(tx, instanceID, mark)
+func RecordDriverResult(tx *state.Tx, machineID, mark string, result DriverResult) error {
+	work, ok := currentWork(tx, machineID, mark)
 	if !ok {
 		return nil
 	}
@@ -123,75 +123,75 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, result DriverResu
 	}
 
 	// Another machine may have claimed the same MAC address while the driver was running.
-	if err := CheckAddresses(tx, work.OrgID, instanceID, result.Addresses); err != nil {
+	if err := CheckAddresses(tx, work.OrgID, machineID, result.Addresses); err != nil {
 		result = DriverResult{Error: err.Error(), RetryAfter: time.Second}
 	}
 
 	// Store the properties even after a failed call.
-	if instanceOfWork(tx, work) != nil {
+	if machineOfWork(tx, work) != nil {
 		if err := orchestrate.SetProperties(tx, work.HostID, instances.PropertiesFromFacts(result.Properties)); err != nil {
 			return err
 		}
 	}
 
 	// Read the instance only now, because SetProperties has modified it.
-	instance := instanceOfWork(tx, work)
-	if instance != nil {
+	machine := machineOfWork(tx, work)
+	if machine != nil {
 		// Handle is the driver's id for the machine. Seeded means that the driver has put an enrollment token on the
 		// platform, and must remove it later.
-		instance.Handle = cmp.Or(result.Handle, instance.Handle)
-		instance.Seeded = instance.Seeded || result.Seeded
+		machine.Handle = cmp.Or(result.Handle, machine.Handle)
+		machine.Seeded = machine.Seeded || result.Seeded
 		if result.Addresses != nil { // they change only with the handle
-			instance.Addresses = result.Addresses
+			machine.Addresses = result.Addresses
 		}
 	}
 
 	if result.Error != "" {
-		return recordFailure(tx, work, instance, result)
+		return recordFailure(tx, work, machine, result)
 	}
 
-	return recordSuccess(tx, work, instance, result)
+	return recordSuccess(tx, work, machine, result)
 }
 
 // recordSuccess moves a machine's work (its pending operation) to its next step after a successful driver call, or
 // finishes it. instance is nil if a destruction has outlived it.
-func recordSuccess(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
+func recordSuccess(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow, result DriverResult) error {
 	switch {
-	case instance == nil, work.Do == model.ActionDestroy:
-		return finishDestruction(tx, work, instance)
+	case machine == nil, work.Do == model.ActionDestroy:
+		return finishDestruction(tx, work, machine)
 	case work.Do == model.ActionCleanUp:
-		instance.Seeded = false
-		return finishWork(tx, work, instance, "")
+		machine.Seeded = false
+		return finishWork(tx, work, machine, "")
 	}
 
-	instance.Error = ""
+	machine.Error = ""
 	booted := result.Booted || work.Installer == "done"
 	switch {
-	case work.Provisions() && !instance.Provisioning && result.Next != model.StepCall:
+	case work.Provisions() && !machine.Provisioning && result.Next != model.StepCall:
 		// Enrollment clears instance.Provisioning, so the agent has enrolled before the driver returned. Nothing is left to
 		// wait for, unless the driver asks to be called again (StepCall).
-		return finishProvisioning(tx, work, instance)
+		return finishProvisioning(tx, work, machine)
 		// The next step would be to wait for an agent, but this machine has none. It is ready if the driver says so, or if
 		// the machine has already reported that it is done.
-	case work.Provisions() && instance.Agentless && result.Next == model.StepEnroll && booted:
-		return finishWithoutAgent(tx, work, instance)
+	case work.Provisions() && machine.Agentless && result.Next == model.StepEnroll && booted:
+		return finishWithoutAgent(tx, work, machine)
 	case result.Next != "":
-		return continueWork(tx, work, instance, result.Next)
+		return continueWork(tx, work, machine, result.Next)
 	case work.Do == model.ActionImage:
-		return finishImage(tx, work, instance, result.Image)
+		return finishImage(tx, work, machine, result.Image)
 	}
 
 	// What remains is a power action that has finished.
-	instance.State = result.State
-	instance.Reason = ""
-	return finishWork(tx, work, instance, string(work.Do)+" is done, it is "+string(result.State))
+	machine.State = result.State
+	machine.Reason = ""
+	return finishWork(tx, work, machine, string(work.Do)+" is done, it is "+string(result.State))
 }
 
 // continueWork moves a machine's work to its next step, updates the timeline, and resets the count of failed attempts.
-func continueWork(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, next model.MachineStep) error {
+func continueWork(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow, next model.MachineStep) error {
 	var err error
 	switch {
-	case instance.Agentless && next == model.StepEnroll && next != work.Step:
+	case machine.Agentless && next == model.StepEnroll && next != work.Step:
 		err = beginStage(tx, work, stageFirstBoot)
 	case work.Provisions() && next != model.StepCall && next != work.Step:
 		err = beginStage(tx, work, string(next))
@@ -209,11 +209,11 @@ func continueWork(tx *state.Tx, work *model.MachineWork, instance *model.Instanc
 	work.Attempts = 0
 	work.Next = time.Time{}
 	work.Inputs = ""
-	return errors.Join(err, putInstance(tx, instance), state.Put(tx, work))
+	return errors.Join(err, putMachine(tx, machine), state.Put(tx, work))
 }
 
 // finishProvisioning ends the work on a machine whose agent has enrolled.
-func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
+func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.MachineRow) error {
 	if err := beginStage(tx, w, string(model.StepEnroll)); err != nil {
 		return err
 	}
@@ -223,8 +223,8 @@ func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow
 
 // finishWork deletes work that has succeeded, and starts the cleanup if the driver needs one. If line is not empty, it
 // is written to the host's log. i may be nil.
-func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line string) error {
-	state.Delete[model.MachineWork](tx, w.InstanceID)
+func finishWork(tx *state.Tx, w *model.MachineWork, i *model.MachineRow, line string) error {
+	state.Delete[model.MachineWork](tx, w.MachineID)
 	if line != "" {
 		if err := notify.Host(tx, model.OtherLogOf, "", w.HostID, "machine: "+line); err != nil {
 			return err
@@ -235,7 +235,7 @@ func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line s
 		return err
 	}
 
-	if err := putInstance(tx, i); err != nil {
+	if err := putMachine(tx, i); err != nil {
 		return err
 	}
 
@@ -243,7 +243,7 @@ func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line s
 }
 
 // beginCleanUp asks the driver to remove an enrolled machine's token from the platform, if the driver has put it there.
-func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
+func beginCleanUp(tx *state.Tx, i *model.MachineRow) error {
 	if !i.Seeded || i.Provisioning {
 		return nil
 	}
@@ -263,7 +263,7 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 // recordFailure records that a machine's work (its pending operation) had a failed driver call or exceeded a time
 // limit. The work is retried after result.RetryAfter, unless result.Final is set. In that case it is marked as failed,
 // and users are notified. instance is nil if a destruction has outlived it.
-func recordFailure(tx *state.Tx, work *model.MachineWork, instance *model.InstanceRow, result DriverResult) error {
+func recordFailure(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow, result DriverResult) error {
 	work.Attempts++
 	work.Error = plainLines(result.Error)
 	work.Failed = result.Final
@@ -288,23 +288,23 @@ func recordFailure(tx *state.Tx, work *model.MachineWork, instance *model.Instan
 	}
 
 	// A failed cleanup says nothing about the machine, so it does not appear on the instance.
-	if instance == nil || work.Do == model.ActionCleanUp {
+	if machine == nil || work.Do == model.ActionCleanUp {
 		return state.Put(tx, work)
 	}
 
-	instance.Error = work.Error
-	instance.Gone = instance.Gone || result.Gone
+	machine.Error = work.Error
+	machine.Gone = machine.Gone || result.Gone
 	switch {
 	case !result.Final: // the state stays while the work is retried
 		// The machine no longer exists, was never completed, or did not start. After other failures, such as a failed stop,
 		// it keeps its state, or takes the one that the driver observed.
-	case result.Gone, work.Provisions() && instance.Provisioning, work.Do == model.ActionStart:
-		instance.State = model.InstanceError
+	case result.Gone, work.Provisions() && machine.Provisioning, work.Do == model.ActionStart:
+		machine.State = model.MachineError
 	case result.State != "":
-		instance.State = result.State
+		machine.State = result.State
 	}
 
-	return errors.Join(putInstance(tx, instance), state.Put(tx, work))
+	return errors.Join(putMachine(tx, machine), state.Put(tx, work))
 }
 
 // plainLines joins the lines of an error. Each line is truncated on its own, so that a long one does not hide the next.
@@ -337,7 +337,7 @@ func consoleTail(text string) string {
 }
 
 // finishImage records that an image was made, and creates its distribution if requested.
-func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, imageID string) error {
+func finishImage(tx *state.Tx, w *model.MachineWork, i *model.MachineRow, imageID string) error {
 	if w.Image.CreateDistribution {
 		settings := slices.DeleteFunc(slices.Clone(w.Image.Settings), func(s model.Setting) bool { return s.Key == "image" })
 		value, _ := json.Marshal(imageID) // a string always encodes

@@ -32,7 +32,7 @@ func Effects(
 		isCreateOrDestroy := work.Do == model.ActionCreate || work.Do == model.ActionDestroy
 		if info, _ := driver(platform.Document.Driver.ClassName); info.Physical && isCreateOrDestroy {
 			// Destroying a server that was never started leaves its BMC alone.
-			_, hasInstance := state.Get[model.InstanceRow](tx, hostID)
+			_, hasInstance := state.Get[model.MachineRow](tx, hostID)
 			effect.UsesBMC = hasInstance && powerAddress(tx, host.OrgID, hostID) != ""
 			effect.Effect = physicalEffect(work.Do, effect.UsesBMC)
 		}
@@ -56,8 +56,8 @@ func Effects(
 func requestedWork(tx *state.Tx) map[string]*model.MachineWork {
 	byHost := map[string]*model.MachineWork{}
 	for _, hostID := range state.Notes[laterDestruction](tx) {
-		if instance, ok := state.Get[model.InstanceRow](tx, string(hostID)); ok {
-			byHost[instance.HostID] = &model.MachineWork{Do: model.ActionDestroy, PlatformID: instance.PlatformID}
+		if machine, ok := state.Get[model.MachineRow](tx, string(hostID)); ok {
+			byHost[machine.HostID] = &model.MachineWork{Do: model.ActionDestroy, PlatformID: machine.PlatformID}
 		}
 	}
 

@@ -12,8 +12,8 @@ import (
 // RecordInstallerReport records that a machine's installer reports "started", "done" or "failed". A failure fails the
 // provisioning and stores the end of log, in which the caller must have masked secrets. Repeated reports are ignored.
 // It returns a Conflict error if the machine is not being created.
-func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
-	work, instance, err := installation(tx, instanceID)
+func RecordInstallerReport(tx *state.Tx, machineID, report, log string) error {
+	work, machine, err := installation(tx, machineID)
 
 	if err != nil {
 		return err
@@ -33,19 +33,19 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 
 	// A machine without an agent uses the same reports to say that it is ready. Once the driver has finished creating it
 	// (StepCall is over), they come from its first boot.
-	if instance.Agentless && work.Step != model.StepCall {
+	if machine.Agentless && work.Step != model.StepCall {
 		stage = stageFirstBoot
 		who = "the first boot"
 	}
 
-	if err := notify.MachineNote(tx, instance, stage, who+" reports: "+report); err != nil {
+	if err := notify.MachineNote(tx, machine, stage, who+" reports: "+report); err != nil {
 		return err
 	}
 
 	// Any report means that the installer is no longer waiting for an answer to a question.
 	wasAsking := endQuestion(work)
 	if report == "failed" {
-		return recordFailure(tx, work, instance, DriverResult{Error: who + " has failed", Final: true, Console: log})
+		return recordFailure(tx, work, machine, DriverResult{Error: who + " has failed", Final: true, Console: log})
 	}
 
 	// The work may have timed out while the installer kept going. Resume it, so that the installed system is started.
@@ -54,16 +54,16 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	}
 
 	// The work is at its last step, which normally waits for the agent. Without an agent, this report ends the wait.
-	if report == "done" && instance.Agentless && work.Step == model.StepEnroll {
-		return finishWithoutAgent(tx, work, instance)
+	if report == "done" && machine.Agentless && work.Step == model.StepEnroll {
+		return finishWithoutAgent(tx, work, machine)
 	}
 
 	return state.Put(tx, work)
 }
 
 // RecordInstallerDownload records that a machine's installer has reached the node and downloaded a file.
-func RecordInstallerDownload(tx *state.Tx, instanceID string) error {
-	work, ok := state.Edit[model.MachineWork](tx, instanceID)
+func RecordInstallerDownload(tx *state.Tx, machineID string) error {
+	work, ok := state.Edit[model.MachineWork](tx, machineID)
 	if !ok || work.Fetched {
 		return nil
 	}
@@ -75,8 +75,8 @@ func RecordInstallerDownload(tx *state.Tx, instanceID string) error {
 // RecordInstallerStep adds the installer's current step to the timeline. Progress means that any open question was
 // answered, so work that failed because of the question is resumed. It returns a Conflict error if the machine is not
 // being created.
-func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
-	w, i, err := installation(tx, instanceID)
+func RecordInstallerStep(tx *state.Tx, machineID, step string) error {
+	w, i, err := installation(tx, machineID)
 	if err != nil {
 		return err
 	}
@@ -95,8 +95,8 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 
 // RecordInstallerQuestion records that an installer waits for an answer, with the end of its log. The caller has masked
 // the secrets of both. It returns a Conflict error if the machine is not being created.
-func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
-	w, i, err := installation(tx, instanceID)
+func RecordInstallerQuestion(tx *state.Tx, machineID, question, log string) error {
+	w, i, err := installation(tx, machineID)
 	question = model.PlainText(question)
 	if err != nil || (w.Failed && w.Question == "") || w.Question == question {
 		return err
@@ -106,10 +106,10 @@ func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) err
 	w.Asked = tx.Now()
 	w.Console = consoleTail(log)
 	warning := model.MachineEntry{
-		Instance: i.ID,
-		Step:     stageInstall,
-		Result:   model.StepWarning,
-		Text:     model.WaitsAtQuestion + question,
+		MachineID: i.ID,
+		Step:      stageInstall,
+		Result:    model.StepWarning,
+		Text:      model.WaitsAtQuestion + question,
 	}
 
 	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
@@ -129,9 +129,9 @@ func endQuestion(w *model.MachineWork) bool {
 
 // installation returns modifiable copies of the work that creates a machine, and of its instance. It returns a Conflict
 // error if the machine is not being created.
-func installation(tx *state.Tx, instanceID string) (*model.MachineWork, *model.InstanceRow, error) {
-	if w, ok := state.Edit[model.MachineWork](tx, instanceID); ok && w.Do == model.ActionCreate {
-		if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok {
+func installation(tx *state.Tx, machineID string) (*model.MachineWork, *model.MachineRow, error) {
+	if w, ok := state.Edit[model.MachineWork](tx, machineID); ok && w.Do == model.ActionCreate {
+		if i, ok := state.Edit[model.MachineRow](tx, w.HostID); ok {
 			return w, i, nil
 		}
 	}

@@ -49,21 +49,21 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 		return err
 	}
 
-	if instance, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
-		if !instance.Gone {
-			return provisionAgain(tx, host, instance)
+	if machine, ok := state.Edit[model.MachineRow](tx, hostID); ok {
+		if !machine.Gone {
+			return provisionAgain(tx, host, machine)
 		}
 
-		if err := checkNotMigrated(tx, host, instance); err != nil {
+		if err := checkNotMigrated(tx, host, machine); err != nil {
 			return err
 		}
 
-		if err := orchestrate.DeleteInstance(tx, orgID, hostID); err != nil {
+		if err := orchestrate.DeleteMachine(tx, orgID, hostID); err != nil {
 			return err
 		}
 
 		// Someone else deleted the machine and may still need its disks, so leave them on the platform.
-		if err := notify.MachineNote(tx, instance, "platform",
+		if err := notify.MachineNote(tx, machine, "platform",
 			"what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
 		}
@@ -75,12 +75,12 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 // AwaitRelease makes a host's new machine wait until the revisions of a rollout are released. Until then, the machine
 // would be created without the settings in those revisions, and some of them can't be changed afterward.
 func AwaitRelease(tx *state.Tx, hostID string, ro *model.RolloutRow) error {
-	instance, err := instances.Edit(tx, ro.OrgID, hostID)
+	machine, err := instances.Edit(tx, ro.OrgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	work, err := machineWork(tx, ro.OrgID, instance.ID)
+	work, err := machineWork(tx, ro.OrgID, machine.ID)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func AwaitsRelease(r state.Reader, work *model.MachineWork) bool {
 
 // checkNotMigrated returns Conflict if a machine is gone from its platform while its agent is still connected, which
 // suggests that it was migrated.
-func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) error {
+func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.MachineRow) error {
 	if !i.Gone {
 		return nil
 	}
@@ -147,8 +147,8 @@ func Reattach(
 		return err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		return errHasInstance(h)
+	if _, ok := state.Get[model.MachineRow](tx, hostID); ok {
+		return errHasMachine(h)
 	}
 
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall},
@@ -191,12 +191,12 @@ func beginProvisioning(
 		}
 	}
 
-	instance := &model.InstanceRow{
+	machine := &model.MachineRow{
 		ID:           model.NewID(),
 		OrgID:        host.OrgID,
 		HostID:       host.ID,
 		Version:      1,
-		State:        model.InstanceStarting,
+		State:        model.MachineStarting,
 		Properties:   props,
 		Created:      tx.Now(),
 		Provisioning: true,
@@ -209,7 +209,7 @@ func beginProvisioning(
 	}
 
 	// Settings can read the new properties, so their handlers have to run.
-	if err := orchestrate.PutProperties(tx, instance); err != nil {
+	if err := orchestrate.PutProperties(tx, machine); err != nil {
 		return err
 	}
 
@@ -217,16 +217,16 @@ func beginProvisioning(
 	// machine. The cluster accepts it only once its row is stored. An agentless machine must not enroll, so it gets no
 	// row.
 	if !agentless {
-		if _, err := ensureMachineToken(tx, instance); err != nil {
+		if _, err := ensureMachineToken(tx, machine); err != nil {
 			return err
 		}
 	}
 
-	if err := beginWork(tx, host, instance, class, work); err != nil || work.Do != model.ActionCreate {
+	if err := beginWork(tx, host, machine, class, work); err != nil || work.Do != model.ActionCreate {
 		return err
 	}
 
-	return warnOfOldAgent(tx, instance)
+	return warnOfOldAgent(tx, machine)
 }
 
 func errNoDriver(p *model.PlatformRow) error {
@@ -239,14 +239,14 @@ func errNoDriver(p *model.PlatformRow) error {
 func beginWork(
 	tx *state.Tx,
 	host *model.HostRow,
-	instance *model.InstanceRow,
+	machine *model.MachineRow,
 	class string,
 	work model.MachineWork,
 ) error {
-	work.InstanceID = instance.ID
-	work.OrgID = instance.OrgID
-	work.HostID = instance.HostID
-	work.PlatformID = instance.PlatformID
+	work.MachineID = machine.ID
+	work.OrgID = machine.OrgID
+	work.HostID = machine.HostID
+	work.PlatformID = machine.PlatformID
 	work.Class = class
 	work.Name = lookup.HostPath(tx, host)
 
@@ -261,20 +261,20 @@ func beginWork(
 		return err
 	}
 
-	if err := errors.Join(instances.CancelStage(tx, instance), beginStage(tx, &work, firstStage(&work))); err != nil {
+	if err := errors.Join(instances.CancelStage(tx, machine), beginStage(tx, &work, firstStage(&work))); err != nil {
 		return err
 	}
 
 	return state.Put(tx, &work)
 }
 
-func errHasInstance(h *model.HostRow) error {
+func errHasMachine(h *model.HostRow) error {
 	return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
 }
 
 // provisionAgain retries a failed provisioning. It returns Conflict if the provisioning is still running or has
 // succeeded.
-func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
+func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.MachineRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
 	if ok && w.Do == model.ActionDestroy {
 		return model.Errorf(model.Conflict, "the machine of host %q is not destroyed yet: %s",
@@ -282,7 +282,7 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 	}
 
 	if !ok || !w.Provisions() {
-		return errHasInstance(h)
+		return errHasMachine(h)
 	}
 
 	if !w.Failed {
@@ -325,14 +325,14 @@ func restartWork(tx *state.Tx, work *model.MachineWork) error {
 	work.Console = ""
 	work.Next = time.Time{}
 	work.Mark = model.NewID()
-	if instance := instanceOfWork(tx, work); instance != nil && work.Do != model.ActionCleanUp {
-		instance.Error = ""
-		instance.Gone = false
-		if work.Provisions() && instance.Provisioning {
-			instance.State = model.InstanceStarting
+	if machine := machineOfWork(tx, work); machine != nil && work.Do != model.ActionCleanUp {
+		machine.Error = ""
+		machine.Gone = false
+		if work.Provisions() && machine.Provisioning {
+			machine.State = model.MachineStarting
 		}
 
-		if err := putInstance(tx, instance); err != nil {
+		if err := putMachine(tx, machine); err != nil {
 			return err
 		}
 	}
@@ -358,17 +358,17 @@ func restartWork(tx *state.Tx, work *model.MachineWork) error {
 
 // ResumeMachine retries a machine's work after the settings or templates that it failed with have changed. It does
 // nothing if the work no longer has the given mark.
-func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
-	w, ok := state.Edit[model.MachineWork](tx, instanceID)
+func ResumeMachine(tx *state.Tx, machineID, mark string) error {
+	w, ok := state.Edit[model.MachineWork](tx, machineID)
 	if !ok || w.Mark != mark {
 		return nil
 	}
 
 	note := model.MachineEntry{
-		Instance: instanceID,
-		Step:     w.Stage,
-		Result:   model.StepNote,
-		Text:     "settings or templates have changed: trying again",
+		MachineID: machineID,
+		Step:      w.Stage,
+		Result:    model.StepNote,
+		Text:      "settings or templates have changed: trying again",
 	}
 
 	if err := notify.MachineEntry(tx, w.HostID, note); err != nil {
@@ -381,13 +381,13 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 // ensureMachineToken returns the single-use token with which an instance's agent enrolls, and stores it first if
 // necessary. Only the token's public key is stored, because its private key can be derived again from the
 // organization's seed.
-func ensureMachineToken(tx *state.Tx, instance *model.InstanceRow) (*model.EnrollToken, error) {
-	host, err := lookup.ByID[model.HostRow](tx, instance.OrgID, instance.HostID)
+func ensureMachineToken(tx *state.Tx, machine *model.MachineRow) (*model.EnrollToken, error) {
+	host, err := lookup.ByID[model.HostRow](tx, machine.OrgID, machine.HostID)
 	if err != nil {
 		return nil, err
 	}
 
-	id, seed, err := instances.MachineToken(tx, instance.OrgID, instance.ID)
+	id, seed, err := instances.MachineToken(tx, machine.OrgID, machine.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -397,15 +397,15 @@ func ensureMachineToken(tx *state.Tx, instance *model.InstanceRow) (*model.Enrol
 	}
 
 	token := &model.EnrollToken{
-		ID:         id,
-		OrgID:      instance.OrgID,
-		EnvID:      host.EnvID(),
-		PublicKey:  ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey),
-		Uses:       1,
-		Created:    tx.Now(),
-		Creator:    tx.Actor(),
-		HostID:     instance.HostID,
-		InstanceID: instance.ID,
+		ID:        id,
+		OrgID:     machine.OrgID,
+		EnvID:     host.EnvID(),
+		PublicKey: ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey),
+		Uses:      1,
+		Created:   tx.Now(),
+		Creator:   tx.Actor(),
+		HostID:    machine.HostID,
+		MachineID: machine.ID,
 	}
 
 	return token, state.Put(tx, token)
@@ -414,30 +414,30 @@ func ensureMachineToken(tx *state.Tx, instance *model.InstanceRow) (*model.Enrol
 // MachineTokenOf returns the unused enrollment token of a host's machine, and the host's instance. It returns a
 // NotFound error if the host or the instance does not exist, and a Conflict error if the machine is agentless, or the
 // token was already used.
-func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.InstanceRow, error) {
+func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.MachineRow, error) {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	instance, ok := state.Get[model.InstanceRow](tx, hostID)
+	machine, ok := state.Get[model.MachineRow](tx, hostID)
 	switch {
 	case !ok:
-		return nil, nil, document.NoInstance(model.NotFound, host)
-	case instance.Agentless:
+		return nil, nil, document.NoMachine(model.NotFound, host)
+	case machine.Agentless:
 		return nil, nil, instances.ErrAgentless(host)
-	case !instance.Provisioning:
+	case !machine.Provisioning:
 		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up",
 			host.Name)
 	}
 
-	token, err := ensureMachineToken(tx, instance)
+	token, err := ensureMachineToken(tx, machine)
 	if err == nil && token.Used >= token.Uses {
 		return nil, nil, model.Errorf(model.Conflict,
 			"the token of the machine of host %q is used up: muster agent reenroll prints a new one", host.Name)
 	}
 
-	return token, instance, err
+	return token, machine, err
 }
 
 // CompleteEnrollment marks the instance (the record of a machine) that a token is bound to as running, because its
@@ -445,20 +445,20 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 // and returns the host. The caller stores the agent. It returns a Forbidden error if the instance was deleted, and a
 // Conflict error if it already has an agent.
 func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
-	instance, ok := state.Edit[model.InstanceRow](tx, token.HostID)
+	machine, ok := state.Edit[model.MachineRow](tx, token.HostID)
 	host, hostExists := state.Get[model.HostRow](tx, token.HostID)
-	if !ok || !hostExists || instance.ID != token.InstanceID || IsBeingDestroyed(tx, instance.ID) {
+	if !ok || !hostExists || machine.ID != token.MachineID || IsBeingDestroyed(tx, machine.ID) {
 		return nil, model.Errorf(model.Forbidden,
 			"the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
 
-	if _, hasAgent := state.Find[model.Agent](tx, model.AgentOfHost(host.ID)); hasAgent || !instance.Provisioning {
+	if _, hasAgent := state.Find[model.Agent](tx, model.AgentOfHost(host.ID)); hasAgent || !machine.Provisioning {
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", host.Name)
 	}
 
 	// Set the properties and roles while the instance is still provisioning. The installation needs them, and they must
 	// not queue changes of their own.
-	if err := orchestrate.SetProperties(tx, host.ID, instances.InitialProperties(host, instance, facts)); err != nil {
+	if err := orchestrate.SetProperties(tx, host.ID, instances.InitialProperties(host, machine, facts)); err != nil {
 		return nil, err
 	}
 
@@ -466,12 +466,12 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 		return nil, err
 	}
 
-	instance, _ = state.Edit[model.InstanceRow](tx, token.HostID) // SetProperties has modified the row
-	if err := markProvisioned(tx, instance); err != nil {
+	machine, _ = state.Edit[model.MachineRow](tx, token.HostID) // SetProperties has modified the row
+	if err := markProvisioned(tx, machine); err != nil {
 		return nil, err
 	}
 
-	if err := endWaitForAgent(tx, instance); err != nil {
+	if err := endWaitForAgent(tx, machine); err != nil {
 		return nil, err
 	}
 
@@ -491,15 +491,15 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 		return host, nil
 	}
 
-	instance.Installs = counter.Next
-	return host, state.Put(tx, instance)
+	machine.Installs = counter.Next
+	return host, state.Put(tx, machine)
 }
 
 // markProvisioned stores an instance as running and no longer provisioning.
-func markProvisioned(tx *state.Tx, i *model.InstanceRow) error {
+func markProvisioned(tx *state.Tx, i *model.MachineRow) error {
 	i.Provisioning = false
 	i.TokenHolder = ""
-	i.State = model.InstanceRunning
+	i.State = model.MachineRunning
 	i.Error = ""
 	i.Gone = false
 	i.Version++
@@ -508,7 +508,7 @@ func markProvisioned(tx *state.Tx, i *model.InstanceRow) error {
 
 // endWaitForAgent finishes a machine's work if it was only waiting for the agent, or had failed. If the driver still
 // has something to do, the work continues.
-func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
+func endWaitForAgent(tx *state.Tx, i *model.MachineRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
 	switch {
 	case !ok:
@@ -521,12 +521,12 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 }
 
 // Machines lists the pending and failed work on an organization's machines, oldest first.
-func Machines(r state.Reader, orgID string) []model.Machine {
+func Machines(r state.Reader, orgID string) []model.MachineOperation {
 	rows := slices.Clone(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)))
 	slices.SortFunc(rows, func(a, b *model.MachineWork) int {
-		return cmp.Or(a.Begun.Compare(b.Begun), cmp.Compare(a.InstanceID, b.InstanceID))
+		return cmp.Or(a.Begun.Compare(b.Begun), cmp.Compare(a.MachineID, b.MachineID))
 	})
-	out := []model.Machine{}
+	out := []model.MachineOperation{}
 	for _, w := range rows {
 		out = append(out, DescribeMachine(r, w))
 	}
@@ -535,9 +535,9 @@ func Machines(r state.Reader, orgID string) []model.Machine {
 }
 
 // DescribeMachine returns the document of the work on a machine.
-func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
-	doc := model.Machine{
-		ID:           w.InstanceID,
+func DescribeMachine(r state.Reader, w *model.MachineWork) model.MachineOperation {
+	doc := model.MachineOperation{
+		ID:           w.MachineID,
 		Organization: lookup.OrganizationName(r, w.OrgID),
 		Host:         w.Name,
 		Do:           w.Do,
@@ -577,7 +577,7 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 
 	// The work may be older than the host's mode. Work on a machine that the host no longer has doesn't concern it.
 	host, ok := state.Get[model.HostRow](tx, w.HostID)
-	if ok && instanceOfWork(tx, w) != nil && w.Do != model.ActionCleanUp && w.Do != model.ActionAttach {
+	if ok && machineOfWork(tx, w) != nil && w.Do != model.ActionCleanUp && w.Do != model.ActionAttach {
 		if err := instances.CheckManaged(host); err != nil {
 			return nil, err
 		}

@@ -24,9 +24,9 @@ const maxInstallations = 2
 // a Conflict error.
 //
 // Other organizations don't matter, because each network boot service installs for one organization only.
-func CheckAddresses(r state.Reader, orgID, instanceID string, addresses []string) error {
+func CheckAddresses(r state.Reader, orgID, machineID string, addresses []string) error {
 	for _, mac := range addresses {
-		if other, ok := state.Find[model.InstanceRow](r, model.WithAddress(orgID, mac)); ok && other.ID != instanceID {
+		if other, ok := state.Find[model.MachineRow](r, model.WithAddress(orgID, mac)); ok && other.ID != machineID {
 			return errAddressTaken(mac)
 		}
 	}
@@ -36,13 +36,13 @@ func CheckAddresses(r state.Reader, orgID, instanceID string, addresses []string
 
 // CheckReportedAddresses returns a Conflict error if the agent of another machine of the organization reports one of an
 // instance's MAC addresses. It reads the facts of all the organization's hosts, so r should be untracked.
-func CheckReportedAddresses(r state.Reader, orgID, instanceID string, addresses []string) error {
+func CheckReportedAddresses(r state.Reader, orgID, machineID string, addresses []string) error {
 	if len(addresses) == 0 {
 		return nil
 	}
 
-	for _, other := range state.List[model.InstanceRow](r, model.InstancesOf(orgID)) {
-		if other.ID == instanceID {
+	for _, other := range state.List[model.MachineRow](r, model.MachinesOf(orgID)) {
+		if other.ID == machineID {
 			continue
 		}
 
@@ -69,7 +69,7 @@ func errAddressTaken(mac string) error {
 
 // AwaitedBoot returns a machine's work, and reports whether that work is waiting for the machine to boot its installer
 // from the network.
-func AwaitedBoot(r state.Reader, i *model.InstanceRow) (*model.MachineWork, bool) {
+func AwaitedBoot(r state.Reader, i *model.MachineRow) (*model.MachineWork, bool) {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	if !ok || !i.Provisioning {
 		return w, false
@@ -90,9 +90,9 @@ type NetworkBoot struct {
 // RecordNetworkBoot records a network boot of an instance, and reports whether the machine should receive the
 // installer. Repeated requests of the same boot count once. The provisioning fails if the machine cannot start the
 // installer, or boots it more than maxInstallations times, which would otherwise reinstall it forever.
-func RecordNetworkBoot(tx *state.Tx, orgID, instanceID string, boot NetworkBoot) (install bool, err error) {
-	stored, ok := state.Find[model.InstanceRow](tx, model.WithAddress(orgID, boot.MAC))
-	if !ok || stored.ID != instanceID {
+func RecordNetworkBoot(tx *state.Tx, orgID, machineID string, boot NetworkBoot) (install bool, err error) {
+	stored, ok := state.Find[model.MachineRow](tx, model.WithAddress(orgID, boot.MAC))
+	if !ok || stored.ID != machineID {
 		return false, nil
 	}
 
@@ -100,17 +100,17 @@ func RecordNetworkBoot(tx *state.Tx, orgID, instanceID string, boot NetworkBoot)
 		return false, nil
 	}
 
-	work, _ := state.Edit[model.MachineWork](tx, instanceID)
-	instance := instanceOfWork(tx, work)
+	work, _ := state.Edit[model.MachineWork](tx, machineID)
+	machine := machineOfWork(tx, work)
 	fail := func(text string) (bool, error) {
-		return false, recordFailure(tx, work, instance, DriverResult{
+		return false, recordFailure(tx, work, machine, DriverResult{
 			Error: text + ", then provision the host again",
 			Final: true,
 		})
 	}
 
 	// The machine may have enrolled as another host since the provisioning began.
-	if err := CheckReportedAddresses(tx.Untracked(), orgID, instanceID, stored.Addresses); err != nil {
+	if err := CheckReportedAddresses(tx.Untracked(), orgID, machineID, stored.Addresses); err != nil {
 		return fail(err.Error())
 	}
 
@@ -134,18 +134,18 @@ func RecordNetworkBoot(tx *state.Tx, orgID, instanceID string, boot NetworkBoot)
 	work.Since = tx.Now()
 	text := fmt.Sprintf("%s (%s) boots the installer: installation %d of at most %d",
 		boot.MAC, boot.From, len(work.Boots), maxInstallations)
-	return true, errors.Join(notify.MachineNote(tx, instance, stageInstall, text), state.Put(tx, work))
+	return true, errors.Join(notify.MachineNote(tx, machine, stageInstall, text), state.Put(tx, work))
 }
 
 // AwaitsFirmware returns the work that is waiting for the machine with a MAC address to boot its installer, unless an
 // unsupported firmware has been recorded for that work already.
 func AwaitsFirmware(r state.Reader, orgID, mac string) (*model.MachineWork, bool) {
-	instance, ok := state.Find[model.InstanceRow](r, model.WithAddress(orgID, mac))
+	machine, ok := state.Find[model.MachineRow](r, model.WithAddress(orgID, mac))
 	if !ok {
 		return nil, false
 	}
 
-	work, isAwaited := AwaitedBoot(r, instance)
+	work, isAwaited := AwaitedBoot(r, machine)
 	return work, isAwaited && work.Firmware == ""
 }
 
@@ -160,9 +160,9 @@ func RecordUnsupportedFirmware(tx *state.Tx, orgID, mac, firmware string) error 
 	work := *stored
 	work.Firmware = firmware
 	warning := model.MachineEntry{
-		Instance: work.InstanceID,
-		Step:     stageInstall,
-		Result:   model.StepWarning,
+		MachineID: work.MachineID,
+		Step:      stageInstall,
+		Result:    model.StepWarning,
 		Text: mac + " tried to boot with unsupported firmware, " + firmware +
 			": boot an x86-64 server with PXE or UEFI HTTP boot",
 	}
@@ -224,7 +224,7 @@ func isEmpty(value json.RawMessage) bool {
 }
 
 // checkHasPowerControl returns Conflict for a machine that boots from the network and has no BMC.
-func checkHasPowerControl(r state.Reader, h *model.HostRow, i *model.InstanceRow) error {
+func checkHasPowerControl(r state.Reader, h *model.HostRow, i *model.MachineRow) error {
 	if len(i.Addresses) == 0 {
 		return nil
 	}

@@ -26,7 +26,7 @@ func Power(
 		}
 	}
 
-	instance, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
+	machine, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
@@ -40,52 +40,52 @@ func Power(
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", platform.Name, info.Name, action)
 	}
 
-	if err := checkPowerAction(tx, host, instance, action); err != nil {
+	if err := checkPowerAction(tx, host, machine, action); err != nil {
 		return err
 	}
 
 	if action == model.ActionStart {
-		instance.State = model.InstanceStarting
+		machine.State = model.MachineStarting
 	}
 
-	instance.Error = ""
-	instance.Version++
-	if err := state.Put(tx, instance); err != nil {
+	machine.Error = ""
+	machine.Version++
+	if err := state.Put(tx, machine); err != nil {
 		return err
 	}
 
-	return beginWork(tx, host, instance, platform.Document.Driver.ClassName,
+	return beginWork(tx, host, machine, platform.Document.Driver.ClassName,
 		model.MachineWork{Do: action, Step: model.StepCall})
 }
 
 // checkPowerAction returns Conflict unless a machine's power control, lock, state and current work all allow an action.
 func checkPowerAction(
-	tx *state.Tx, host *model.HostRow, instance *model.InstanceRow, action model.MachineAction,
+	tx *state.Tx, host *model.HostRow, machine *model.MachineRow, action model.MachineAction,
 ) error {
-	if err := checkHasPowerControl(tx, host, instance); err != nil {
+	if err := checkHasPowerControl(tx, host, machine); err != nil {
 		return err
 	}
 
 	if action == model.ActionStop || action == model.ActionOff || action == model.ActionReboot {
-		if err := instance.Lock.CheckUnlocked("the instance"); err != nil {
+		if err := machine.Lock.CheckUnlocked("the instance"); err != nil {
 			return err
 		}
 	}
 
-	if from := powerFrom(action); !slices.Contains(from, instance.State) {
+	if from := powerFrom(action); !slices.Contains(from, machine.State) {
 		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
-			host.Name, instance.State, powerPhrase(action), joinStates(from))
+			host.Name, machine.State, powerPhrase(action), joinStates(from))
 	}
 
 	// Powering off may interrupt a graceful stop or reboot that is waiting for the machine.
-	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
+	work, hasWork := state.Get[model.MachineWork](tx, machine.ID)
 	shuttingDown := hasWork && (work.Do == model.ActionStop || work.Do == model.ActionReboot) &&
 		work.Step == model.StepBoot
 	if shuttingDown && action == model.ActionOff {
 		return nil
 	}
 
-	return checkIdle(tx, host, instance)
+	return checkIdle(tx, host, machine)
 }
 
 // bootingWork returns a modifiable copy of a machine's provisioning work, if the machine has already been started and
@@ -127,8 +127,8 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 // created the machine, the machine is gone or still being provisioned, or this server lacks the driver.
 func drivenMachine(
 	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
-) (instance *model.InstanceRow, host *model.HostRow, platform *model.PlatformRow, info DriverInfo, err error) {
-	if instance, err = instances.Edit(tx, orgID, hostID); err != nil {
+) (machine *model.MachineRow, host *model.HostRow, platform *model.PlatformRow, info DriverInfo, err error) {
+	if machine, err = instances.Edit(tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
 
@@ -136,16 +136,16 @@ func drivenMachine(
 		return nil, nil, nil, info, err
 	}
 
-	platform, ok := state.Get[model.PlatformRow](tx, instance.PlatformID)
-	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
+	platform, ok := state.Get[model.PlatformRow](tx, machine.PlatformID)
+	work, hasWork := state.Get[model.MachineWork](tx, machine.ID)
 	switch {
 	case !ok:
 		return nil, nil, nil, info, model.Errorf(model.Conflict,
 			"the machine of host %q was not made by a platform: use muster reboot, or the machine's own power actions",
 			host.Name)
-	case instance.Gone:
+	case machine.Gone:
 		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", host.Name, DeletedOnPlatform)
-	case instance.Provisioning && hasWork && work.Provisions():
+	case machine.Provisioning && hasWork && work.Provisions():
 		return nil, nil, nil, info, model.Errorf(model.Conflict,
 			"host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
 			host.Name, work.Stage, model.FormatTime(work.Begun))
@@ -155,11 +155,11 @@ func drivenMachine(
 		return nil, nil, nil, info, errNoDriver(platform)
 	}
 
-	return instance, host, platform, info, nil
+	return machine, host, platform, info, nil
 }
 
 // checkIdle returns Conflict while work on a machine is in progress.
-func checkIdle(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
+func checkIdle(tx *state.Tx, h *model.HostRow, i *model.MachineRow) error {
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict, "%s of the machine of host %q is in progress since %s, at step %s: wait for it",
 			w.Do, h.Name, model.FormatTime(w.Begun), w.Stage)
@@ -169,32 +169,32 @@ func checkIdle(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 }
 
 // powerFrom returns the states in which an action is possible.
-func powerFrom(do model.MachineAction) []model.InstanceState {
+func powerFrom(do model.MachineAction) []model.MachineState {
 	switch do {
 	case model.ActionStart:
-		return []model.InstanceState{model.InstanceStopped, model.InstanceError}
+		return []model.MachineState{model.MachineStopped, model.MachineError}
 	case model.ActionResume:
-		return []model.InstanceState{model.InstancePaused}
+		return []model.MachineState{model.MachinePaused}
 	case model.ActionOff:
-		return []model.InstanceState{model.InstanceRunning, model.InstancePaused, model.InstanceStarting, model.InstanceError}
+		return []model.MachineState{model.MachineRunning, model.MachinePaused, model.MachineStarting, model.MachineError}
 	}
 
-	return []model.InstanceState{model.InstanceRunning} // pause, stop, reboot
+	return []model.MachineState{model.MachineRunning} // pause, stop, reboot
 }
 
 // StateAfter returns the state to which an action leads.
-func StateAfter(do model.MachineAction) model.InstanceState {
+func StateAfter(do model.MachineAction) model.MachineState {
 	switch do {
 	case model.ActionStart, model.ActionResume, model.ActionReboot:
-		return model.InstanceRunning
+		return model.MachineRunning
 	case model.ActionPause:
-		return model.InstancePaused
+		return model.MachinePaused
 	}
 
-	return model.InstanceStopped
+	return model.MachineStopped
 }
 
-func joinStates(states []model.InstanceState) string {
+func joinStates(states []model.MachineState) string {
 	var texts []string
 	for _, s := range states {
 		texts = append(texts, string(s))
@@ -213,7 +213,7 @@ func CreateImage(
 	image model.Image,
 	driver func(class string) (DriverInfo, bool),
 ) error {
-	instance, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
+	machine, host, platform, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func CreateImage(
 		return err
 	}
 
-	if instance.Agentless {
+	if machine.Agentless {
 		return model.Errorf(model.Conflict,
 			"Muster cannot make an image of host %q, because %s: only the agent's package deletes the identity of a copy. "+
 				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform",
@@ -247,17 +247,17 @@ func CreateImage(
 		}
 	}
 
-	if err := checkIdle(tx, host, instance); err != nil {
+	if err := checkIdle(tx, host, machine); err != nil {
 		return err
 	}
 
 	// The driver shuts a running machine down first, which a lock forbids.
-	if err := instance.Lock.CheckUnlocked("the instance"); err != nil && instance.State != model.InstanceStopped {
+	if err := machine.Lock.CheckUnlocked("the instance"); err != nil && machine.State != model.MachineStopped {
 		return err
 	}
 
 	image.ID = model.NewID() // lets the driver tell a repeated call from a second request
-	return beginWork(tx, host, instance, platform.Document.Driver.ClassName, model.MachineWork{
+	return beginWork(tx, host, machine, platform.Document.Driver.ClassName, model.MachineWork{
 		Do:    model.ActionImage,
 		Step:  model.StepCall,
 		Image: &image,

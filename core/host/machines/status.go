@@ -14,7 +14,7 @@ import (
 )
 
 // AddsProperties reports whether recording the status would change the properties of an instance.
-func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
+func (s MachineStatus) AddsProperties(i *model.MachineRow) bool {
 	return slices.ContainsFunc(instances.PropertiesFromFacts(s.Properties), func(p model.Property) bool {
 		value, _ := i.Property(p.Key)
 		return value != p.Value
@@ -25,62 +25,62 @@ func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
 // because someone stopped the machine on the platform. seen is the instance (the record of the machine) as it was
 // before the driver was asked. It returns a Conflict error if the instance has changed or work has started in the
 // meantime, because the status may then be stale.
-func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, status MachineStatus) error {
-	instance, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
-	if !ok || instance.ID != seen.ID {
+func RecordMachineStatus(tx *state.Tx, seen *model.MachineRow, status MachineStatus) error {
+	machine, ok := state.Edit[model.MachineRow](tx, seen.HostID)
+	if !ok || machine.ID != seen.ID {
 		return nil
 	}
 
-	work, hasWork := state.Get[model.MachineWork](tx, instance.ID)
+	work, hasWork := state.Get[model.MachineWork](tx, machine.ID)
 	switch {
 	// Work (an operation of the driver) blocks unless it has failed or is only a cleanup. So the next two cases concern a
 	// failed provisioning and a failed start.
-	case instance.Version != seen.Version || (hasWork && work.Blocks()):
+	case machine.Version != seen.Version || (hasWork && work.Blocks()):
 		return model.Errorf(model.Conflict, "the instance has changed")
-	case hasWork && work.Provisions() && instance.Provisioning && (!status.Gone || work.Since.IsZero()):
+	case hasWork && work.Provisions() && machine.Provisioning && (!status.Gone || work.Since.IsZero()):
 		// Keep showing the provisioning error, unless the machine was started (work.Since is set) and has since been deleted.
 		// A machine that was never started may be missing simply because it was never created.
 		return nil
-	case hasWork && work.Do == model.ActionStart && status.State == model.InstanceStopped:
+	case hasWork && work.Do == model.ActionStart && status.State == model.MachineStopped:
 		return nil // the instance keeps saying why it did not start
-	case instance.State == status.State && instance.Gone == status.Gone:
-		return orchestrate.SetProperties(tx, instance.HostID, instances.PropertiesFromFacts(status.Properties))
+	case machine.State == status.State && machine.Gone == status.Gone:
+		return orchestrate.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties))
 	}
 
-	instance.State = status.State
-	instance.Gone = status.Gone
-	instance.Error = ""
-	instance.Reason = ""
+	machine.State = status.State
+	machine.Gone = status.Gone
+	machine.Error = ""
+	machine.Reason = ""
 	text := "the platform reports that the machine is " + string(status.State)
 	log := model.OtherLogOf
 	notice := model.NoticeExecute
 	if status.Gone {
-		instance.Error = DeletedOnPlatform
+		machine.Error = DeletedOnPlatform
 		text = DeletedOnPlatform
 		log = model.NotificationLogOf
 		notice = model.NoticeError
-	} else if status.Reason != "" && status.State != model.InstanceRunning {
-		instance.Reason = model.PlainText(status.Reason)
-		text += ": " + instance.Reason
+	} else if status.Reason != "" && status.State != model.MachineRunning {
+		machine.Reason = model.PlainText(status.Reason)
+		text += ": " + machine.Reason
 	}
 
-	return errors.Join(putInstance(tx, instance),
-		orchestrate.SetProperties(tx, instance.HostID, instances.PropertiesFromFacts(status.Properties)),
-		notify.MachineNote(tx, instance, "platform", text), notify.Host(tx, log, notice, instance.HostID, text))
+	return errors.Join(putMachine(tx, machine),
+		orchestrate.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties)),
+		notify.MachineNote(tx, machine, "platform", text), notify.Host(tx, log, notice, machine.HostID, text))
 }
 
 // AdoptMachine attaches an orphan to a host. An orphan is a machine that Muster created on a platform, but that no host
 // has any more. The caller sets the orphan's ID, PlatformID, Handle and State. Unless the host is agentless, it is
 // PROVISIONING until the machine's agent enrolls again. It can fail with a NotFound error, or a Conflict error if the
 // host or the machine is taken, or their platforms differ.
-func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
+func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.MachineRow) error {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 
-	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		return errHasInstance(host)
+	if _, ok := state.Get[model.MachineRow](tx, hostID); ok {
+		return errHasMachine(host)
 	}
 
 	if _, p, err := lookup.PlatformOf(tx, orgID, hostID); err != nil || p.ID != orphan.PlatformID {
@@ -90,30 +90,30 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of instance ids,
 	// so make sure that this one is well formed and unused.
 	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
-	taken := hasWork || state.Any[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))
+	taken := hasWork || state.Any[model.MachineRow](tx, model.MachineWithID(orphan.ID))
 	if id, err := hex.DecodeString(orphan.ID); err != nil || len(id) != 16 || taken || len(orphan.Handle) > maxHandle {
 		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
 	}
 
-	instance := &orphan
-	if instance.Agentless, err = instances.CheckAgentSetting(tx, host); err != nil {
+	machine := &orphan
+	if machine.Agentless, err = instances.CheckAgentSetting(tx, host); err != nil {
 		return err
 	}
 
-	instance.OrgID = orgID
-	instance.HostID = hostID
-	instance.Version = 1
-	instance.Created = tx.Now()
-	instance.Provisioning = !instance.Agentless
-	if err := state.Put(tx, instance); err != nil {
+	machine.OrgID = orgID
+	machine.HostID = hostID
+	machine.Version = 1
+	machine.Created = tx.Now()
+	machine.Provisioning = !machine.Agentless
+	if err := state.Put(tx, machine); err != nil {
 		return err
 	}
 
-	if instance.Provisioning {
-		if _, err := ensureMachineToken(tx, instance); err != nil {
+	if machine.Provisioning {
+		if _, err := ensureMachineToken(tx, machine); err != nil {
 			return err
 		}
 	}
 
-	return notify.MachineNote(tx, instance, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
+	return notify.MachineNote(tx, machine, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
 }

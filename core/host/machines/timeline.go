@@ -38,7 +38,7 @@ func firstStage(w *model.MachineWork) string {
 func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 	w.Stage = stage
 	w.Progress = ""
-	e := model.MachineEntry{Instance: w.InstanceID, Step: stage, Result: model.StepRunning}
+	e := model.MachineEntry{MachineID: w.MachineID, Step: stage, Result: model.StepRunning}
 	if stage == firstStage(w) {
 		e.Actor = w.Actor
 		e.Attempt = w.Retries + 1
@@ -50,17 +50,17 @@ func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 // endStage ends the current stage of the timeline with a result.
 func endStage(tx *state.Tx, w *model.MachineWork, result model.StepResult, text string) error {
 	return notify.MachineEntry(tx, w.HostID, model.MachineEntry{
-		Instance: w.InstanceID,
-		Step:     w.Stage,
-		Result:   result,
-		Text:     text,
+		MachineID: w.MachineID,
+		Step:      w.Stage,
+		Result:    result,
+		Text:      text,
 	})
 }
 
 // retryStage adds a failed attempt's error to the timeline, and counts another attempt of the current stage.
 func retryStage(tx *state.Tx, w *model.MachineWork) error {
-	again := model.MachineEntry{Instance: w.InstanceID, Step: w.Stage, Result: model.StepRunning, Attempt: w.Attempts + 1}
-	warning := model.MachineEntry{Instance: w.InstanceID, Step: w.Stage, Result: model.StepWarning, Text: w.Error}
+	again := model.MachineEntry{MachineID: w.MachineID, Step: w.Stage, Result: model.StepRunning, Attempt: w.Attempts + 1}
+	warning := model.MachineEntry{MachineID: w.MachineID, Step: w.Stage, Result: model.StepWarning, Text: w.Error}
 	return errors.Join(notify.MachineEntry(tx, w.HostID, again), notify.MachineEntry(tx, w.HostID, warning))
 }
 

@@ -17,8 +17,8 @@ const (
 )
 
 // MachineNote adds an event to the timeline of a machine. A repeated event only counts as another attempt.
-func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
-	return MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: step, Result: model.StepNote, Text: text})
+func MachineNote(tx *state.Tx, i *model.MachineRow, step, text string) error {
+	return MachineEntry(tx, i.HostID, model.MachineEntry{MachineID: i.ID, Step: step, Result: model.StepNote, Text: text})
 }
 
 // MachineEntry records e in the timeline that shows users the progress of a host's machine, such as its provisioning
@@ -39,7 +39,7 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 
 	// The timeline outlives the machine, and counts as ended while the host has none.
 	timeline.Ended = time.Time{}
-	if _, has := state.Get[model.InstanceRow](tx, hostID); !has {
+	if _, has := state.Get[model.MachineRow](tx, hostID); !has {
 		timeline.Ended = tx.Now()
 	}
 
@@ -75,7 +75,7 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		}
 
 		last := &entries[len(entries)-1]
-		repeated := last.Instance == e.Instance && last.Step == e.Step && last.Result == e.Result && last.Text == e.Text
+		repeated := last.MachineID == e.MachineID && last.Step == e.Step && last.Result == e.Result && last.Text == e.Text
 		if repeated {
 			last.Attempt++
 		}
@@ -84,7 +84,7 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 	}
 
 	running := slices.IndexFunc(entries, func(o model.MachineEntry) bool {
-		return o.Instance == e.Instance && o.Result == model.StepRunning
+		return o.MachineID == e.MachineID && o.Result == model.StepRunning
 	})
 	if running < 0 {
 		return e.Step == "" // There is no step to end, and an entry without a step is not worth adding.

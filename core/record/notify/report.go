@@ -88,7 +88,7 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 }
 
 // Drift reports that a resource has drifted or cannot be checked. Waived drift is only logged.
-func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
+func Drift(tx *state.Tx, o model.Origin, c *model.DriftRow) error {
 	what := o.Title(c.Path)
 	if c.Sync == model.SyncWaived {
 		return Resource(tx, "", c.HostID, what+" has drifted, which is waived: "+c.Message)

@@ -31,7 +31,7 @@ func (t *targets) addEnrollments(tx *state.Tx, orgID string) {
 // yet, by creating an enrollment token or by accepting a network automatically.
 func openedEnvironments(tx *state.Tx) (ids []string) {
 	for _, token := range state.Created[model.EnrollToken](tx) {
-		if token.InstanceID == "" {
+		if token.MachineID == "" {
 			ids = append(ids, token.EnvID)
 		}
 	}

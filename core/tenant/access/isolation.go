@@ -230,7 +230,7 @@ func deliveredSecrets(r state.Reader, env *model.EnvironmentRow) (secrets []mode
 	}
 
 	for _, hostID := range state.Keys[model.HostRow](r, model.ObjectsOf(env.ID)) {
-		if _, hasMachine := state.Get[model.InstanceRow](r, hostID); !hasMachine {
+		if _, hasMachine := state.Get[model.MachineRow](r, hostID); !hasMachine {
 			continue
 		}
 

@@ -51,7 +51,7 @@ func HookReason(r state.Reader, owner model.JobActor, orgID string) string {
 
 // TokenReason explains why an enrollment token's owner keeps it from working, or returns "".
 func TokenReason(r state.Reader, token *model.EnrollToken) string {
-	if token.InstanceID == "" {
+	if token.MachineID == "" {
 		return enrollmentReason(r, token.OwnedBy, token.OrgID, token.EnvID)
 	}
 
@@ -98,7 +98,7 @@ func RecordOwners(tx *state.Tx, actor model.JobActor) error {
 	return errors.Join(
 		claim(tx, func(old, token *model.EnrollToken) bool {
 			// Nobody sees the token that a platform passes to a new machine.
-			isForPlatform := token.InstanceID != "" && token.Expires.IsZero()
+			isForPlatform := token.MachineID != "" && token.Expires.IsZero()
 			token.OwnedBy = actor
 			return old == nil && !isForPlatform
 		}),

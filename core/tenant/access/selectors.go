@@ -146,17 +146,17 @@ func storedSelectors(r state.Reader, orgID string) (all []storedSelector) {
 	for _, pipeline := range lookup.All[model.PipelineRow](r, orgID) {
 		for _, stage := range pipeline.Stages {
 			for _, step := range stage.Steps {
-				add(step.Query, "")
+				add(step.Selector, "")
 			}
 		}
 	}
 
 	for _, orchestration := range lookup.All[model.OrchestrationRow](r, orgID) {
-		add(orchestration.Query, "")
+		add(orchestration.Selector, "")
 	}
 
 	for _, role := range lookup.All[model.RoleRow](r, orgID) {
-		add(role.Query, role.Name)
+		add(role.Selector, role.Name)
 	}
 
 	return all
@@ -173,12 +173,12 @@ func editedRoles(tx *state.Tx, environments []*model.EnvironmentRow) (refs []ref
 		}
 
 		// A role that assigns something stands for its stored members, which follow its revisions.
-		if old.Assigned == current.Assigned && (old.Assigned || followsRename(tx, old.Query, current.Query)) {
+		if old.Assigned == current.Assigned && (old.Assigned || followsRename(tx, old.Selector, current.Selector)) {
 			continue
 		}
 
 		for _, env := range environments {
-			if revision.CanMatchIn(old.Query, env.Name) || revision.CanMatchIn(current.Query, env.Name) {
+			if revision.CanMatchIn(old.Selector, env.Name) || revision.CanMatchIn(current.Selector, env.Name) {
 				refs = append(refs, reference{keyRole, old.Name, plan.Destination{EnvID: env.ID}})
 			}
 		}

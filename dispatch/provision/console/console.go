@@ -33,7 +33,7 @@ const (
 
 // Machines finds the driver of a machine.
 type Machines interface {
-	CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error)
+	CallFor(r state.Reader, i *model.MachineRow) (drivers.Driver, drivers.Call, error)
 }
 
 // Recorder records consoles for one term of leadership. It is safe for concurrent use.
@@ -48,8 +48,8 @@ type Recorder struct {
 
 // recording is the output of one machine. Recorder.mu guards the fields that change.
 type recording struct {
-	instance *model.InstanceRow // as it was at first
-	id       string             // the part of cursors that tells recordings apart
+	machine *model.MachineRow // as it was at first
+	id      string            // the part of cursors that tells recordings apart
 
 	text    []byte
 	dropped int       // bytes before text
@@ -76,7 +76,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		ws := state.NewWatchSet()
 		view := r.local().Watched(ws)
 		for _, w := range state.List[model.MachineWork](view, model.OpenMachineWork) {
-			if i, ok := state.Get[model.InstanceRow](view, w.HostID); ok && i.ID == w.InstanceID && i.Handle != "" {
+			if i, ok := state.Get[model.MachineRow](view, w.HostID); ok && i.ID == w.MachineID && i.Handle != "" {
 				_, _ = r.need(view, i) // not every driver has a console
 			}
 		}
@@ -102,7 +102,7 @@ func (r *Recorder) Run(ctx context.Context) {
 
 // need returns the recording of a machine, creating it if necessary, and keeps it running for another linger period. It
 // returns Conflict if the machine has no console.
-func (r *Recorder) need(view state.Reader, i *model.InstanceRow) (*recording, error) {
+func (r *Recorder) need(view state.Reader, i *model.MachineRow) (*recording, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -112,7 +112,7 @@ func (r *Recorder) need(view state.Reader, i *model.InstanceRow) (*recording, er
 			return nil, err
 		}
 
-		rec = &recording{instance: i, id: rand.Text()[:8]}
+		rec = &recording{machine: i, id: rand.Text()[:8]}
 		r.recordings[i.ID] = rec
 	}
 
@@ -120,7 +120,7 @@ func (r *Recorder) need(view state.Reader, i *model.InstanceRow) (*recording, er
 	return rec, nil
 }
 
-func (r *Recorder) outputter(view state.Reader, i *model.InstanceRow) (drivers.Outputter, drivers.Call, error) {
+func (r *Recorder) outputter(view state.Reader, i *model.MachineRow) (drivers.Outputter, drivers.Call, error) {
 	driver, call, err := r.machines.CallFor(view, i)
 	if err != nil {
 		return nil, call, err
@@ -148,7 +148,7 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 	running := map[string]int{}
 	var waiting, idle []*recording
 	for id, rec := range r.recordings {
-		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
+		i, ok := state.Get[model.MachineRow](view, rec.machine.HostID)
 		deleted := !ok || i.ID != id
 		expired := time.Since(rec.needed) > linger
 
@@ -173,15 +173,15 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 
 	slices.SortFunc(idle, func(a, b *recording) int { return b.needed.Compare(a.needed) })
 	for _, rec := range idle[min(len(idle), maxIdle):] {
-		delete(r.recordings, rec.instance.ID)
+		delete(r.recordings, rec.machine.ID)
 	}
 
 	for _, rec := range waiting {
-		switch n := running[rec.instance.OrgID]; {
+		switch n := running[rec.machine.OrgID]; {
 		case n >= maxRunning:
 			rec.err = fmt.Errorf("%d consoles of the organization are open already", n)
 		case n < maxUnasked || time.Since(rec.read) < linger:
-			running[rec.instance.OrgID]++
+			running[rec.machine.OrgID]++
 			ctx, cancel := context.WithCancel(ctx)
 			rec.stop = cancel
 			rec.err = nil
@@ -216,15 +216,15 @@ func last(text []byte, n int) []byte {
 // console cannot be opened.
 func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	view := r.local()
-	instance, ok := state.Get[model.InstanceRow](view, hostID)
+	machine, ok := state.Get[model.MachineRow](view, hostID)
 	if !ok {
 		return "", "", model.Errorf(model.NotFound, "the host no longer has a machine")
 	}
 
 	// When provisioning fails, the end of the output is stored with the work, and outlives the recording.
-	work, working := state.Get[model.MachineWork](view, instance.ID)
+	work, working := state.Get[model.MachineWork](view, machine.ID)
 	hasSavedOutput := working && work.Console != ""
-	rec, err := r.need(view, instance)
+	rec, err := r.need(view, machine)
 	if err != nil {
 		if !hasSavedOutput {
 			return "", "", err
@@ -251,7 +251,7 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	}
 
 	// A console that cannot be opened is normal while the machine is stopped or being worked on.
-	if len(rec.text) == 0 && rec.err != nil && !working && instance.State == model.InstanceRunning {
+	if len(rec.text) == 0 && rec.err != nil && !working && machine.State == model.MachineRunning {
 		return "", "", model.Errorf(model.Conflict, "the console of the machine cannot be read: %v", rec.err)
 	}
 
@@ -293,10 +293,10 @@ func (rec *recording) textAfter(cursor string) (text, next string) {
 }
 
 // Tail returns the end of the output of a machine, "" if there is none.
-func (r *Recorder) Tail(instanceID string) string {
+func (r *Recorder) Tail(machineID string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if rec := r.recordings[instanceID]; rec != nil {
+	if rec := r.recordings[machineID]; rec != nil {
 		return string(last(rec.text, maxTail))
 	}
 

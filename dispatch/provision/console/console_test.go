@@ -27,12 +27,12 @@ type rig struct {
 	*console.Recorder
 	t        *testing.T
 	db       *statetest.DB
-	machines []*model.InstanceRow
+	machines []*model.MachineRow
 	prints   chan string // "" breaks the connection
 	open     atomic.Int32
 }
 
-func (r *rig) CallFor(state.Reader, *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
+func (r *rig) CallFor(state.Reader, *model.MachineRow) (drivers.Driver, drivers.Call, error) {
 	return r, drivers.Call{}, nil
 }
 
@@ -80,19 +80,19 @@ func withRig(t *testing.T, machines int, test func(t *testing.T, r *rig)) {
 			r.update(func(tx *state.Tx) error {
 				doc := must(model.Decode[model.Host](fmt.Appendf(nil, `{"name": "vm%d", "platform": "Demo Platform"}`, n)))
 				host := must(orchestrate.CreateHost(tx, env.OrgID, env.ID, doc))
-				i := &model.InstanceRow{
+				i := &model.MachineRow{
 					ID:     model.NewID(),
 					OrgID:  env.OrgID,
 					HostID: host.ID,
 					Handle: "h",
-					State:  model.InstanceStarting,
+					State:  model.MachineStarting,
 				}
 
 				r.machines = append(r.machines[:n], i)
 				return errors.Join(state.Put(tx, i), state.Put(tx, &model.MachineWork{
-					InstanceID: i.ID,
-					OrgID:      i.OrgID,
-					HostID:     i.HostID,
+					MachineID: i.ID,
+					OrgID:     i.OrgID,
+					HostID:    i.HostID,
 				}))
 			})
 		}
@@ -174,11 +174,11 @@ func TestConsoleIsOpenOnlyWhileItIsNeeded(t *testing.T) {
 		r.expectOpen(time.Hour, 1)
 		r.update(func(tx *state.Tx) error {
 			return state.Put(tx, &model.MachineWork{
-				InstanceID: i.ID,
-				OrgID:      i.OrgID,
-				HostID:     i.HostID,
-				Failed:     true,
-				Console:    "no disk\n",
+				MachineID: i.ID,
+				OrgID:     i.OrgID,
+				HostID:    i.HostID,
+				Failed:    true,
+				Console:   "no disk\n",
 			})
 		})
 
@@ -189,7 +189,7 @@ func TestConsoleIsOpenOnlyWhileItIsNeeded(t *testing.T) {
 
 		r.expectOpen(time.Second, 1)
 		r.update(func(tx *state.Tx) error {
-			state.Delete[model.InstanceRow](tx, i.HostID)
+			state.Delete[model.MachineRow](tx, i.HostID)
 			return nil
 		})
 

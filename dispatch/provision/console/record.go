@@ -81,7 +81,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		case <-flush:
 			flush = nil
 			if n := maskableLength(pending, time.Since(received)); n > 0 {
-				text := plan.MaskMachineOutput(r.local(), rec.instance.HostID, string(pending[:n]))
+				text := plan.MaskMachineOutput(r.local(), rec.machine.HostID, string(pending[:n]))
 				pending = pending[n:]
 				r.mu.Lock()
 				rec.add(text)
@@ -115,10 +115,10 @@ func maskableLength(pending []byte, silent time.Duration) int {
 func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
 	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenInterval) {
 		view := r.local()
-		instance, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
-		_, working := state.Get[model.MachineWork](view, rec.instance.ID)
-		exists := ok && instance.ID == rec.instance.ID && instance.Handle != ""
-		if !exists || (instance.State == model.InstanceStopped && !working) {
+		machine, ok := state.Get[model.MachineRow](view, rec.machine.HostID)
+		_, working := state.Get[model.MachineWork](view, rec.machine.ID)
+		exists := ok && machine.ID == rec.machine.ID && machine.Handle != ""
+		if !exists || (machine.State == model.MachineStopped && !working) {
 			attempt = 0
 			continue
 		}
@@ -135,7 +135,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 
 		r.setError(rec, nil)
 		start := time.Now()
-		err := r.copyOutput(ctx, view, instance, output)
+		err := r.copyOutput(ctx, view, machine, output)
 
 		// A console that stayed open for a while was not a failure.
 		if time.Since(start) > wordPause {
@@ -151,7 +151,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 }
 
 // copyOutput blocks for as long as the console stays open.
-func (r *Recorder) copyOutput(ctx context.Context, view state.Reader, i *model.InstanceRow, output chunks) error {
+func (r *Recorder) copyOutput(ctx context.Context, view state.Reader, i *model.MachineRow, output chunks) error {
 	driver, call, err := r.outputter(view, i)
 	if err != nil {
 		return err

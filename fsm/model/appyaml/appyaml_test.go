@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // read expands YAML and validates the result, as the commands do.
@@ -50,7 +50,7 @@ func mustRead(t *testing.T, text string) *appyaml.Application {
 
 func parseJSON(t *testing.T, text []byte) map[string]any {
 	t.Helper()
-	fields, err := collection.ParseObject(text)
+	fields, err := resourcetype.ParseObject(text)
 	if err != nil {
 		t.Fatalf("%v: %s", err, text)
 	}
@@ -156,7 +156,7 @@ func TestEveryResourceTypeIsAKeyWithItsAttributesInline(t *testing.T) {
 		})
 	}
 
-	for _, d := range collection.List() {
+	for _, d := range resourcetype.List() {
 		key := appyaml.KeyOf(d.Name)
 		if has(document, key) {
 			t.Errorf("%s is also a field of applications", key)
@@ -170,7 +170,7 @@ func TestEveryResourceTypeIsAKeyWithItsAttributesInline(t *testing.T) {
 		}
 
 		text := fmt.Sprintf("%s: [%s]", key, d.Example)
-		if d.Name == collection.Playbooks {
+		if d.Name == resourcetype.Playbooks {
 			text += "\ntrees: [{name: project, path: /var/lib/project}]"
 		}
 

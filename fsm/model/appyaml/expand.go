@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // The values of the field "format".
@@ -201,7 +201,7 @@ func (x *expander) expandSources() {
 			x.fail(source, place, "the file also has content: keep one")
 		case x.ReadSource == nil:
 			x.fail(source, place, "this application is not read from a directory: write the template under content instead")
-		case collection.IsTemplate(name):
+		case resourcetype.IsTemplate(name):
 			x.fail(source, place, "a source can't be a template: list each file with its own source, or use a tree")
 		case !fs.ValidPath(name):
 			x.fail(source, place, "%.200q is outside the application's directory: move the file there, and use a relative path",
@@ -285,14 +285,14 @@ func nestAttributes(inline *yamldoc.Node, resourceType string, shape *yamldoc.Sh
 // nameEntry names an item of "resources" that has no name.
 func (x *expander) nameEntry(entry *yamldoc.Node, place string) {
 	resourceType := entry.Get("collection").Text()
-	if entry.Get("name") != nil || !collection.Has(resourceType) { // validation reports an unknown type
+	if entry.Get("name") != nil || !resourcetype.Has(resourceType) { // validation reports an unknown type
 		return
 	}
 
 	name, ok := derivedName(resourceType, entry.Get("attributes"))
 	if !ok {
 		x.fail(entry, place, `"name" is missing: add one, because the machine knows a %s by its name`,
-			collection.Noun(resourceType))
+			resourcetype.Noun(resourceType))
 		return
 	}
 
@@ -323,7 +323,7 @@ func (x *expander) expandNames() {
 			key := resourceType + "/" + resource.Get("name").Text()
 			if other := named[key]; other != nil && (x.derived[resource] || x.derived[other]) {
 				x.fail(resource, KeyOf(resourceType), "this is the same %s as in line %d: remove one, or %s",
-					collection.Noun(resourceType), other.Line, namingAdvice(resourceType))
+					resourcetype.Noun(resourceType), other.Line, namingAdvice(resourceType))
 			}
 
 			named[key] = resource

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // shortenHandlers replaces the handlers at the end of the list with "notify", as far as they have no features that
@@ -118,9 +118,9 @@ func runActions(resources map[string]*yamldoc.Node) map[string]string {
 // isPlainCommand reports whether an item of "resources" is a command as "notify" adds it.
 func isPlainCommand(entry *yamldoc.Node) bool {
 	attributes := entry.Get("attributes")
-	isCommand := entry.Get("collection").Text() == collection.Commands && attributes.Get("run") != nil
+	isCommand := entry.Get("collection").Text() == resourcetype.Commands && attributes.Get("run") != nil
 	return isCommand && len(entry.Keys) == 3 && len(attributes.Keys) == 1 &&
-		hasDerivedName(entry, collection.Commands, attributes)
+		hasDerivedName(entry, resourcetype.Commands, attributes)
 }
 
 // trimList removes the items at the end of a list for which omit returns true.

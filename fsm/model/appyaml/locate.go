@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Locate returns the position in the user's YAML that a validation message refers to. app is the result of Expand. The
@@ -48,7 +48,7 @@ func namedResource(app *yamldoc.Node, message string) (resource *yamldoc.Node, r
 
 	// A package and a service often share a name, so the message must also mention the right type.
 	for _, list := range app.Keys {
-		if !strings.Contains(before, collection.Noun(strings.Replace(list, "repositories", "repos", 1))) {
+		if !strings.Contains(before, resourcetype.Noun(strings.Replace(list, "repositories", "repos", 1))) {
 			continue
 		}
 

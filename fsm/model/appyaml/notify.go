@@ -5,13 +5,13 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
 const (
 	servicePrefix = "service://"
-	commandPrefix = "resource://" + collection.Commands + "/"
+	commandPrefix = "resource://" + resourcetype.Commands + "/"
 
 	// maxSimilarServices limits the search for a misspelled service, which compares each pair of names.
 	maxSimilarServices = 100
@@ -77,7 +77,7 @@ func (x *expander) expandNotify() {
 func commandNames(app *yamldoc.Node) map[string]bool {
 	names := map[string]bool{}
 	for _, entry := range app.List("resources") {
-		if entry.Get("collection").Text() == collection.Commands {
+		if entry.Get("collection").Text() == resourcetype.Commands {
 			names[entry.Get("name").Text()] = true
 		}
 	}
@@ -109,7 +109,7 @@ func (n *notifier) actions(notify *yamldoc.Node) (actions []*yamldoc.Node, key s
 func (n *notifier) action(item *yamldoc.Node) (verb, target string) {
 	verb, argument, _ := strings.Cut(item.Text(), " ")
 	argument = strings.TrimSpace(argument)
-	isOneName := collection.IsTemplate(argument) || !strings.ContainsAny(argument, " ,")
+	isOneName := resourcetype.IsTemplate(argument) || !strings.ContainsAny(argument, " ,")
 	isService := isOneName && len(argument) <= maxServiceName
 	switch {
 	case argument == "":
@@ -136,7 +136,7 @@ func (n *notifier) command(item *yamldoc.Node, text string) string {
 		attributes := item.NewObject()
 		attributes.Set("run", item.NewScalar(text))
 		entry := item.NewObject()
-		entry.Set("collection", item.NewScalar(collection.Commands))
+		entry.Set("collection", item.NewScalar(resourcetype.Commands))
 		entry.Set("name", item.NewScalar(name))
 		entry.Set("attributes", attributes)
 		n.appendTo("resources", entry)

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // Print returns an application's document from the API as YAML with short forms. Read turns the result back into the
@@ -54,8 +54,8 @@ func expandsTo(short *ordered.Object, want *yamldoc.Node, shape *yamldoc.Shape) 
 	}
 
 	// Decoding into maps ignores the order of keys.
-	got, _ := collection.ParseObject(model.ToJSON(trimmed(app.Value(), shape).Value()))
-	wanted, _ := collection.ParseObject(model.ToJSON(want.Value()))
+	got, _ := resourcetype.ParseObject(model.ToJSON(trimmed(app.Value(), shape).Value()))
+	wanted, _ := resourcetype.ParseObject(model.ToJSON(want.Value()))
 	return reflect.DeepEqual(got, wanted)
 }
 
@@ -215,7 +215,7 @@ func shortenEntries(app *yamldoc.Node) {
 	app.Remove("resources")
 
 	shapes := map[string]*yamldoc.Shape{}
-	for _, definition := range collection.List() {
+	for _, definition := range resourcetype.List() {
 		shapes[definition.Name] = attributeShape(definition)
 	}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // KeyOf returns the top-level key for a resource type that the API lists under "resources".
@@ -22,9 +22,9 @@ func KeyOf(resourceType string) string {
 }
 
 // typesByKey returns the resource types that the API lists under "resources", by their top-level keys.
-func typesByKey() map[string]collection.Definition {
-	all := map[string]collection.Definition{}
-	for _, definition := range collection.List() {
+func typesByKey() map[string]resourcetype.Definition {
+	all := map[string]resourcetype.Definition{}
+	for _, definition := range resourcetype.List() {
 		all[KeyOf(definition.Name)] = definition
 	}
 
@@ -64,7 +64,7 @@ func Shape() *yamldoc.Shape {
 	})
 	file.Fields["template"].Advice = "to read the template from a file, write source: FILE"
 
-	for _, definition := range collection.List() {
+	for _, definition := range resourcetype.List() {
 		s.Set(KeyOf(definition.Name), &yamldoc.Shape{Kind: "array", Item: inlineShape(definition)})
 	}
 
@@ -125,7 +125,7 @@ func stringForms() map[string]string {
 
 // inlineShape returns the shape of a resource under its type's own key, where its attributes are next to the fields
 // that all resources have. If the type has an attribute called "name", the attribute takes precedence.
-func inlineShape(definition collection.Definition) *yamldoc.Shape {
+func inlineShape(definition resourcetype.Definition) *yamldoc.Shape {
 	s := attributeShape(definition)
 	common := shapeOf(reflect.TypeFor[model.Entry]())
 	for _, key := range common.Keys {
@@ -138,7 +138,7 @@ func inlineShape(definition collection.Definition) *yamldoc.Shape {
 	return s
 }
 
-func attributeShape(definition collection.Definition) *yamldoc.Shape {
+func attributeShape(definition resourcetype.Definition) *yamldoc.Shape {
 	s := shapeOf(reflect.TypeOf(definition.New()))
 	s.Template = false
 	return s

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // maxJinjaWarnings limits the warnings about one string, which may be a whole Jinja template.
@@ -36,7 +36,7 @@ func Texts(app *yamldoc.Node) []Text {
 		for _, item := range items {
 			definition, isType := types[list]
 			if !isType {
-				definition, _ = collection.Get(item.Get("collection").Text())
+				definition, _ = resourcetype.Get(item.Get("collection").Text())
 			}
 
 			all = appendTexts(all, Text{Node: item, List: list, Item: item}, definition)
@@ -59,7 +59,7 @@ func Texts(app *yamldoc.Node) []Text {
 }
 
 // appendTexts appends the strings within t.Node.
-func appendTexts(all []Text, t Text, definition collection.Definition) []Text {
+func appendTexts(all []Text, t Text, definition resourcetype.Definition) []Text {
 	if t.Kind == "string" {
 		t.IsScript = definition.IsScript(t.Field)
 		return append(all, t)

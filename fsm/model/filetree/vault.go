@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // markVaultFiles marks the files that Ansible Vault has encrypted, and the files that hold its password. A password
@@ -14,13 +14,13 @@ import (
 func (b *builder) markVaultFiles() {
 	passwordFiles := map[string]bool{}
 	for name, e := range b.entries {
-		if path.Base(name) != collection.AnsibleConfig {
+		if path.Base(name) != resourcetype.AnsibleConfig {
 			continue
 		}
 
 		config := b.contents[e.Digest]
 		for _, option := range []string{"vault_password_file", "vault_identity_list"} {
-			for _, value := range collection.AnsibleOption(config, option) {
+			for _, value := range resourcetype.AnsibleOption(config, option) {
 				file := value[strings.Index(value, "@")+1:] // an identity has the form LABEL@FILE
 				if named, ok := b.entries[path.Join(path.Dir(name), file)]; ok {
 					passwordFiles[b.followLinks(named.Path)] = true
@@ -34,9 +34,9 @@ func (b *builder) markVaultFiles() {
 		switch {
 		case !e.IsFile():
 		case bytes.HasPrefix(b.contents[e.Digest], []byte("$ANSIBLE_VAULT;")):
-			e.Vault = collection.VaultEncrypted
+			e.Vault = resourcetype.VaultEncrypted
 		case passwordFiles[name] || customaryName.MatchString(path.Base(name)):
-			e.Vault = collection.VaultPassword
+			e.Vault = resourcetype.VaultPassword
 		}
 
 		b.entries[name] = e

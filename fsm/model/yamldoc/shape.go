@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -81,7 +81,7 @@ func (m *Mistakes) Check(n *Node, s *Shape, place string) {
 		m.CheckTag(n, s, place)
 	case n.Tag != "":
 		m.Add(n, "%sonly a site has tags like !env: write the value itself, and quote it if it starts with !", label)
-	case n.Kind == "null", s.Template && collection.IsTemplate(n.Text()):
+	case n.Kind == "null", s.Template && resourcetype.IsTemplate(n.Text()):
 	case !hasKind:
 		m.Add(n, "%sthis must be %s, not %s: %s", label, kindName(s.Kind), kindName(n.Kind), proposal(s, n))
 	case s.Enum != nil && n.Text() != "" && !slices.ContainsFunc(s.Enum, isText):

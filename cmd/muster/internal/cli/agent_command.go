@@ -230,13 +230,13 @@ func pendingFlags(f *pflag.FlagSet) {
 	f.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
-func (s *session) pendingMachines(query string) ([]spec.PendingMachine, error) {
+func (s *session) pendingMachines(selector string) ([]spec.PendingMachine, error) {
 	org, err := s.organization()
 	if err != nil {
 		return nil, err
 	}
 
-	return s.cl.ListPendingMachines(s.ctx, org, client.WithQ(query))
+	return s.cl.ListPendingMachines(s.ctx, org, client.WithQ(selector))
 }
 
 func listPending(s *session) error {
@@ -295,8 +295,8 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 // selectedCodes lists the pending machines that match --selector, asks for confirmation, and returns their codes by
 // environment. If verb is "accept", it skips machines with a duplicate name.
 func (s *session) selectedCodes(verb string) (map[string][]string, error) {
-	query := s.selector(s.text("selector"))
-	all, err := s.pendingMachines(query)
+	selector := s.selector(s.text("selector"))
+	all, err := s.pendingMachines(selector)
 	if err != nil {
 		return nil, err
 	}
@@ -316,7 +316,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	}
 
 	if count == 0 {
-		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, query)
+		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, selector)
 	}
 
 	if s.on("dry-run") {

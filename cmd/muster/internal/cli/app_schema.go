@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-const collectionHelp = `List the resource types that an application can use, or show the attributes of one type.
+const resourceTypeHelp = `List the resource types that an application can use, or show the attributes of one type.
 Resource types are similar to Ansible modules. Each type is a top-level key in the application's
 YAML:
 
@@ -24,12 +24,12 @@ func appSchemaCommand() command {
 	return command{
 		use:     "schema [TYPE]",
 		short:   "List the resource types, or show the attributes of one type",
-		long:    collectionHelp,
+		long:    resourceTypeHelp,
 		example: "  muster app schema\n  muster app schema links\n  muster app schema firewall --json-schema",
 		flags:   func(f *pflag.FlagSet) { f.Bool("json-schema", false, "print only the JSON Schema of TYPE") },
 		run: func(s *session) error {
 			if len(s.args) > 0 {
-				return command{route: "collections.show", send: showCollection}.call(s)
+				return command{route: "collections.show", send: showType}.call(s)
 			}
 
 			cols := columns("NAME", "name", "DESCRIPTION", "description")
@@ -38,10 +38,10 @@ func appSchemaCommand() command {
 	}
 }
 
-// showCollection prints the documentation of a resource type: its description, its attributes and an example. With
+// showType prints the documentation of a resource type: its description, its attributes and an example. With
 // --json-schema, it prints only the JSON Schema.
-func showCollection(s *session, op client.Op) error {
-	var c spec.Collection
+func showType(s *session, op client.Op) error {
+	var c spec.ResourceType
 	if err := s.cl.Call(s.ctx, op, &c); err != nil {
 		return err
 	}

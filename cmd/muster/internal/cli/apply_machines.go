@@ -76,7 +76,7 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 		var err error
 		if m.IsDestroyed {
 			r.showProgress(name + ": destroying its machine")
-			outcome, err = s.waitForDestruction(ctx, host, m.InstanceID)
+			outcome, err = s.waitForDestruction(ctx, host, m.MachineID)
 		} else {
 			err = s.waitForCreation(ctx, r, host)
 		}
@@ -111,7 +111,7 @@ func (s *session) waitForCreation(ctx context.Context, r *report, host map[strin
 				name, m.failure(), model.ShellWord(name))
 		}
 
-		r.showProgress(name + ": " + cmp.Or(m.instance.Waiting, "installing its applications"))
+		r.showProgress(name + ": " + cmp.Or(m.machine.Waiting, "installing its applications"))
 		return m.host.State != model.HostProvisioning && !m.isBusy(), nil
 	})
 }

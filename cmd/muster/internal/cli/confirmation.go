@@ -190,20 +190,20 @@ func objectOf(route spec.Route, params map[string]string, name string) string {
 }
 
 // singular returns the name of one object in a collection of the API.
-func singular(collection string) string {
-	if word := map[string]string{"applicationkeys": "API key", "enrolltokens": "token"}[collection]; word != "" {
+func singular(resourceType string) string {
+	if word := map[string]string{"applicationkeys": "API key", "enrolltokens": "token"}[resourceType]; word != "" {
 		return word
 	}
 
-	if one, ok := strings.CutSuffix(collection, "ies"); ok {
+	if one, ok := strings.CutSuffix(resourceType, "ies"); ok {
 		return one + "y"
 	}
 
-	if strings.HasSuffix(collection, "ss") {
-		return collection
+	if strings.HasSuffix(resourceType, "ss") {
+		return resourceType
 	}
 
-	return strings.TrimSuffix(collection, "s")
+	return strings.TrimSuffix(resourceType, "s")
 }
 
 // pastTense returns the phrase that confirms a command with the given verb, such as "created" for "create".

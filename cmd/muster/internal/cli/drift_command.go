@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 const syncHelp = `Show a host's status and the reason for it. A host is in-sync only if its agent is connected, it has
@@ -136,13 +136,13 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 
 // noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
 func (s *session) noteWaiting(host map[string]string) error {
-	instance, err := s.cl.GetMachine(s.ctx, host["org"], host["env"], host["host"])
+	machine, err := s.cl.GetMachine(s.ctx, host["org"], host["env"], host["host"])
 	if model.CodeOf(err) == model.NotFound { // the host has no machine
 		return nil
 	}
 
-	if err == nil && instance.Waiting != "" {
-		s.note("the host is not receiving changes: %s", instance.Waiting)
+	if err == nil && machine.Waiting != "" {
+		s.note("the host is not receiving changes: %s", machine.Waiting)
 	}
 
 	return err
@@ -280,7 +280,7 @@ func (s *session) printDriftDetails(host map[string]string, ids []string, withDi
 func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
 	// An ID has the form applications/APPLICATION/TYPE/NAME.
 	parts := strings.SplitN(id, "/", 4)
-	if len(parts) == 4 && parts[2] == collection.Playbooks {
+	if len(parts) == 4 && parts[2] == resourcetype.Playbooks {
 		return s.playbookDiffs(host, parts[3]), true
 	}
 
@@ -312,7 +312,7 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 // playbookDiffs returns the diffs of the drifted files of a playbook, each preceded by an empty line. Errors are
 // printed as notes.
 func (s *session) playbookDiffs(host map[string]string, name string) string {
-	sensor, err := s.cl.ReadSensor(s.ctx, host["org"], host["env"], host["host"], collection.Playbooks, name,
+	sensor, err := s.cl.ReadSensor(s.ctx, host["org"], host["env"], host["host"], resourcetype.Playbooks, name,
 		client.WithDiff(true))
 
 	var status struct{ Diffs []spec.FileDiff }

@@ -171,20 +171,20 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 		items, _ := doc[list].([]any)
 		for _, value := range items {
 			item, _ := value.(map[string]any)
-			collection := list
+			resourceType := list
 			switch list {
 			case "repositories":
-				collection = model.TypeRepositories
+				resourceType = model.TypeRepositories
 			case "resources":
-				collection = cell(item["collection"])
+				resourceType = cell(item["collection"])
 			}
 
 			name := "/" + cell(item["name"])
-			if resource == collection+name || resource == list+name {
+			if resource == resourceType+name || resource == list+name {
 				return list, item, nil
 			}
 
-			known = append(known, collection+name)
+			known = append(known, resourceType+name)
 		}
 	}
 

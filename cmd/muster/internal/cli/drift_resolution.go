@@ -157,12 +157,12 @@ func listWaivers(s *session) error {
 
 // readWaivers returns the waivers of the selected hosts.
 func readWaivers(s *session) ([]model.HostWaiver, error) {
-	query, err := s.hostSelector()
+	selector, err := s.hostSelector()
 	if err != nil {
 		return nil, err
 	}
 
-	op, err := s.fleetOperation("waivers.list", query)
+	op, err := s.fleetOperation("waivers.list", selector)
 	if err != nil {
 		return nil, err
 	}

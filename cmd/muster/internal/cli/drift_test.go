@@ -34,7 +34,7 @@ func (machineFiles) Preview(_ context.Context, _ string, tasks []model.Task) ([]
 }
 
 // drifts records what the agent of web1 reports about a resource of the application web.
-func (sh *shell) drifts(collection, name, expected, observed string) {
+func (sh *shell) drifts(resourceType, name, expected, observed string) {
 	sh.t.Helper()
 	err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
@@ -52,7 +52,7 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 			return err
 		}
 
-		return agents.PutCompliance(tx, h.ID, model.Origin{Application: "web", Type: collection, Name: name},
+		return agents.PutDrift(tx, h.ID, model.Origin{Application: "web", Type: resourceType, Name: name},
 			json.RawMessage(expected), json.RawMessage(observed))
 	})
 	if err != nil {

@@ -66,8 +66,8 @@ func TestRepeatedEditFailsWhileAHiddenHostLacksIt(t *testing.T) {
 	// Nobody can ask about hosts outside of the objects that they may read.
 	e.ok("env create Lab")
 	lab := e.newUser("lab", "users --env Lab")
-	for _, query := range []string{"", "?of=environment:Dev", "?of=environment:Missing", "?of=role:all"} {
-		lab.expect("api GET organizations/{org}/hosts/_hidden"+query, exitNotAllowed, "")
+	for _, selector := range []string{"", "?of=environment:Dev", "?of=environment:Missing", "?of=role:all"} {
+		lab.expect("api GET organizations/{org}/hosts/_hidden"+selector, exitNotAllowed, "")
 	}
 }
 

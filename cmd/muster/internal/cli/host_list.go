@@ -69,12 +69,12 @@ func listHosts(s *session) error {
 		return command{route: "hosts.list", list: true, columns: hostNoun().columns}.call(s)
 	}
 
-	query := s.givenSelector()
+	selector := s.givenSelector()
 	if forTool {
-		return s.printHostsForTool(query)
+		return s.printHostsForTool(selector)
 	}
 
-	list, err := s.selectedHosts(query)
+	list, err := s.selectedHosts(selector)
 	if err != nil {
 		return err
 	}
@@ -104,8 +104,8 @@ const (
 	formPrometheus = "prometheus"
 )
 
-func (s *session) printHostsForTool(query string) error {
-	op, err := s.fleetOperation("fleet."+s.form, query)
+func (s *session) printHostsForTool(selector string) error {
+	op, err := s.fleetOperation("fleet."+s.form, selector)
 	if err != nil {
 		return err
 	}

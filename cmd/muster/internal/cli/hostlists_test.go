@@ -40,10 +40,10 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *coretest.Si
 	for i, name := range hosts.Names {
 		e.ok("host label Dev/" + name + " id=" + name + " --detach")
 		hosts.Do(func(tx *state.Tx) error {
-			instance, _ := state.Edit[model.InstanceRow](tx, hosts.IDs[name])
-			instance.Properties = append(instance.Properties,
+			machine, _ := state.Edit[model.MachineRow](tx, hosts.IDs[name])
+			machine.Properties = append(machine.Properties,
 				model.Property{Key: "ip.eth0", Value: fmt.Sprint("192.0.2.", i+1)})
-			return state.Put(tx, instance)
+			return state.Put(tx, machine)
 		})
 	}
 

@@ -183,8 +183,8 @@ func (s *session) suggestHost(err error) error {
 		return fmt.Errorf("%w: did you mean %s?", err, someHosts(qualifiedNames(found)))
 	}
 
-	if query := s.selectorMeantBy(name); query != "" && s.cmd.Flags().Lookup("selector") != nil {
-		return fmt.Errorf("%w: for several hosts, pass -l %s instead", err, quoteWord(query))
+	if selector := s.selectorMeantBy(name); selector != "" && s.cmd.Flags().Lookup("selector") != nil {
+		return fmt.Errorf("%w: for several hosts, pass -l %s instead", err, quoteWord(selector))
 	}
 
 	return err

@@ -22,7 +22,7 @@ func machineColumns() []column {
 }
 
 func machineCommand() command {
-	turnOff := powerCommand("off", "cut the power instead of shutting down cleanly", model.InstanceStopped)
+	turnOff := powerCommand("off", "cut the power instead of shutting down cleanly", model.MachineStopped)
 	turnOff.use = ""
 	turnOff.when = "force"
 	turnOff.verb = "off"
@@ -98,11 +98,11 @@ platform has confirmed the destruction. If the platform refuses, nothing changes
 				},
 			},
 			{use: "retry ID", short: "Retry a failed operation from muster machine list --operations", route: "machines.retry"},
-			powerCommand("start", "Start machines", model.InstanceRunning),
-			powerCommand("stop", "Shut down machines", model.InstanceStopped).or(turnOff),
+			powerCommand("start", "Start machines", model.MachineRunning),
+			powerCommand("stop", "Shut down machines", model.MachineStopped).or(turnOff),
 			rebootMachineCommand(),
-			powerCommand("pause", "Suspend virtual machines", model.InstancePaused),
-			powerCommand("resume", "Resume suspended virtual machines", model.InstanceRunning),
+			powerCommand("pause", "Suspend virtual machines", model.MachinePaused),
+			powerCommand("resume", "Resume suspended virtual machines", model.MachineRunning),
 			consoleCommand(),
 			{
 				use:     "render HOST FILE",
@@ -162,7 +162,7 @@ func machineListCommand() command {
 }
 
 // powerCommand returns a command that starts or stops machines, and waits until they have reached a state.
-func powerCommand(verb, short string, state model.InstanceState) command {
+func powerCommand(verb, short string, state model.MachineState) command {
 	return command{
 		use:     verb + " HOST...",
 		short:   short,
@@ -170,7 +170,7 @@ func powerCommand(verb, short string, state model.InstanceState) command {
 		waits:   waitsItself,
 		timeout: 20 * time.Minute,
 		send: onMachine(func(m machine) (bool, error) {
-			return !m.isBusy() && m.instance.State == state, m.failure()
+			return !m.isBusy() && m.machine.State == state, m.failure()
 		}),
 	}
 }
@@ -178,7 +178,7 @@ func powerCommand(verb, short string, state model.InstanceState) command {
 // rebootMachineCommand returns the command that reboots machines without the help of their agents.
 func rebootMachineCommand() command {
 	c := powerCommand("reboot", "Reboot machines through their platform, for example when muster reboot can't "+
-		"reach the agent", model.InstanceRunning)
+		"reach the agent", model.MachineRunning)
 	c.long = `Reboot machines through their platform, for example when muster reboot can't reach the agent.
 
 The command waits until the agent is back. Unlike muster reboot, it doesn't check that the services
@@ -273,18 +273,18 @@ func image(s *session, op *client.Op) error {
 
 // machine is the state of a host and its machine.
 type machine struct {
-	host     model.Host
-	instance model.Instance
-	exists   bool
+	host    model.Host
+	machine model.Machine
+	exists  bool
 }
 
 // isBusy reports whether a driver is working on the machine.
-func (m machine) isBusy() bool { return m.instance.Step != "" }
+func (m machine) isBusy() bool { return m.machine.Step != "" }
 
 // failure returns the machine's permanent error, nil if there is none.
 func (m machine) failure() error {
-	if m.exists && !m.isBusy() && m.instance.Error != "" {
-		return errors.New(m.instance.Error)
+	if m.exists && !m.isBusy() && m.machine.Error != "" {
+		return errors.New(m.machine.Error)
 	}
 
 	return nil
@@ -315,10 +315,10 @@ func isReady(m machine) (bool, error) {
 func (m machine) String() string {
 	text := string(m.host.State)
 	if m.exists {
-		text += ", machine " + string(m.instance.State)
+		text += ", machine " + string(m.machine.State)
 	}
 
-	for _, more := range []string{m.instance.Waiting, m.instance.Error} {
+	for _, more := range []string{m.machine.Waiting, m.machine.Error} {
 		if more != "" {
 			text += ": " + more
 		}
@@ -332,7 +332,7 @@ func (s *session) machine(ctx context.Context, host map[string]string) (m machin
 		return m, err
 	}
 
-	m.instance, err = s.cl.GetMachine(ctx, host["org"], host["env"], host["host"], client.Pinned(host))
+	m.machine, err = s.cl.GetMachine(ctx, host["org"], host["env"], host["host"], client.Pinned(host))
 	if model.CodeOf(err) == model.NotFound {
 		return m, nil
 	}
@@ -391,7 +391,7 @@ func destroyMachine(s *session, op client.Op) error {
 	}
 
 	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
-		outcome, err := s.waitForDestruction(ctx, op.Params, before.instance.UUID)
+		outcome, err := s.waitForDestruction(ctx, op.Params, before.machine.UUID)
 		if err == nil {
 			s.note("%s: %s", op.Params["host"], oneLine(outcome))
 		}
@@ -404,7 +404,7 @@ func destroyMachine(s *session, op client.Op) error {
 // timeline of its host. The host may be deleted with the machine.
 func (s *session) waitForDestruction(ctx context.Context, host map[string]string, id string) (string, error) {
 	name := host["env"] + "/" + host["host"]
-	isOwn := func(work model.Machine) bool { return work.ID == id && work.Do == model.ActionDestroy }
+	isOwn := func(work model.MachineOperation) bool { return work.ID == id && work.Do == model.ActionDestroy }
 	var watch blockedWatch
 	var entries []model.MachineEntry
 	err := pollUntil(ctx, func() (bool, error) {

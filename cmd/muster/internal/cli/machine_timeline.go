@@ -86,7 +86,7 @@ func (t *machineSteps) follow(ctx context.Context, s *session) error {
 			return true, failedf("the machine was removed from its host in the meantime")
 		}
 
-		if !isInstalling && m.host.State == model.HostProvisioning && m.instance.SynapseState == model.SynapseUp {
+		if !isInstalling && m.host.State == model.HostProvisioning && m.machine.SynapseState == model.SynapseUp {
 			isInstalling = true
 			s.note("%s", stepLine("configure", "installing the host's applications"))
 		}

@@ -9,7 +9,7 @@ import (
 func TestProvisioningIsAwaitedUntilTheDriverHasEnded(t *testing.T) {
 	t.Parallel()
 	for step, want := range map[string]bool{"start": false, "": true} {
-		m := machine{host: model.Host{State: model.HostReady}, instance: model.Instance{Step: step}, exists: true}
+		m := machine{host: model.Host{State: model.HostReady}, machine: model.Machine{Step: step}, exists: true}
 		if got, err := isReady(m); got != want || err != nil {
 			t.Errorf("at step %q: %t, %v", step, got, err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
 
 const patchHelp = `Install operating system updates on hosts with apt, dnf or zypper.
@@ -98,18 +98,18 @@ func readPatchArguments(s *session, a *model.HostAction) {
 
 // preparePatch has the hosts that match the selector query refresh what the plan of a patch depends on. hosts are the
 // matching hosts, or nil for a single host.
-func (s *session) preparePatch(org, query string, hosts []model.HostSummary) error {
-	if err := s.refreshUpdates(org, query); err != nil {
+func (s *session) preparePatch(org, selector string, hosts []model.HostSummary) error {
+	if err := s.refreshUpdates(org, selector); err != nil {
 		return err
 	}
 
-	return s.prepareCVEPatch(org, query, hosts)
+	return s.prepareCVEPatch(org, selector, hosts)
 }
 
 // refreshUpdates asks the hosts that match the selector query to refresh their package index. Hosts that don't respond
 // are named in a note, but don't cause an error.
-func (s *session) refreshUpdates(org, query string) (err error) {
-	s.unrefreshed, err = s.refreshDocument(org, query, model.DocumentUpdates, "the package index")
+func (s *session) refreshUpdates(org, selector string) (err error) {
+	s.unrefreshed, err = s.refreshDocument(org, selector, model.DocumentUpdates, "the package index")
 	if len(s.unrefreshed) > 0 {
 		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s",
 			someHosts(s.unrefreshed))
@@ -120,10 +120,10 @@ func (s *session) refreshUpdates(org, query string) (err error) {
 
 // refreshDocument runs an inventory command on the hosts that match the selector query, and waits for the connected
 // ones for up to refreshWait. It returns the hosts that have not responded. what describes the document.
-func (s *session) refreshDocument(org, query, command, what string) (stale []string, err error) {
+func (s *session) refreshDocument(org, selector, command, what string) (stale []string, err error) {
 	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
 	cl := s.cl.Direct()
-	run, err := cl.CreateRun(s.ctx, org, spec.RunRequest{Command: command, Q: query})
+	run, err := cl.CreateRun(s.ctx, org, spec.RunRequest{Command: command, Q: selector})
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
 		return nil, nil // the caller's next request fails too, with a clearer error
 	} else if err != nil {

@@ -9,9 +9,9 @@ import (
 
 // cvePatch is what "muster patch --cve" checks after its rollout.
 type cvePatch struct {
-	id, org string
-	query   string                 // selects the patched hosts, even though patching has changed them
-	hosts   map[spec.HostName]bool // the same hosts; nil for a single host
+	id, org  string
+	selector string                 // selects the patched hosts, even though patching has changed them
+	hosts    map[spec.HostName]bool // the same hosts; nil for a single host
 }
 
 // maxQueryInURL is the length up to which a selector fits into a URL.
@@ -19,12 +19,12 @@ const maxQueryInURL = 4000
 
 // prepareCVEPatch makes the plan of a patch with --cve start from the hosts' current packages, and arranges for the
 // result to be checked. hosts are the hosts that query matches, or nil for a single host.
-func (s *session) prepareCVEPatch(org, query string, hosts []model.HostSummary) error {
+func (s *session) prepareCVEPatch(org, selector string, hosts []model.HostSummary) error {
 	if s.text("cve") == "" {
 		return nil
 	}
 
-	p := &cvePatch{id: s.text("cve"), org: org, query: query}
+	p := &cvePatch{id: s.text("cve"), org: org, selector: selector}
 	if hosts != nil {
 		p.hosts = map[spec.HostName]bool{}
 		var ids []string
@@ -33,7 +33,7 @@ func (s *session) prepareCVEPatch(org, query string, hosts []model.HostSummary) 
 			p.hosts[spec.HostName{Host: h.Name, Environment: h.Environment}] = true
 		}
 
-		p.query = model.Term("id", ids...)
+		p.selector = model.Term("id", ids...)
 	}
 
 	s.cvePatch = p
@@ -50,13 +50,13 @@ func (p *cvePatch) addPlanned(names []string) {
 		env, host, _ := strings.Cut(name, "/")
 		if key := (spec.HostName{Host: host, Environment: env}); !p.hosts[key] {
 			p.hosts[key] = true
-			p.query += " or (" + model.Term("env", env) + " " + model.Term("name", host) + ")"
+			p.selector += " or (" + model.Term("env", env) + " " + model.Term("name", host) + ")"
 		}
 	}
 }
 
 func (s *session) refreshSources() error {
-	_, err := s.refreshDocument(s.cvePatch.org, s.cvePatch.query, model.DocumentSources, "the source packages")
+	_, err := s.refreshDocument(s.cvePatch.org, s.cvePatch.selector, model.DocumentSources, "the source packages")
 	return err
 }
 
@@ -80,7 +80,7 @@ func (s *session) checkCVEPatch(outcome error) error {
 	reasons := map[spec.HostName][]string{}
 	var remaining []spec.HostName
 	add := func(host spec.HostName, reason string) {
-		if len(p.query) > maxQueryInURL && !p.hosts[host] { // doc is then about all hosts
+		if len(p.selector) > maxQueryInURL && !p.hosts[host] { // doc is then about all hosts
 			return
 		}
 
@@ -126,10 +126,10 @@ func (s *session) readPatchedHosts() (spec.Vulnerability, error) {
 		return spec.Vulnerability{}, err
 	}
 
-	query := s.cvePatch.query
-	if len(query) > maxQueryInURL {
-		query = ""
+	selector := s.cvePatch.selector
+	if len(selector) > maxQueryInURL {
+		selector = ""
 	}
 
-	return s.readVulnerability(s.cvePatch.id, query)
+	return s.readVulnerability(s.cvePatch.id, selector)
 }

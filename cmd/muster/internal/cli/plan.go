@@ -227,7 +227,7 @@ func writeForeign(b *strings.Builder, hosts []model.PlanHost) {
 					continue
 				}
 
-				line := task.Effect + " " + model.ResourceRef{Type: task.Collection, Key: task.Resource}.Label()
+				line := task.Effect + " " + model.ResourceRef{Type: task.Type, Key: task.Resource}.Label()
 				if hostsOfLine[line] == nil {
 					lines = append(lines, line)
 				}
@@ -378,7 +378,7 @@ func plannedEffectText(t *model.PlanTask) string {
 	switch {
 	case t.Foreign:
 		return strings.TrimSuffix(t.Effect+" (not created by Muster): "+t.Detail, ": ")
-	case t.Collection == model.TypeFiles && isPlain && t.Diff != "" && t.Detail == "":
+	case t.Type == model.TypeFiles && isPlain && t.Diff != "" && t.Detail == "":
 		return ""
 	}
 

@@ -114,13 +114,13 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 	machines := map[string]string{} // names by instance; machines come first
 	for _, o := range objects {
 		if o.Kind == "machine" {
-			machines[o.Instance] = o.Name
+			machines[o.MachineID] = o.Name
 		} else if s.form == formTable {
 			o.ID = ""
 
 			// Name a volume after the machine that it belongs to.
-			if machines[o.Instance] != "" && o.Instance != "" {
-				o.Name = machines[o.Instance] + path.Ext(o.Name)
+			if machines[o.MachineID] != "" && o.MachineID != "" {
+				o.Name = machines[o.MachineID] + path.Ext(o.Name)
 			}
 
 			o.Name = withoutMiddle(o.Name)

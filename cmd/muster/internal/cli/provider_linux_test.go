@@ -41,7 +41,7 @@ func newShellWithProvider(t *testing.T, people ...string) (sh *shell, provider *
 }
 
 // signInAtProvider signs a browser in through the provider, and returns the token in its cookie.
-func (sh *shell) signInAtProvider(provider *glewlwyd.Provider, user, query string) string {
+func (sh *shell) signInAtProvider(provider *glewlwyd.Provider, user, selector string) string {
 	sh.t.Helper()
 	jar, _ := cookiejar.New(nil) // it never fails
 	browser := &http.Client{
@@ -58,7 +58,7 @@ func (sh *shell) signInAtProvider(provider *glewlwyd.Provider, user, query strin
 		return resp
 	}
 
-	back := provider.Approve(user, get("/login/oidc"+query).Header.Get("Location"))
+	back := provider.Approve(user, get("/login/oidc"+selector).Header.Get("Location"))
 	for _, cookie := range get("/login/oidc/callback?" + back.Encode()).Cookies() {
 		if cookie.Name == "muster_session" {
 			return cookie.Value

@@ -124,10 +124,10 @@ func TestDestructionSucceedsOnlyIfThePlatformConfirmsIt(t *testing.T) {
 	site.Do(func(tx *state.Tx) error {
 		platform, err := lookup.ByName[model.PlatformRow](tx, site.Org, "cloud")
 		for _, name := range []string{"h00", "h01"} {
-			instance, _ := state.Edit[model.InstanceRow](tx, site.IDs[name])
-			instance.PlatformID = platform.ID
-			instance.Handle = name
-			err = errors.Join(err, state.Put(tx, instance))
+			machine, _ := state.Edit[model.MachineRow](tx, site.IDs[name])
+			machine.PlatformID = platform.ID
+			machine.Handle = name
+			err = errors.Join(err, state.Put(tx, machine))
 		}
 
 		return err
@@ -142,14 +142,14 @@ func TestDestructionSucceedsOnlyIfThePlatformConfirmsIt(t *testing.T) {
 	}
 
 	confirm := onWork(func(tx *state.Tx, work *model.MachineWork) error {
-		return machines.RecordDriverResult(tx, work.InstanceID, work.Mark, machines.DriverResult{})
+		return machines.RecordDriverResult(tx, work.MachineID, work.Mark, machines.DriverResult{})
 	})
 	forget := onWork(func(tx *state.Tx, work *model.MachineWork) error {
-		if err := machines.AbandonMachine(tx, work.OrgID, work.InstanceID); err != nil {
+		if err := machines.AbandonMachine(tx, work.OrgID, work.MachineID); err != nil {
 			return err
 		}
 
-		return orchestrate.DeleteInstance(tx, work.OrgID, work.HostID)
+		return orchestrate.DeleteMachine(tx, work.OrgID, work.HostID)
 	})
 
 	e.expectWhile(confirm, "machine destroy h00 --yes", exitDone, "h00: its machine was destroyed")

@@ -202,7 +202,7 @@ func (s *session) chosenRollout(verb string) (org, id string, err error) {
 // rolloutName returns what messages call a rollout: the number of its revision, which is easy to type, or its ID if it
 // doesn't deliver exactly one.
 func rolloutName(ro model.Rollout) string {
-	if len(ro.Revisions) == 1 && ro.Query == "" {
+	if len(ro.Revisions) == 1 && ro.Selector == "" {
 		return strconv.Itoa(ro.Revisions[0])
 	}
 

@@ -165,8 +165,8 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 func missingDashError(s *session) error {
 	target := quoteWord(s.args[0])
 	program := s.args[1:]
-	if query := s.peek("selector"); query != "" {
-		target = "-l " + quoteWord(query)
+	if selector := s.peek("selector"); selector != "" {
+		target = "-l " + quoteWord(selector)
 		program = s.args
 	} else if len(program) > 0 && strings.ContainsAny(s.args[0], "*?:=") {
 		target = "-l " + target

@@ -108,19 +108,19 @@ func (s *session) hostSelector() (string, error) {
 }
 
 // fleetOperation returns an operation for an organization-wide route, with query as its host selector.
-func (s *session) fleetOperation(route, query string) (client.Op, error) {
+func (s *session) fleetOperation(route, selector string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if err := s.fill(&op, nil); err != nil {
 		return op, err
 	}
 
-	op.Query.Set("q", query)
+	op.Query.Set("q", selector)
 	return op, nil
 }
 
 // selectedHosts returns the hosts that a selector matches, the most urgent first unless the user passed --sort.
-func (s *session) selectedHosts(query string) (spec.HostList, error) {
-	op, err := s.fleetOperation("fleet.hosts.list", query)
+func (s *session) selectedHosts(selector string) (spec.HostList, error) {
+	op, err := s.fleetOperation("fleet.hosts.list", selector)
 	if err != nil {
 		return spec.HostList{}, err
 	}
@@ -181,10 +181,10 @@ func (s *session) noteWarnings(warnings []string) {
 }
 
 // matchingHosts returns the hosts that a selector matches, or an error if there are none.
-func (s *session) matchingHosts(query string) (spec.HostList, error) {
-	list, err := s.selectedHosts(query)
+func (s *session) matchingHosts(selector string) (spec.HostList, error) {
+	list, err := s.selectedHosts(selector)
 	if err == nil && list.Total == 0 {
-		err = model.Errorf(model.NotFound, "no host matches %s", query)
+		err = model.Errorf(model.NotFound, "no host matches %s", selector)
 	}
 
 	return list, err
@@ -195,10 +195,10 @@ func (s *session) matchingHosts(query string) (spec.HostList, error) {
 // --yes or --dry-run is set. It then returns a selector of their IDs, so that the command runs on exactly the hosts
 // that the user saw.
 func (s *session) confirmedSelector(action string) (string, error) {
-	query := s.selector(s.text("selector"))
-	list, err := s.matchingHosts(query)
+	selector := s.selector(s.text("selector"))
+	list, err := s.matchingHosts(selector)
 	if err != nil || !list.BareWords || s.on("yes") || s.on("dry-run") {
-		return query, err
+		return selector, err
 	}
 
 	ids := make([]string, len(list.Items))

@@ -183,7 +183,7 @@ func (o *statusOverview) hostEntries() (entries []statusEntry) {
 			entry.details += fmt.Sprintf(" and %d more", more)
 		}
 
-		selector := model.ShellWord(bothSelectors(o.selector, group.Query))
+		selector := model.ShellWord(bothSelectors(o.selector, group.Selector))
 		switch model.HostStatus(group.Value) {
 		case model.StatusDrifted:
 			entry.next = "drift list -l " + selector

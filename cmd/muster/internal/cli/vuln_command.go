@@ -136,13 +136,13 @@ func (s *session) printVulnerablePackages(items []spec.VulnerablePackage) error 
 }
 
 // readVulnerability returns what a CVE or advisory means for the hosts that match a selector.
-func (s *session) readVulnerability(id, query string) (doc spec.Vulnerability, err error) {
+func (s *session) readVulnerability(id, selector string) (doc spec.Vulnerability, err error) {
 	org, err := s.organization()
 	if err != nil {
 		return doc, err
 	}
 
-	return s.cl.GetVulnerability(s.ctx, org, id, client.WithQ(query))
+	return s.cl.GetVulnerability(s.ctx, org, id, client.WithQ(selector))
 }
 
 func showVulnerability(s *session) error {

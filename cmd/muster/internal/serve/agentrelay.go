@@ -157,8 +157,8 @@ func (a agentAPI) ReadFile(ctx context.Context, hostID, path string, offset int6
 }
 
 // Sensor implements api.Agents.
-func (a agentAPI) Sensor(ctx context.Context, hostID, collection, name string) (json.RawMessage, error) {
-	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectSensor, Collection: collection, Name: name})
+func (a agentAPI) Sensor(ctx context.Context, hostID, resourceType, name string) (json.RawMessage, error) {
+	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectSensor, Type: resourceType, Name: name})
 	return out.Value, err
 }
 
@@ -168,14 +168,14 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 	steps := make([]wire.Step, len(tasks))
 	for i, t := range tasks {
 		steps[i] = wire.Step{
-			Collection: t.Collection,
-			Resource:   t.Resource,
-			Verb:       wire.Verb(t.Verb),
-			Action:     t.Action,
-			Want:       t.Want,
-			Restart:    t.Restart,
-			Purge:      t.Purge,
-			Dropped:    t.Dropped,
+			Type:     t.Type,
+			Resource: t.Resource,
+			Verb:     wire.Verb(t.Verb),
+			Action:   t.Action,
+			Want:     t.Want,
+			Restart:  t.Restart,
+			Purge:    t.Purge,
+			Dropped:  t.Dropped,
 		}
 	}
 

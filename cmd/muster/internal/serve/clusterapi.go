@@ -497,13 +497,13 @@ func (e enrollTokens) CreateEnrollToken(
 
 // MachineToken returns the text of the token with which the agent on a machine that Muster provisioned enrolls. Unlike
 // CreateEnrollToken, it writes nothing.
-func (e enrollTokens) MachineToken(r state.Reader, instance *model.InstanceRow) (string, error) {
-	keys, err := agents.KeysOf(r, instance.OrgID)
+func (e enrollTokens) MachineToken(r state.Reader, machine *model.MachineRow) (string, error) {
+	keys, err := agents.KeysOf(r, machine.OrgID)
 	if err != nil {
 		return "", err
 	}
 
-	id, seed, err := instances.MachineToken(r, instance.OrgID, instance.ID)
+	id, seed, err := instances.MachineToken(r, machine.OrgID, machine.ID)
 	if err != nil {
 		return "", err
 	}
@@ -514,11 +514,11 @@ func (e enrollTokens) MachineToken(r state.Reader, instance *model.InstanceRow) 
 		CA:         e.pin(r),
 		Key:        keys.Public.Signing,
 		Generation: keys.Public.Generation,
-		OrgID:      instance.OrgID,
+		OrgID:      machine.OrgID,
 	}
 
 	// The token is returned without these names if the lookup fails.
-	if doc, err := document.Instance(r, instance.OrgID, instance.HostID); err == nil {
+	if doc, err := document.Machine(r, machine.OrgID, machine.HostID); err == nil {
 		token.Organization = doc.Organization
 		token.Environment = doc.Environment
 	}

@@ -345,9 +345,9 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 		Term:          lead.Term,
 		Store:         leaderStore{lead, n},
 		DriverQueries: d.queries(n),
-		ConsoleTail: func(instanceID string) string {
+		ConsoleTail: func(machineID string) string {
 			if recorder := d.consoles.Load(); recorder != nil {
-				return recorder.Tail(instanceID)
+				return recorder.Tail(machineID)
 			}
 
 			return ""

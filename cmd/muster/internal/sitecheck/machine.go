@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/internal/typo"
 )
@@ -130,7 +130,7 @@ func (in *installation) foreignThing(res model.Resource) string {
 		key = in.packageName(p)
 	}
 
-	for _, name := range append(accountsOf(res), collection.Noun(res.Ref().Type)+" "+key) {
+	for _, name := range append(accountsOf(res), resourcetype.Noun(res.Ref().Type)+" "+key) {
 		if other.names.MatchString(name) && !in.isDeclared(name) {
 			return "the " + name
 		}
@@ -183,7 +183,7 @@ func accountsOf(res model.Resource) []string {
 	return slices.DeleteFunc(accounts, func(account string) bool {
 		_, name, _ := strings.Cut(account, " ")
 		_, notNumber := strconv.Atoi(name)
-		return want["ensure"] == model.Absent || name == "" || notNumber == nil || collection.IsTemplate(name)
+		return want["ensure"] == model.Absent || name == "" || notNumber == nil || resourcetype.IsTemplate(name)
 	})
 }
 
@@ -269,12 +269,12 @@ func (c *checker) checkNotifiedServices(app *application) {
 		// The service that "notify" adds has the position of that action.
 		node := app.Node.List("services")[i]
 		name := service.Name
-		if node.Get("enabled") != nil || !notified[node.At()+"service://"+name] || collection.IsTemplate(name) {
+		if node.Get("enabled") != nil || !notified[node.At()+"service://"+name] || resourcetype.IsTemplate(name) {
 			continue
 		}
 
 		hasPackage := slices.ContainsFunc(doc.Packages, func(p model.Package) bool {
-			return isRelated(name, p.Name) || collection.IsTemplate(p.Name)
+			return isRelated(name, p.Name) || resourcetype.IsTemplate(p.Name)
 		})
 		hasUnit := slices.ContainsFunc(doc.Files, func(f model.File) bool {
 			return strings.Contains(f.Path, "/system/"+name)

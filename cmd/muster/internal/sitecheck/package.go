@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/resourcetype"
+	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 	"github.com/muster-hq/muster/internal/systems"
 )
 
@@ -115,7 +115,7 @@ func (in *installation) unknownRepository(p *model.Package, sources string) stri
 
 		// A package such as remi-release adds repositories such as remi-safe.
 		stem, _, _ := strings.Cut(strings.ToLower(name), "-")
-		isStandIn := strings.Contains(name, sampleName) || collection.IsTemplate(name)
+		isStandIn := strings.Contains(name, sampleName) || resourcetype.IsTemplate(name)
 		if !isBuiltIn && !isStandIn && !strings.Contains(sources, stem) {
 			return name
 		}
@@ -127,7 +127,7 @@ func (in *installation) unknownRepository(p *model.Package, sources string) stri
 // checkConfiguredPrograms warns about the first file for a program that nothing in the site installs.
 func (in *installation) checkConfiguredPrograms() {
 	mayInstall := slices.ContainsFunc(in.expanded.Entries, func(e model.Entry) bool {
-		return e.Collection == collection.Commands || e.Collection == "archives"
+		return e.Type == resourcetype.Commands || e.Type == "archives"
 	})
 	if mayInstall {
 		return
@@ -142,7 +142,7 @@ func (in *installation) checkConfiguredPrograms() {
 
 		program := found[1]
 		isInstalled := slices.ContainsFunc(in.app.row.Document.Packages, func(p model.Package) bool {
-			return collection.IsTemplate(p.Name) || isRelated(program, p.Ref().Key) || strings.Contains(p.Ref().Key, program)
+			return resourcetype.IsTemplate(p.Name) || isRelated(program, p.Ref().Key) || strings.Contains(p.Ref().Key, program)
 		})
 		if !isInstalled && !in.isInOtherApplication(in.app, program) {
 			in.warnAt(in.app.nodeOf(res), "nothing in this site installs %s: add its package, unless the hosts already have it",
@@ -168,7 +168,7 @@ func (in *installation) checkPodman() {
 		})
 	}
 
-	isPodman := func(p model.Package) bool { return collection.IsTemplate(p.Name) || isRelated("podman", p.Name) }
+	isPodman := func(p model.Package) bool { return resourcetype.IsTemplate(p.Name) || isRelated("podman", p.Name) }
 	if !slices.ContainsFunc(in.app.row.Document.Packages, isPodman) && !in.isInOtherApplication(in.app, "podman") {
 		in.warnAt(at, "nothing in this site installs Podman: add the packages podman and catatonit, "+
 			"unless the hosts already have them")

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/resourcetype/version"
 	"github.com/muster-hq/muster/internal/selector"
 	"github.com/muster-hq/muster/internal/systems"
 )
@@ -71,7 +71,7 @@ func (c *checker) samplesOfRole(r *role) []*sample {
 
 		// A host of this role also has every role that can't fail to match it.
 		for _, other := range c.roles {
-			isCertain := other.row.Assigned && (other.row.Query == r.row.Query ||
+			isCertain := other.row.Assigned && (other.row.Selector == r.row.Selector ||
 				!selector.CanMatch(selector.Not{Node: other.selector}, decider(env, nil)))
 			if isCertain {
 				s.roles = append(s.roles, other)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/redact"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // harmlessValue matches what keys with secret names hold besides secrets: switches, paths, and the placeholder of the
@@ -65,7 +65,7 @@ func findPlainSecret(n *yamldoc.Node, key string, isSecret bool) *yamldoc.Node {
 	case n.Kind == "string":
 		text := n.Text()
 		isSecret = isSecret || redact.IsSecretName(key) || strings.Contains(text, "PRIVATE KEY-----")
-		if isSecret && !harmlessValue.MatchString(text) && !collection.IsTemplate(text) {
+		if isSecret && !harmlessValue.MatchString(text) && !resourcetype.IsTemplate(text) {
 			return n
 		}
 	}

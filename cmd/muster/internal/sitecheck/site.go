@@ -131,11 +131,11 @@ func (c *checker) addRole(d sitedir.Declaration) {
 	r := &role{Declaration: d, applications: decodeField[[]string](d, "applications")}
 	r.row = &model.RoleRow{
 		Object:   model.NewObject(c.org.ID, c.org.ID, d.Name),
-		Query:    decodeField[string](d, "q"),
+		Selector: decodeField[string](d, "q"),
 		Priority: decodeField[int](d, "priority"),
 	}
 
-	if parsed, err := selector.Parse(r.row.Query); err == nil && r.row.Query != "" {
+	if parsed, err := selector.Parse(r.row.Selector); err == nil && r.row.Selector != "" {
 		r.selector = parsed
 	}
 

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
-	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/resourcetype"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -141,7 +141,7 @@ func (c *checker) checkText(app *application, t *template) {
 		c.checkScript(app, t)
 	}
 
-	if t.IsScript || (t.file == "" && !collection.IsTemplate(t.source())) {
+	if t.IsScript || (t.file == "" && !resourcetype.IsTemplate(t.source())) {
 		return
 	}
 

@@ -1,0 +1,256 @@
+package spec_test
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"flag"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/resourcetype"
+)
+
+// requiredInJSON ends the comment of a field that the API requires and that YAML can omit.
+const requiredInJSON = " It is required in JSON."
+
+// comments holds the comments of structs and fields by names such as "model.File" and "model.File.Path".
+type comments map[string]string
+
+func readComments(t *testing.T) comments {
+	t.Helper()
+	all := comments{}
+	for _, dir := range []string{"../../fsm/model", "../../internal/resourcetype"} {
+		files, _ := filepath.Glob(dir + "/*.go")
+		for _, name := range files {
+			file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			for _, decl := range file.Decls {
+				if decl, ok := decl.(*ast.GenDecl); ok && decl.Tok == token.TYPE {
+					all.add(file.Name.Name, decl)
+				}
+			}
+		}
+	}
+
+	return all
+}
+
+func (c comments) add(pkg string, decl *ast.GenDecl) {
+	line := func(g *ast.CommentGroup) string { return strings.Join(strings.Fields(g.Text()), " ") }
+	typ := decl.Specs[0].(*ast.TypeSpec)
+	s, ok := typ.Type.(*ast.StructType)
+	if !ok {
+		return
+	}
+
+	name := pkg + "." + typ.Name.Name
+	c[name] = strings.TrimPrefix(line(decl.Doc), typ.Name.Name+" is ")
+	for _, f := range s.Fields.List {
+		for _, field := range f.Names {
+			above := strings.TrimPrefix(line(f.Doc), field.Name+" ")
+			c[name+"."+field.Name] = cmp.Or(line(f.Comment), strings.TrimPrefix(above, "is "))
+		}
+	}
+}
+
+// documentedField is a field of a JSON object that users write.
+type documentedField struct {
+	reflect.StructField
+	key, meaning string
+}
+
+// fields returns the fields of a struct and of its embedded structs, except for those that the server sets.
+func (c comments) fields(t *testing.T, typ reflect.Type) (all []documentedField) {
+	t.Helper()
+	for f := range typ.Fields() {
+		key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		switch meaning := c[typ.String()+"."+f.Name]; {
+		case f.Anonymous:
+			all = append(all, c.fields(t, f.Type)...)
+		case key == "", key == "-":
+		case meaning != "":
+			all = append(all, documentedField{f, key, meaning})
+		case !slices.Contains([]string{"uuid", "version", "organization", "locked"}, key):
+			t.Errorf("%s.%s has no comment: say what it means", typ, f.Name)
+		}
+	}
+
+	return all
+}
+
+// schema adds the JSON schema of a type to s.
+func (c comments) schema(t *testing.T, typ reflect.Type, s *ordered.Object) *ordered.Object {
+	t.Helper()
+	switch kind := typ.Kind(); {
+	case typ == reflect.TypeFor[json.RawMessage](), kind == reflect.Interface:
+	case kind == reflect.Pointer:
+		c.schema(t, typ.Elem(), s)
+	case kind == reflect.Struct:
+		c.object(t, typ, s)
+	case kind == reflect.Slice:
+		s.SetValueForKey("type", "array")
+		s.SetValueForKey("items", c.schema(t, typ.Elem(), ordered.New()))
+	case kind == reflect.Map:
+		s.SetValueForKey("type", "object")
+		s.SetValueForKey("additionalProperties", c.schema(t, typ.Elem(), ordered.New()))
+	case kind == reflect.String && reflect.PointerTo(typ).Implements(reflect.TypeFor[json.Unmarshaler]()):
+		s.SetValueForKey("type", []string{"string", "number"})
+	case kind == reflect.String:
+		s.SetValueForKey("type", "string")
+	case kind == reflect.Bool:
+		s.SetValueForKey("type", "boolean")
+	default:
+		s.SetValueForKey("type", "integer")
+	}
+
+	return s
+}
+
+func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
+	t.Helper()
+	_, open := typ.FieldByName("preserved") // it keeps unknown fields, and says in comments what is required
+	properties := ordered.New()
+	required := []string{}
+	for _, f := range c.fields(t, typ) {
+		meaning, isRequired := strings.CutSuffix(strings.ToUpper(f.meaning[:1])+f.meaning[1:], " It is required.")
+		isRequired = isRequired || strings.HasSuffix(meaning, requiredInJSON)
+		if isRequired || (!open && f.Tag.Get("json") == f.key) {
+			required = append(required, f.key)
+		}
+
+		p := c.schema(t, f.Type, ordered.New())
+		p.SetValueForKey("description", meaning)
+		if values := f.Tag.Get("enum"); values != "" && p.Get("type") == "string" {
+			p.SetValueForKey("enum", strings.Split(values, ","))
+		}
+
+		if f.key == "ensure" {
+			p.SetValueForKey("default", "present")
+		} else if strings.Contains(meaning, "true by default") {
+			p.SetValueForKey("default", true)
+		}
+
+		if f.Tag.Get("id") != "" {
+			p.SetValueForKey("x-id", true)
+		}
+
+		properties.SetValueForKey(f.key, p)
+	}
+
+	s.SetValueForKey("type", "object")
+	if typ == reflect.TypeFor[model.Risky]() {
+		s.SetValueForKey("type", []string{"object", "boolean"})
+	}
+
+	s.SetValueForKey("properties", properties)
+	s.SetValueForKey("required", required)
+	s.SetValueForKey("additionalProperties", open)
+}
+
+// generateTypes describes all collections from their Go types.
+func generateTypes(t *testing.T) (all []spec.ResourceType) {
+	t.Helper()
+	c := readComments(t)
+	add := func(name string, value any, description, example string) {
+		typ := reflect.TypeOf(value).Elem()
+		description = cmp.Or(description, c[typ.String()])
+		doc := spec.ResourceType{
+			Name:        name,
+			Noun:        resourcetype.Noun(name),
+			Description: strings.ToUpper(description[:1]) + description[1:],
+			List:        model.ListOf(name),
+			Example:     []byte(example),
+		}
+
+		if doc.List == "" {
+			doc.List = "resources"
+			doc.Place = (&model.Entry{Type: name}).Placed()
+		}
+
+		s := ordered.New()
+		s.SetValueForKey("$schema", "https://json-schema.org/draft/2020-12/schema")
+		s.SetValueForKey("title", name)
+		s.SetValueForKey("description", doc.Description)
+		doc.Schema = model.ToJSON(c.schema(t, typ, s))
+		all = append(all, doc)
+	}
+
+	add(model.TypeFiles, new(model.File), "A file whose content is rendered from a template.",
+		`{"name": "motd", "path": "/etc/motd", "mode": "644"}`)
+	add(model.TypeDirectories, new(model.Directory), "A directory.",
+		`{"name": "data", "path": "/srv/shop", "mode": "750"}`)
+	add(model.TypePackages, new(model.Package), "A package.", `{"name": "nginx"}`)
+	add(model.TypeServices, new(model.Service), "A service that runs or is stopped.", `{"name": "nginx", "enabled": true}`)
+	add(model.TypeUsers, new(model.UserResource), "A local user account.", `{"name": "shop", "system": true}`)
+	add(model.TypeGroups, new(model.GroupResource), "A local group.", `{"name": "shop"}`)
+	add(model.TypeRepositories, new(model.Repository), "A package repository.",
+		`{"name": "shop", "location": "https://packages.example.org/debian stable main"}`)
+	for _, d := range resourcetype.List() {
+		add(d.Name, d.New(), "", d.Example)
+	}
+
+	slices.SortFunc(all, func(a, b spec.ResourceType) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// checkGenerated compares a generated file with its content. With the flag -update it writes the file.
+func checkGenerated(t *testing.T, path, content string) {
+	t.Helper()
+	if flag.Lookup("update").Value.String() == "true" {
+		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if old, _ := os.ReadFile(path); string(old) != content {
+		t.Errorf("%s does not match the types: run go generate ./api/spec", path)
+	}
+}
+
+func TestCollectionsAreInSync(t *testing.T) {
+	var lines []string
+	for _, c := range generateTypes(t) {
+		lines = append(lines, string(model.ToJSON(c)))
+	}
+
+	checkGenerated(t, "resourcetypes.json", "[\n"+strings.Join(lines, ",\n")+"\n]\n")
+}
+
+func TestExamplesPassSchemaAndValidation(t *testing.T) {
+	for _, c := range generateTypes(t) {
+		doc, _ := jsonschema.UnmarshalJSON(bytes.NewReader(c.Schema))
+		compiler := jsonschema.NewCompiler()
+		if err := compiler.AddResource("schema.json", doc); err != nil {
+			t.Fatal(err)
+		}
+
+		schema := compiler.MustCompile("schema.json")
+		example, _ := resourcetype.ParseObject(c.Example)
+		app, err := model.Merge(model.Application{Name: "shop"}, c.Application())
+		if err := errors.Join(err, app.Validate(), schema.Validate(example)); err != nil || len(app.Resources()) != 1 {
+			t.Errorf("%s: %d resources, error %v", c.Name, len(app.Resources()), err)
+		}
+
+		example["name"] = []any{}
+		if schema.Validate(example) == nil {
+			t.Errorf("the schema of %s accepts %v", c.Name, example)
+		}
+	}
+}

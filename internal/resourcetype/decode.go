@@ -1,0 +1,199 @@
+package resourcetype
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode"
+
+	jsonv2 "github.com/go-json-experiment/json"
+
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// Decode decodes want, the desired attributes of a resource, and validates them. It also verifies that they belong to
+// the resource with the given id.
+func Decode(id string, want json.RawMessage, into Attributes) error {
+	if err := Unmarshal(want, into); err != nil {
+		return err
+	}
+
+	if err := checkTags(reflect.ValueOf(into)); err != nil {
+		return err
+	}
+
+	if err := into.Validate(id); err != nil {
+		return err
+	}
+
+	// The id may contain the resource's name, which is unknown here. Use NUL as a placeholder for the name, and compare
+	// only the parts around it.
+	before, after, named := strings.Cut(into.ID("\x00"), "\x00")
+	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || (!named && rest != "") {
+		return fmt.Errorf("the attributes describe %q, not %q", into.ID("NAME"), id)
+	}
+
+	return nil
+}
+
+// checkTags recursively enforces the struct tags in v: required fields must be set, and enums must have a listed value.
+func checkTags(v reflect.Value) error {
+	v = reflect.Indirect(v)
+	switch v.Kind() {
+	case reflect.Slice:
+		for i := range v.Len() {
+			if err := checkTags(v.Index(i)); err != nil {
+				return err
+			}
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			if err := checkField(field, value); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// checkField does the work of checkTags for one struct field.
+func checkField(field reflect.StructField, value reflect.Value) error {
+	name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+	isRequired := name != "" && name != "-" && options == ""
+	if isRequired && value.IsZero() {
+		return fmt.Errorf("attribute %q is missing", name)
+	}
+
+	allowed := field.Tag.Get("enum")
+	hasEnumValue := allowed != "" && value.Kind() == reflect.String && !value.IsZero()
+	if hasEnumValue && !slices.Contains(strings.Split(allowed, ","), value.String()) {
+		return fmt.Errorf("%s %.40q is not known; use one of %s",
+			name, value.String(), strings.ReplaceAll(allowed, ",", ", "))
+	}
+
+	return checkTags(value)
+}
+
+// checkPath returns an error unless name is an absolute, clean path other than "/". Unclean paths are rejected instead
+// of cleaned, because the same resource could otherwise have two ids.
+func checkPath(attribute, name string) error {
+	switch {
+	case !path.IsAbs(name) || name == "/":
+		return fmt.Errorf("%s %.200q must be an absolute path below /", attribute, name)
+	case strings.ContainsFunc(name, unicode.IsControl):
+		return fmt.Errorf("%s %.200q contains a control character", attribute, name)
+	case path.Clean(name) != name:
+		return fmt.Errorf("%s %.200q is not clean: write %.200q", attribute, name, path.Clean(name))
+	}
+
+	return nil
+}
+
+// Unmarshal strictly decodes want, a JSON object with a resource's desired attributes, into the struct that into points
+// to. Each attribute must match a json tag exactly, and the error for an unknown attribute lists the known ones. Null
+// attributes count as unset, and an empty want sets nothing.
+func Unmarshal(want json.RawMessage, into any) error {
+	if len(bytes.TrimSpace(want)) == 0 {
+		return nil
+	}
+
+	// Valid attributes without nulls take a single pass. The slow path below drops nulls and produces helpful errors.
+	if !bytes.Contains(want, []byte("null")) && jsonv2.Unmarshal(want, into, jsonv2.RejectUnknownMembers(true)) == nil {
+		return nil
+	}
+
+	given, err := splitAttributes(want, attributeNames(reflect.TypeOf(into).Elem()))
+	if err != nil {
+		return err
+	}
+
+	clean, err := json.Marshal(given)
+	if err != nil {
+		return fmt.Errorf("the wanted attributes: %w", err)
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(clean))
+	decoder.DisallowUnknownFields() // splitAttributes has not checked nested objects
+	if err := decoder.Decode(into); err != nil {
+		if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			return typeError(mismatch)
+		}
+
+		return fmt.Errorf("the wanted attributes: %w", err)
+	}
+
+	return nil
+}
+
+// splitAttributes returns the members of the JSON object want that are not null. It fails if a name is not in known.
+func splitAttributes(want json.RawMessage, known []string) (map[string]json.RawMessage, error) {
+	var given map[string]json.RawMessage
+	if err := json.Unmarshal(want, &given); err != nil {
+		return nil, fmt.Errorf("the wanted attributes are not a JSON object: %w", err)
+	}
+
+	if given == nil {
+		return nil, errors.New("the wanted attributes are not a JSON object: it is null")
+	}
+
+	for name, value := range given {
+		if !slices.Contains(known, name) {
+			hint := ""
+			if near := typo.Nearest(fmt.Sprintf("%.40s", name), known); near != "" {
+				hint = fmt.Sprintf("; did you mean %q?", near)
+			}
+
+			return nil, fmt.Errorf("unknown attribute %q; known are %s%s", name, strings.Join(known, ", "), hint)
+		}
+
+		if string(value) == "null" {
+			delete(given, name)
+		}
+	}
+
+	return given, nil
+}
+
+// typeError turns a decoding error into a message that tells the user which type to write instead.
+func typeError(wrong *json.UnmarshalTypeError) error {
+	found := "a " + wrong.Value
+	wanted := "a whole number"
+	if wrong.Value == "array" || wrong.Value == "object" {
+		found = "an " + wrong.Value
+	}
+
+	switch wrong.Type.Kind() {
+	case reflect.String:
+		wanted = "a string"
+		if wrong.Value == "number" || wrong.Value == "bool" {
+			wanted = "it in quotes"
+		}
+	case reflect.Bool:
+		wanted = "true or false"
+	case reflect.Slice:
+		wanted = "a list"
+	case reflect.Map, reflect.Struct:
+		wanted = "an object"
+	}
+
+	return fmt.Errorf("attribute %q cannot be %s: write %s", wrong.Field, found, wanted)
+}
+
+// attributeNames returns the sorted JSON names of the fields of the struct type t.
+func attributeNames(t reflect.Type) []string {
+	var names []string
+	for _, f := range reflect.VisibleFields(t) {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	return names
+}

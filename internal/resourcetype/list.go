@@ -1,0 +1,29 @@
+package resourcetype
+
+// List returns the definitions of the built-in collections.
+func List() []Definition {
+	return []Definition{
+		archives(),
+		git(),
+		firewall(),
+		links(),
+		permissions(),
+		lines(),
+		blocks(),
+		ini(),
+		hosts(),
+		sshKeys(),
+		sudoers(),
+		cron(),
+		timers(),
+		sysctl(),
+		mounts(),
+		hostname(),
+		timezone(),
+		certificates(),
+		selinux(),
+		commands(),
+		containers(),
+		playbooks(),
+	}
+}

@@ -1,0 +1,78 @@
+// Package resourcetype defines and validates the attributes of the resources that an application lists under "resources".
+// A collection is a resource type, such as links or mounts. The server and the agent both validate with this package,
+// so the API rejects whatever an agent would reject. The package never touches a machine.
+//
+// Each collection has a struct of attributes, from which its JSON schema and its reference page are generated. A
+// field's comment is its documentation, and a field is required unless its json tag has omitempty. The tag enum lists
+// the allowed values, and id:"true" makes the field part of the resource's id. An attribute tagged secret:"true" must
+// come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template.
+// An attribute tagged exposed:"true" is visible to all users of the machine, so it must not read a secret.
+package resourcetype
+
+import "strings"
+
+// PluginPrefix is the prefix of the names of collections that plugins provide. Only the machine knows their attributes.
+const PluginPrefix = "plugin."
+
+// Incomplete is a key in an observed state. It indicates that the resource differs in more ways than the reported
+// attributes can express.
+const Incomplete = "incomplete"
+
+// Differs is a key in an observed state. Its value explains a difference that no attribute expresses.
+const Differs = "differs"
+
+// Attributes is a pointer to the attributes of one resource.
+type Attributes interface {
+	// ID returns the id of the resource on a machine. It depends only on the fields that are tagged id, and on the name of
+	// the resource in its application. Resources that would undo each other have the same id.
+	ID(name string) string
+	// Validate returns an error that names the wrong attribute and says what to change. The error repeats no value that
+	// may be secret.
+	Validate(id string) error
+}
+
+// Definition describes a collection.
+type Definition struct {
+	Name    string // "links"
+	Noun    string // for one resource: "link"
+	Example string // valid attributes, as JSON
+	// Place is the default for when the resources are applied. If it is empty, that is after files and before services.
+	Place string
+	// New returns a pointer to empty attributes.
+	New func() Attributes
+}
+
+// Get returns the definition of a built-in collection.
+func Get(name string) (Definition, bool) {
+	for _, d := range List() {
+		if d.Name == name {
+			return d, true
+		}
+	}
+
+	return Definition{}, false
+}
+
+// Noun returns the word for one resource of any collection: "link", "file", "plugin.motd".
+func Noun(name string) string {
+	if d, ok := Get(name); ok {
+		return d.Noun
+	}
+
+	switch {
+	case name == "repos":
+		return "repository"
+	case name == "directories":
+		return "directory"
+	case strings.HasPrefix(name, PluginPrefix):
+		return name
+	}
+
+	return strings.TrimSuffix(name, "s")
+}
+
+// Has reports whether name refers to a plugin's collection or to a collection that this package defines.
+func Has(name string) bool {
+	_, builtIn := Get(name)
+	return builtIn || strings.HasPrefix(name, PluginPrefix)
+}
