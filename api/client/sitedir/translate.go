@@ -246,7 +246,10 @@ func markSecret(doc *ordered.Object) {
 		schema = ordered.New()
 	}
 
-	if model.ParseSecrecy(model.ToJSON(schema)) == nil {
+	// A string has no parts, so a schema that marks only some would leave all of it public.
+	_, isString := doc.Get("value").(string)
+	isMarked := schema.Get("secret") == true || schema.Get("password") == true
+	if !isMarked && (isString || model.ParseSecrecy(model.ToJSON(schema)) == nil) {
 		schema.SetValueForKey("secret", true)
 		doc.SetValueForKey("schema", schema)
 	}

@@ -195,3 +195,13 @@ func TestInvalidJSONSecretIsNotQuoted(t *testing.T) {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 }
+
+func TestStringFromAFileIsSecretWhateverItsSchemaMarks(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	site := sh.secondSite("settings:\n  a: !setting {schema: {properties: {pw: {secret: true}}}, value: !file " +
+		sh.file("a", "planted") + "}")
+	if out := sh.ok("apply --detach "+site.folder) + sh.ok("setting show a -o json"); strings.Contains(out, "planted") {
+		t.Errorf("the secret is shown: %s", out)
+	}
+}
