@@ -8,16 +8,21 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
 const module = "github.com/muster-hq/muster/"
 
+var listPackages = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
+})
+
 // dependencies returns, for each package of the module, the module's packages that it depends on. The paths are
 // relative to the module.
 func dependencies(t *testing.T) map[string][]string {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
+	out, err := listPackages()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -59,64 +64,14 @@ func rules() []rule {
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
-		{[]string{"core/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
-		{[]string{"core/change/revision"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
-			"views are below planning"},
+		{[]string{"fsm"}, nil, nil, "if the state machine ran rules, nodes of two versions could apply an entry differently"},
+		{[]string{"core"}, nil, []string{"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln"},
+			"a rule is a function over a transaction"},
 		{[]string{"core/change/plan"}, nil, []string{
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
-		{[]string{"core/record/notify"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
-			"reports know neither plans nor the writes that cause them"},
-		{[]string{"core/tenant/account"}, nil, []string{"fsm/model", "fsm/state", "core/lookup", "core/record/notify"},
-			"accounts are not part of orchestration"},
-		{[]string{"core/change/sites"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
-			"a site's record needs no rules of writes"},
-		{[]string{"core/tenant/usage"}, nil, []string{"fsm/model", "fsm/state", "core/lookup"},
-			"usage is counted by the rules that cause it"},
-		{[]string{"core/host/agents"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify", "internal/freemarker",
-		}, "what agents report needs no rules of other writes"},
-		{[]string{"core/host/fleet"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify", "core/host/agents", "core/document", "core/host/inventory", "internal/freemarker",
-		}, "questions about hosts need no rules of writes"},
-		{[]string{"core/document"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify", "core/host/agents", "internal/freemarker",
-		}, "documents are read, not written"},
-		{[]string{"core/change/orchestrate"}, nil, []string{
-			"core/host/agents", "core/host/fleet", "core/host/inventory", "core/document", "fsm/model",
-			"internal/jsonschema", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify", "core/host/instances", "internal/freemarker",
-		}, "writes are functions over a Tx"},
-		{[]string{"core/host/instances"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify", "core/host/agents", "core/document", "internal/freemarker",
-		}, "instances are shared by orchestrate, machines and enrollment"},
-		{[]string{"core/host/machines"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify",
-			"core/host/agents", "core/document", "core/host/fleet", "core/host/inventory", "core/host/instances",
-			"core/change/orchestrate", "internal/jsonschema", "internal/freemarker",
-		}, "enrollment builds on provisioning, not the other way around"},
-		{[]string{"core/host/enrollment"}, nil, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify",
-			"core/host/agents", "core/document", "core/host/fleet", "core/host/inventory", "core/host/instances",
-			"core/change/orchestrate", "core/host/machines", "internal/jsonschema", "internal/freemarker",
-			"core/tenant/access", "core/tenant/account", "core/change/gate",
-		}, "enrollment is a function over a Tx"},
-		{[]string{"core/coretest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
-			"rules are tested without API, cluster or bus"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
-			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "core/tenant/usage", "core/change/plan",
-			"core/record/notify",
-			"core/tenant/account", "core/host/agents", "core/document", "core/host/fleet", "core/host/inventory",
-			"core/tenant/access", "core/change/gate", "core/change/jobs", "core/change/rollout", "core/host/drift", "core/change/orchestrate",
-			"core/host/instances", "core/host/machines", "core/host/enrollment", "core/change/sites", "core/tenant/offboard",
-			"core/change/workflow",
-			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
+			"fsm/model", "fsm/state", "core", "internal/freemarker", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
 			"the command line and the agent read the same directories"},
@@ -137,8 +92,8 @@ func rules() []rule {
 		{[]string{"dispatch/hub"}, nil, []string{"dispatch/wire", "dispatch/bus", "internal/limits"},
 			"the hub knows no state"},
 		{[]string{"dispatch"}, []string{"dispatch/wire", "dispatch/bus", "dispatch/hub", "dispatch/provision"},
-			[]string{"fsm", "internal/freemarker", "internal/limits"}, apart},
-		{[]string{"dispatch/provision"}, nil, []string{"fsm", "drivers", "internal/freemarker"}, apart},
+			[]string{"fsm", "core", "internal/freemarker", "internal/limits"}, apart},
+		{[]string{"dispatch/provision"}, nil, []string{"fsm", "core", "drivers", "internal/freemarker"}, apart},
 		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"},
 			"a driver knows machines, and neither state nor bus"},
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"},
@@ -153,15 +108,15 @@ func rules() []rule {
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"},
 			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{
-			"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library",
+			"api/archive", "api/client", "api/spec", "cluster", "fsm", "core", "internal/freemarker", "fsm/model/ordered", "library",
 			"cmd/muster/internal/sitecheck",
 			"api/answerfiles",
 		}, "client commands start no server"},
 		{[]string{"cmd/muster/internal/sitecheck"}, nil, []string{
-			"api/answerfiles", "api/archive", "api/client", "api/spec", "fsm", "internal/freemarker", "library",
+			"api/answerfiles", "api/archive", "api/client", "api/spec", "fsm", "core", "internal/freemarker", "library",
 		}, "a site is checked without a server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
-			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library",
+			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "core", "internal", "library",
 		}, "a server needs no client commands"},
 	}
 }
@@ -186,8 +141,8 @@ func TestImportTable(t *testing.T) {
 				"internal/pattern", "internal/redact", "internal/selector", "internal/typo")
 
 			// judge the inventory by security advisories
-			if slices.Contains(may, "core/host/inventory") || slices.Contains(may, "fsm") {
-				may = append(may, "core/host/advisory", "internal/vuln")
+			if slices.Contains(may, "core") {
+				may = append(may, "internal/vuln")
 			}
 
 			// test helpers may ask for ports and wait
@@ -204,16 +159,43 @@ func TestImportTable(t *testing.T) {
 	}
 }
 
-// Rules run before the log. If the state machine ran one, nodes of different versions could apply an entry differently.
-func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
+// coreLayers returns the names of the packages in core, from the lowest layer to the highest.
+func coreLayers() [][]string {
+	return [][]string{
+		{"lookup"},
+		{"revision", "notify", "sites", "usage"},
+		{"plan", "account", "auditexport", "inventory"},
+		{"agents", "advisory"},
+		{"document"},
+		{"fleet", "instances"},
+		{"orchestrate"},
+		{"drift", "gate", "machines"},
+		{"access"},
+		{"enrollment", "offboard", "rollout"},
+		{"jobs"},
+		{"workflow"},
+		{"coretest"},
+	}
+}
+
+// The directories in core group packages by subject, so they say nothing about the direction of imports.
+func TestCoreImportsOnlyLowerLayers(t *testing.T) {
+	layerOf := func(pkg string) int {
+		return slices.IndexFunc(coreLayers(), func(names []string) bool { return slices.Contains(names, filepath.Base(pkg)) })
+	}
+
 	for p, deps := range dependencies(t) {
-		if !under(p, "fsm") || under(p, "core") {
+		if !under(p, "core") {
 			continue
 		}
 
+		if layerOf(p) < 0 {
+			t.Errorf("add %s to coreLayers", p)
+		}
+
 		for _, d := range deps {
-			if under(d, "core") {
-				t.Errorf("%s depends on %s", p, d)
+			if under(d, "core") && layerOf(d) >= layerOf(p) {
+				t.Errorf("%s depends on %s, which is not in a lower layer", p, d)
 			}
 		}
 	}

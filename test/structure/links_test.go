@@ -67,7 +67,12 @@ func anchors(page string) (all []string) {
 // references returns what a file refers to, as paths below the root with optional anchors: the relative links of a
 // Markdown page, and in any file the pages that it names by their path.
 func references(name, content string) (all []string) {
-	all = regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`).FindAllString(content, -1)
+	for line := range strings.Lines(content) {
+		if strings.Contains(line, "docs/") {
+			all = append(all, regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`).FindAllString(line, -1)...)
+		}
+	}
+
 	if path.Ext(name) != ".md" {
 		return all
 	}
