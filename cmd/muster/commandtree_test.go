@@ -174,7 +174,7 @@ func TestOnlyCommandsThatChangeSomethingHaveRolloutFlags(t *testing.T) {
 
 // resolve returns the path of the command that a line would run, or else its error message.
 func resolve(line string) string {
-	cmd, err := parse(rootCommand(func(string) string { return "" }), words(line))
+	cmd, err := parse(rootCommand(func(string) string { return "" }, words(line)...), words(line))
 	if err != nil {
 		return err.Error()
 	}

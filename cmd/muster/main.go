@@ -35,18 +35,19 @@ func main() {
 
 // execute runs a command line and returns the exit status.
 func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	root := rootCommand(os.Getenv)
+	root := rootCommand(os.Getenv, args...)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	return cli.Execute(ctx, root, args)
 }
 
-func rootCommand(getenv func(string) string) *cobra.Command {
+// rootCommand returns the command tree for a command line. Without one, the tree is complete.
+func rootCommand(getenv func(string) string, args ...string) *cobra.Command {
 	dev := serve.DevCommand(version)
 	dev.GroupID = "Get started"
 
 	server := serve.ServerCommand(version, nil)
 	server.GroupID = "Run Muster"
-	return cli.Root(version, getenv, dev, server, serve.DriverTestCommand())
+	return cli.RootFor(args, version, getenv, dev, server, serve.DriverTestCommand())
 }

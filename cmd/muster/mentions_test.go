@@ -32,6 +32,10 @@ func mentionedCommands(name, text string) (all [][]string) {
 		text = goStrings(text)
 	}
 
+	// Regular expressions are too slow for all of the repository's text.
+	hasNoMention := func(line string) bool { return !strings.Contains(line, "muster ") }
+	text = strings.Join(slices.DeleteFunc(strings.Split(text, "\n"), hasNoMention), "\n")
+
 	// The group, the user, and the names of objects in Docker and Kubernetes.
 	text = regexp.MustCompile(`(-[gun]|namespace|exec|install|upgrade|rollback|secret|generic) muster `).
 		ReplaceAllString(text, " ")
@@ -88,6 +92,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 	root := rootCommand(func(string) string { return "" })
 	root.InitDefaultCompletionCmd()
 	found := 0
+	checked := map[string]bool{}
 	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, e fs.DirEntry, err error) error {
 		if err != nil || (e.IsDir() && slices.Contains([]string{".git", "node_modules", ".vitepress"}, e.Name())) {
 			return cmp.Or(err, fs.SkipDir)
@@ -107,6 +112,11 @@ func TestMentionedCommandsExist(t *testing.T) {
 
 		for _, words := range mentionedCommands(name, string(text)) {
 			found++
+			if checked[strings.Join(words, " ")] {
+				continue
+			}
+
+			checked[strings.Join(words, " ")] = true
 			if _, err := cli.Normalize(root, words); err != nil && !slices.Contains(strings.Fields(notCommands), words[0]) {
 				t.Errorf("%s names muster %s: %v", name, strings.Join(words, " "), err)
 			} else if unknown := unknownWord(root, words); unknown != "" && !slices.Contains(strings.Fields(notCommands), unknown) {

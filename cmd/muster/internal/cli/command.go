@@ -79,7 +79,8 @@ const (
 	waitsOnRequest          // run does it, but only with --follow
 )
 
-// build converts the declaration into a cobra command with its subcommands. env looks up environment variables.
+// build converts the declaration into a cobra command with its subcommands, but without flags. env looks up
+// environment variables.
 func (c command) build(env func(string) string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     c.use,
@@ -105,15 +106,31 @@ func (c command) build(env func(string) string) *cobra.Command {
 		return cmd
 	}
 
-	cmd.Flags().AddFlagSet(c.allFlags())
-	watchFlags(cmd.Flags())
-	cmd.ValidArgsFunction = c.complete(env)
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		return c.complete(env)(cmd, args, prefix)
+	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error { return c.variantFor(cmd).checkUsage(cmd, args) }
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.variantFor(cmd).execute(newSession(cmd, args, env))
 	}
 
 	return cmd
+}
+
+// addFlags adds the flags of the declaration and its subcommands to cmd, which build has returned. If only is not nil,
+// it skips all other commands. It reports whether any command has received its flags.
+func (c command) addFlags(cmd, only *cobra.Command) (added bool) {
+	for _, sub := range c.sub {
+		added = sub.addFlags(subcommand(cmd, sub.name()), only) || added
+	}
+
+	if len(c.sub) > 0 || (only != nil && only != cmd) {
+		return added
+	}
+
+	cmd.Flags().AddFlagSet(c.allFlags())
+	watchFlags(cmd.Flags())
+	return true
 }
 
 // or returns the command with additional variants.

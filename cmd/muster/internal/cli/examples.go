@@ -16,7 +16,7 @@ var examples string
 // addExamples adds each line of examples.txt to the help of the command that it runs.
 func addExamples(root *cobra.Command) {
 	for line := range strings.Lines(examples) {
-		if cmd, _, err := root.Find(strings.Fields(line)[1:]); err == nil && !cmd.HasSubCommands() {
+		if cmd, _ := findCommand(root, strings.Fields(line)[1:]); !cmd.HasSubCommands() {
 			cmd.Example = strings.TrimPrefix(cmd.Example+"\n  "+strings.TrimSpace(line), "\n")
 		}
 	}

@@ -61,6 +61,12 @@ func tree() []section {
 // additional commands, such as "server". Each is added below the command that its "parent" annotation names, or else
 // comes first in the section of the help that its GroupID names.
 func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
+	return RootFor(nil, version, env, others...)
+}
+
+// RootFor is like Root, but its result can only run the command line args. Creating the flags of all commands takes
+// longer than most commands do, so if args names a command, the others get none.
+func RootFor(args []string, version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "muster",
 		Short:         "Keep hosts in their desired state",
@@ -81,12 +87,13 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 		order = append(order, cmd.Name())
 	}
 
+	declared := map[*cobra.Command]command{}
 	for _, section := range tree() {
 		root.AddGroup(&cobra.Group{ID: section.title, Title: section.title + ":"})
 		for _, c := range section.commands {
 			cmd := c.build(env)
 			cmd.GroupID = section.title
-			addGlobalFlags(cmd)
+			declared[cmd] = c
 			root.AddCommand(cmd)
 			order = append(order, cmd.Name())
 		}
@@ -111,7 +118,31 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 	setHelp(root, order)
 	addExamples(root)
 	refuseUnknownTopics(root)
+
+	only := namedCommand(root, args)
+	for cmd, c := range declared {
+		if c.addFlags(cmd, only) {
+			addGlobalFlags(cmd)
+		}
+	}
+
 	return root
+}
+
+// namedCommand returns the command that a command line runs. It returns nil if the line leads to help, completions or
+// suggestions instead, which look at other commands too.
+func namedCommand(root *cobra.Command, args []string) *cobra.Command {
+	words, err := Normalize(root, args)
+	if err != nil {
+		return nil
+	}
+
+	cmd, _ := findCommand(root, words)
+	if cmd.HasSubCommands() || cmd.Name() == "help" {
+		return nil
+	}
+
+	return cmd
 }
 
 // addGlobalFlags adds the global flags to a top-level command and its subcommands, except for those that it defines

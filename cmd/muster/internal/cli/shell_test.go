@@ -114,7 +114,7 @@ func (sh *shell) run(line string) (stdout, stderr string, code int) {
 // runArgs runs a command.
 func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	sh.t.Helper()
-	root := Root("dev", func(k string) string { return sh.env[k] })
+	root := RootFor(args, "dev", func(k string) string { return sh.env[k] })
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
