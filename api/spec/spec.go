@@ -10,6 +10,7 @@ package spec
 import (
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -107,8 +108,10 @@ func (r Row) Built() bool { return r.Status != 0 && r.Status != Planned }
 // Description returns Doc as a sentence of its own.
 func (r Row) Description() string { return capitalize(r.Doc) }
 
-// Routes returns the routes of all rows.
-func Routes() []Route {
+// Routes returns the routes of all rows. Callers share the routes' parameters, and must not modify them.
+func Routes() []Route { return slices.Clone(routes()) }
+
+var routes = sync.OnceValue(func() []Route {
 	var all []Route
 	for _, s := range Sections() {
 		for _, row := range s.Rows {
@@ -119,7 +122,7 @@ func Routes() []Route {
 	}
 
 	return all
-}
+})
 
 // at returns the row as it applies to one level, with the placeholders in Func and Doc filled in. If the row is only
 // implemented at another level, the result is marked as Planned.

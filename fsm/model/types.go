@@ -2,6 +2,8 @@ package model
 
 import (
 	"reflect"
+	"slices"
+	"sync"
 
 	"github.com/muster-hq/muster/internal/redact"
 )
@@ -37,7 +39,7 @@ func (t Type) Secrets() []string { return redact.Fields(reflect.TypeOf(t.New()).
 
 // TypeNamed returns the type with a name, which may also be the workflow type.
 func TypeNamed(name string) (t Type, ok bool) {
-	for _, t := range Types() {
+	for _, t := range types() {
 		if t.Name == name {
 			return t, true
 		}
@@ -53,7 +55,7 @@ func TypeNamed(name string) (t Type, ok bool) {
 // TypesOf returns the types that belong to another type, in the order of their creation.
 func TypesOf(owner string) []Type {
 	var out []Type
-	for _, t := range Types() {
+	for _, t := range types() {
 		if t.Owner == owner {
 			out = append(out, t)
 		}
@@ -64,7 +66,9 @@ func TypesOf(owner string) []Type {
 
 // Types returns all object types in the order of their creation: an object comes after its owner, and after those to
 // which it may refer.
-func Types() []Type {
+func Types() []Type { return slices.Clone(types()) }
+
+var types = sync.OnceValue(func() []Type {
 	return []Type{
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(),
 		gitType(), distributionType(), platformType(),
@@ -72,7 +76,7 @@ func Types() []Type {
 		distributionContextType(), hostgroupType(), orchestrationType(),
 		orchestrationHandlerType(), webhookType(), pipelineType(), jobType(), notificationType(), roleType(),
 	}
-}
+})
 
 // userType describes user accounts for Types. Users belong to the cluster and not to an organization, so exports omit
 // them.

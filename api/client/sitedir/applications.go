@@ -83,7 +83,7 @@ func copyDocs(to, from *yamldoc.Shape) {
 // expandApplications checks the site's applications, and replaces their short forms.
 func (r *siteReader) expandApplications(top *yamldoc.Node) {
 	t, _ := model.TypeNamed("application")
-	document := documentShape(t)
+	document := siteShape().Fields[t.Path].Item
 	extra := map[string]*yamldoc.Shape{}
 	for _, key := range siteKeys(t) {
 		extra[key] = document.Fields[key]

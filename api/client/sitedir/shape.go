@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/spec"
@@ -170,8 +171,8 @@ func documentShape(t model.Type) *yamldoc.Shape {
 	return s
 }
 
-// siteShape returns the shape of muster.yaml.
-func siteShape() *yamldoc.Shape {
+// siteShape returns the shape of muster.yaml, which callers must not modify.
+var siteShape = sync.OnceValue(func() *yamldoc.Shape {
 	host, _ := model.TypeNamed("host")
 	s := objectShape(archive.NewSiteLayout().Organization())
 	s.Remove("name")
@@ -195,7 +196,7 @@ func siteShape() *yamldoc.Shape {
 	})
 
 	return s
-}
+})
 
 // settingShape returns the shape of what follows !setting.
 func settingShape() *yamldoc.Shape {
