@@ -1,5 +1,5 @@
 // Package agent keeps a machine in the desired state that the orchestrator sends. It receives signed orders from the
-// message bus, journals them, runs their steps through resource collections, and reports the results until they are
+// message bus, journals them, runs their steps through resource types, and reports the results until they are
 // confirmed. It then watches the resources, and reports or corrects drift.
 //
 // DESIGN.md explains how it works and what happens when the agent dies in the middle of an order.
@@ -52,7 +52,7 @@ type Options struct {
 	StepTimeout   time.Duration // 0: DefaultStepTimeout
 	Heartbeat     time.Duration // interval; 0: DefaultHeartbeat
 	Disk          journal.Disk  // nil: the real disk
-	// Sensors replaces measured values of the machine's sensors (collection hosts), for simulated machines.
+	// Sensors replaces measured values of the machine's sensors (resource type hosts), for simulated machines.
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil
 	// does nothing.
@@ -244,7 +244,7 @@ func Open(o Options) (*Agent, error) {
 		a.types[c.Name()] = c
 	}
 
-	// These two need the collections.
+	// These two need the resource types.
 	a.watches = newWatches(a)
 	a.executions = newExecutions(a, o.Supervisors)
 	return a, nil
@@ -582,7 +582,7 @@ func validateOrder(o wire.Order) error {
 	return nil
 }
 
-// resourceType returns a collection by name.
+// resourceType returns a resource type by name.
 func (a *Agent) resourceType(name string) (resource.Type, error) {
 	if c := a.types.Get(name); c != nil {
 		return c, nil

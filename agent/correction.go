@@ -211,8 +211,8 @@ func (a *Agent) applyRepair(
 }
 
 // checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. In a coupled
-// collection (see resource.Coupler), applying one resource also applies the others. So the repair is refused if another
-// resource has drifted and is not set to be corrected automatically.
+// resource type (see resource.Coupler), applying one resource also applies the others. So the repair is refused if
+// another resource has drifted and is not set to be corrected automatically.
 func (a *Agent) checkCoupled(ctx context.Context, c resource.Type, r repair) error {
 	if coupler, ok := c.(resource.Coupler); !ok || !coupler.Coupled() {
 		return nil

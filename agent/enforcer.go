@@ -27,7 +27,7 @@ const (
 	enforcerPoll = 2 * time.Second
 )
 
-// Collections that the agent treats specially.
+// Resource types that the agent treats specially.
 const (
 	filesType    = "files"
 	packagesType = "packages"

@@ -35,8 +35,8 @@ import (
 //     sends until the orchestrator confirms it.
 //
 // After a crash, the same code runs the order again from its first step. Steps with a journaled outcome reuse it. The
-// step that had begun either runs again, if it is idempotent, or asks its collection whether it took effect. All other
-// steps are simply checked again.
+// step that had begun either runs again, if it is idempotent, or asks its resource type whether it took effect. All
+// other steps are simply checked again.
 
 // progressInterval is the time between progress reports of a running order.
 const progressInterval = time.Second

@@ -135,7 +135,7 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 	return l.finish(p.Order.ID)
 }
 
-// WantOf returns the attributes that a step passes to its collection.
+// WantOf returns the attributes that a step passes to its resource type.
 func WantOf(s wire.Step) json.RawMessage {
 	if s.Content == "" {
 		return s.Want

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// locks holds one lock per resource, so that a collection never gets two concurrent calls for one id.
+// locks holds one lock per resource, so that a resource type never gets two concurrent calls for one id.
 type locks struct {
 	mu   sync.Mutex
 	held map[string]*keyLock

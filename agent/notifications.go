@@ -119,7 +119,7 @@ func actionOf(g wire.RuleGroup) repair {
 	return repair{resourceType: g.Type, id: g.Resources[0], action: g.Action, handles: g.Handles, risky: g.Risky}
 }
 
-// subject returns r with the collection under which its resource is watched. An executable is watched as a file.
+// subject returns r with the type under which its resource is watched. An executable is watched as a file.
 func (r repair) subject() repair {
 	if r.resourceType == executablesType {
 		r.resourceType = "files"

@@ -14,7 +14,8 @@ import (
 
 // In observe mode, the agent only compares the machine with its desired state. Everything that it does starts as a
 // message from the orchestrator, so the mode is enforced where messages enter, by lists of what is harmless. A new kind
-// of message, question or verb is refused until someone adds it here, and a new collection needs no code for the mode.
+// of message, question or verb is refused until someone adds it here, and a new resource type needs no code for the
+// mode.
 
 var (
 	errObserved = errors.New("the host is observed, so its agent changes nothing: run muster host manage to end that")
@@ -109,7 +110,7 @@ func (ex *execution) passesGuards(ctx context.Context) bool {
 			break
 		}
 
-		// A collection without scripts, as on a simulated machine, has no objection to report.
+		// A resource type without scripts, as on a simulated machine, has no objection to report.
 		d, err := ex.caller(c, s).check(ctx, s.Resource, s.Want)
 		if objection := d.Observed[resourcetype.Differs]; objection != nil {
 			err = fmt.Errorf("command %s: %v", s.Resource, objection)
@@ -133,7 +134,7 @@ func (a *Agent) setObserved(ctx context.Context, observed bool) error {
 	a.store.setObserved(observed)
 	a.enforcer.refreshRules()
 	for _, w := range a.watches.all() {
-		// Such a collection may run programs from its Watch, as playbooks do with --check. They must have ended before
+		// Such a resource type may run programs from its Watch, as playbooks do with --check. They must have ended before
 		// the host counts as observed.
 		if a.isOffLimits(w.c, nil) {
 			w.unsubscribe()

@@ -315,7 +315,7 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	return secrets.MaskState(found), secrets.MaskError(err)
 }
 
-// readByCheck returns the observed values of the attributes in want. It is for collections that can edit any file,
+// readByCheck returns the observed values of the attributes in want. It is for resource types that can edit any file,
 // whose Read does not reveal the file's lines.
 func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage) (resource.State, error) {
 	d, err := k.check(ctx, id, want)

@@ -19,7 +19,7 @@ import (
 // why their resource stays.
 const maxReleaseTexts = 50
 
-// guard calls f, which may use several collections, with the step timeout. A panic in f is logged and otherwise
+// guard calls f, which may use several resource types, with the step timeout. A panic in f is logged and otherwise
 // ignored.
 func (ex *execution) guard(ctx context.Context, f func(ctx context.Context)) {
 	// A panic is logged.
@@ -252,8 +252,8 @@ func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction
 	return wire.Prediction{}, false
 }
 
-// predictStep predicts step num of a dry run by asking the code for its resource type (its collection) what it would
-// do. An error means that the step would fail. The prediction is empty for an action.
+// predictStep predicts step num of a dry run by asking its resource type what it would do. An error means that the step
+// would fail. The prediction is empty for an action.
 func (p *predictor) predictStep(ctx context.Context, num int, s wire.Step) (wire.Prediction, error) {
 	c, err := p.agent.resourceType(s.Type)
 	if err != nil || s.Verb == wire.VerbAct {

@@ -128,12 +128,12 @@ func (ex *execution) hasDrifted(ctx context.Context, s step) bool {
 }
 
 // repairSuccessors runs after a release, a step that removes a resource which is no longer declared. It checks the
-// resources of the same type (collection) that earlier steps of the order applied, and applies them again if the
-// release changed them. This happens when two names refer to the same thing on the machine, as after a plugin's
-// resource is renamed: removing the old name also removes the new one.
+// resources of the same type that earlier steps of the order applied, and applies them again if the release changed
+// them. This happens when two names refer to the same thing on the machine, as after a plugin's resource is renamed:
+// removing the old name also removes the new one.
 func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
 	// A rename is an edit that drops the old name (Dropped). Only the resource types of plugins and of the Go package
-	// "collection" are examined, and only if the id is a name and not a path.
+	// resourcetype are examined, and only if the id is a name and not a path.
 	if !release.Dropped || !resourcetype.Has(release.Type) || path.IsAbs(release.Resource) {
 		return nil
 	}
@@ -168,7 +168,7 @@ func (ex *execution) applyAgain(ctx context.Context, call caller, s step) error 
 	return err
 }
 
-// callLocked calls f with the collection of a step, while no check reads its resource.
+// callLocked calls f with the resource type of a step, while no check reads its resource.
 func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller) error) error {
 	c, err := ex.a.resourceType(s.Type)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// hostType is the collection whose sensors are values of the machine itself.
+// hostType is the resource type whose sensors are values of the machine itself.
 const hostType = "hosts"
 
 var (

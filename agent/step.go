@@ -146,7 +146,7 @@ func declaresRunning(want json.RawMessage) bool {
 }
 
 // restart restarts the service of a step, after journaling that it is about to. If the agent died during an earlier
-// restart and the collection cannot confirm that it happened, the service is restarted again: a second restart is
+// restart and the resource type cannot confirm that it happened, the service is restarted again: a second restart is
 // harmless, but running with old settings is not.
 //
 // A failure of the restart goes into r. A returned error means that its start could not be journaled.
@@ -274,8 +274,8 @@ func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	return ex.a.retryWrite(ctx, func() error { return ex.a.journal.Begin(ex.order.ID, s.num, time.Now(), raw) })
 }
 
-// loggable returns a summary of a collection's error that is safe to log. The full text may quote a program's output,
-// with secrets that only the orchestrator can mask.
+// loggable returns a summary of a resource type's error that is safe to log. The full text may quote a program's
+// output, with secrets that only the orchestrator can mask.
 func loggable(err error) string {
 	if err == nil {
 		return ""
@@ -292,7 +292,7 @@ func loggable(err error) string {
 	return "the host's drift or changes have the reason"
 }
 
-// caller calls a collection with a timeout, and turns a panic into an error.
+// caller calls a resource type with a timeout, and turns a panic into an error.
 type caller struct {
 	log   *slog.Logger
 	c     resource.Type

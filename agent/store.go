@@ -34,7 +34,7 @@ type store struct {
 	path string
 
 	mu       sync.Mutex
-	expected map[string]map[string]expectation // by collection and resource
+	expected map[string]map[string]expectation // by type and resource
 	catalogs []string                          // digests, the newest last
 	observed bool                              // the expectations were never applied, and the agent must change nothing
 	unsaved  bool
@@ -112,7 +112,7 @@ func decodeStored(data []byte) (storedBody, error) {
 	return body, nil
 }
 
-// list returns the sorted ids of a collection's watched resources.
+// list returns the sorted ids of a type's watched resources.
 func (s *store) list(resourceType string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

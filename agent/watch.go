@@ -40,8 +40,8 @@ const (
 	searchPause    = 50 * time.Millisecond // before a search for due checks, which goes through all resources
 )
 
-// watch checks the watched resources of one collection for drift. Its checks run one at a time, but different
-// collections are checked concurrently, so that a slow package manager does not delay the checks of files.
+// watch checks the watched resources of one type for drift. Its checks run one at a time, but different types are
+// checked concurrently, so that a slow package manager does not delay the checks of files.
 type watch struct {
 	a        *Agent
 	c        resource.Type
@@ -146,8 +146,8 @@ func (w *watch) nextCheck(id string) time.Duration {
 	return interval - rand.N(interval/4+1)
 }
 
-// checker returns the caller for a drift check. If the collection schedules its own checks, they may take long, so they
-// get more time and are interrupted when the agent stops.
+// checker returns the caller for a drift check. If the resource type schedules its own checks, they may take long, so
+// they get more time and are interrupted when the agent stops.
 func (w *watch) checker(want json.RawMessage) caller {
 	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
 	if s, ok := w.c.(resource.Scheduler); ok {
@@ -329,8 +329,8 @@ func (w *watch) compare(ctx context.Context, call caller, x expectation) (d reso
 	return call.check(ctx, x.Resource, x.Want)
 }
 
-// waitsForBoot reports whether the collection's checks may fail only because the machine is booting or shutting down.
-// That concerns commands and plugins, whose programs may need any service.
+// waitsForBoot reports whether the resource type's checks may fail only because the machine is booting or shutting
+// down. That concerns commands and plugins, whose programs may need any service.
 func (w *watch) waitsForBoot(ctx context.Context) bool {
 	name := w.c.Name()
 	observer, ok := w.a.types.Get(servicesType).(resource.BootObserver)
@@ -489,8 +489,8 @@ func (w *watch) alertDelay(id string) time.Duration {
 	return time.Duration((w.alerts[id].now() - (alertBurst - 1)) * float64(alertInterval))
 }
 
-// runWatcher subscribes to the collection's change events for the watched ids until ctx ends. It does nothing for a
-// collection without events.
+// runWatcher subscribes to the resource type's change events for the watched ids until ctx ends. It does nothing for a
+// resource type without events.
 //
 // When the ids change, it starts a new subscription and keeps the old one for watchOverlap, so that no event is lost.
 // Newly watched ids are then checked, because they may have changed before the subscription started.
@@ -527,7 +527,7 @@ func (w *watch) runWatcher(ctx context.Context) {
 	}
 }
 
-// subscription is the running Watch of a collection. The stop functions may be called more than once.
+// subscription is the running Watch of a resource type. The stop functions may be called more than once.
 type subscription struct {
 	mu           sync.Mutex
 	ids          []string
@@ -556,7 +556,7 @@ func (w *watch) resubscribe(ctx context.Context, watcher resource.Watcher) (fres
 	return fresh, s.stopPrevious
 }
 
-// unsubscribe stops every Watch of the collection, and waits until they have returned.
+// unsubscribe stops every Watch of the resource type, and waits until they have returned.
 func (w *watch) unsubscribe() {
 	s := &w.subscription
 	s.mu.Lock()
@@ -567,8 +567,8 @@ func (w *watch) unsubscribe() {
 	s.stop()
 }
 
-// startWatcher runs the collection's Watch for ids in the background, and returns a function that stops it and waits.
-// If Watch fails, it is restarted with backoff, and all ids are checked because events may have been missed.
+// startWatcher runs the resource type's Watch for ids in the background, and returns a function that stops it and
+// waits. If Watch fails, it is restarted with backoff, and all ids are checked because events may have been missed.
 func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids []string) (stop func()) {
 	if len(ids) == 0 {
 		return func() {}

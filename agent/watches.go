@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// watches holds the watch of each collection. A plugin's watch is created when it is first needed.
+// watches holds the watch of each resource type. A plugin's watch is created when it is first needed.
 type watches struct {
 	a      *Agent
 	mu     sync.Mutex
@@ -33,7 +33,7 @@ func newWatches(a *Agent) *watches {
 	return ws
 }
 
-// get returns the watch of a collection, or nil if there is no such collection.
+// get returns the watch of a resource type, or nil if there is no such type.
 func (ws *watches) get(name string) *watch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -45,7 +45,7 @@ func (ws *watches) get(name string) *watch {
 	return ws.byName[name]
 }
 
-// all returns the watches by the names of their collections.
+// all returns the watches by the names of their resource types.
 func (ws *watches) all() map[string]*watch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -53,7 +53,7 @@ func (ws *watches) all() map[string]*watch {
 }
 
 // checkAfterPreview schedules checks of the watched resources that a dry run has compared with a different desired
-// state. Some collections learn from each check which files to watch, and must learn the real ones again.
+// state. Some resource types learn from each check which files to watch, and must learn the real ones again.
 func (ws *watches) checkAfterPreview(steps []wire.Step) {
 	all := ws.all()
 	for _, s := range steps {

@@ -22,7 +22,7 @@ import (
 type Machines interface {
 	// Driver returns the description of a class's driver; false if there is none.
 	Driver(class string) (machines.DriverInfo, bool)
-	// Token returns the enrollment token of an instance.
+	// Token returns the enrollment token of a machine.
 	Token(r state.Reader, i *model.MachineRow) (string, error)
 	// Console returns the VNC address of a machine, "" if it has none.
 	Console(ctx context.Context, r state.Reader, i *model.MachineRow) (host, port string, err error)
@@ -243,7 +243,7 @@ func checkMayChangeWork(c *call, r state.Reader, at scope) error {
 }
 
 // showConsole returns the VNC address of a host's machine. If the driver fails, the address is empty instead of an
-// error, because the published client requests it for every instance (contract section 2.1).
+// error, because the published client requests it for every machine (contract section 2.1).
 func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := document.Machine(r, at.org.ID, at.host.ID); err != nil {
 		return nil, err

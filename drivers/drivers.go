@@ -62,7 +62,7 @@ type Description struct {
 
 // Call holds the arguments that all driver methods share: the machine, its owner, and how to reach the platform.
 type Call struct {
-	// Key is the id of the instance, which is never reused. It is the idempotency key of Create.
+	// Key is the id of the machine, which is never reused. It is the idempotency key of Create.
 	Key string
 	// Handle is the driver's name for the machine, as Check or Create returned it. It is empty until then.
 	Handle string
@@ -78,7 +78,7 @@ type Call struct {
 	// Connection is the platform's address according to the settings of the platform and its organization, or "". Settings
 	// may contain a different address, set by a user who has permission on only one host.
 	Connection string
-	// Properties holds the instance's properties. They identify a machine that the driver did not create.
+	// Properties holds the machine's properties. They identify a machine that the driver did not create.
 	Properties map[string]string
 	// Owner is written on every object that the call creates.
 	Owner Owner

@@ -55,9 +55,9 @@ func (f *Finder) newSearch(d Drift) *search {
 	return s
 }
 
-// subject returns what to look for in the logs to find who changed a resource of the given type (collection) and id:
-// the file that holds it, or else the names by which commands and log messages refer to it. Both are empty if there is
-// nothing to look for.
+// subject returns what to look for in the logs to find who changed a resource of the given type and id: the file that
+// holds it, or else the names by which commands and log messages refer to it. Both are empty if there is nothing to
+// look for.
 func (f *Finder) subject(resourceType, id string) (file string, names []string) {
 	first, rest, _ := strings.Cut(id, "#")
 	switch resourceType {

@@ -48,7 +48,7 @@ type Counts struct {
 	Logins  uint64 `json:"logins"`
 }
 
-// Key returns the name of a resource that is unique across collections.
+// Key returns the name of a resource that is unique across types.
 func Key(resourceType, resource string) string { return resourceType + "/" + resource }
 
 func compare(a, b uint64) int { return cmp.Compare(a, b) }

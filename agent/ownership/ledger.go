@@ -151,7 +151,7 @@ func (l *Ledger) delete(k key) {
 	}
 }
 
-// list returns the sorted ids of a collection's records.
+// list returns the sorted ids of a resource type's records.
 func (l *Ledger) list(resourceType string) (ids []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

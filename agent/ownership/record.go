@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Collections that need special care: directories are created implicitly, and packages bring other resources.
+// Resource types that need special care: directories are created implicitly, and packages bring other resources.
 const (
 	directories = "directories"
 	packages    = "packages"
@@ -35,7 +35,7 @@ type Change struct {
 	releases map[key]int   // step that releases a resource or a parent directory
 	parents  map[int][]key // parent directories by that step, the deepest first
 	effects  map[key]resource.Effect
-	unwanted map[string][]string // ids by collection
+	unwanted map[string][]string // ids by resource type
 	taken    map[string]bool     // paths; nil until it is needed
 	inUse    map[key]bool
 	once     map[string]func() (any, error)
@@ -68,7 +68,7 @@ func (l *Ledger) Change(types resource.Set, watched Watched, order string, steps
 
 func (c *Change) key(step int) key { return keyOf(c.steps[step].Type, c.steps[step].Resource) }
 
-// manages reports whether a step applies a resource for an application, and its collection can restore it.
+// manages reports whether a step applies a resource for an application, and its type can restore it.
 func (c *Change) manages(s *wire.Step) bool {
 	_, ok := c.types.Get(s.Type).(resource.Restorer)
 	return ok && s.Verb == wire.VerbApply && s.Monitor != nil && *s.Monitor && s.Fail == ""
@@ -215,7 +215,7 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 // attributes.
 func withAttributeNames(names []string, want json.RawMessage) []string {
 	var attributes map[string]json.RawMessage
-	_ = json.Unmarshal(want, &attributes) // the collection refuses an invalid want
+	_ = json.Unmarshal(want, &attributes) // the resource type refuses an invalid want
 	for name := range attributes {
 		if name != "ensure" && name != resourcetype.SecretsMember && !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)

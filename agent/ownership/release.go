@@ -149,7 +149,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	return p, err
 }
 
-// WithPeers returns a context that has the resource.Peers of a collection.
+// WithPeers returns a context that has the resource.Peers of a resource type.
 func (c *Change) WithPeers(ctx context.Context, resourceType string) context.Context {
 	return resource.WithPeers(ctx, func() resource.Peers {
 		removed := slices.Clone(c.Unwanted(resourceType))
@@ -262,7 +262,7 @@ func (c *Change) Wanted(resourceType, id, attribute string) string {
 	var want map[string]any
 	for _, s := range c.steps {
 		if s.Resource == id && s.Type == resourceType && s.Verb == wire.VerbApply {
-			_ = json.Unmarshal(s.Want, &want) // the collection refuses an invalid want
+			_ = json.Unmarshal(s.Want, &want) // the resource type refuses an invalid want
 		}
 	}
 

@@ -11,19 +11,19 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// maxMembers limits how many collections are cached, because a query may name any number of plugins.
+// maxMembers limits how many resource types are cached, because a query may name any number of plugins.
 const maxMembers = 4096
 
 var errNoMember = errors.New("name the plugin, as in plugin.NAME")
 
-// Family implements resource.Family for the collections plugin.NAME. It has no resources of its own.
+// Family implements resource.Family for the resource types plugin.NAME. It has no resources of its own.
 type Family struct {
 	machine *sys.Machine
 	mu      sync.Mutex
 	members map[string]*Type
 }
 
-// New returns the collections of a machine's plugins.
+// New returns the resource types of a machine's plugins.
 func New(m *sys.Machine) *Family { return &Family{machine: m, members: map[string]*Type{}} }
 
 // Name returns "plugin".

@@ -16,7 +16,7 @@ import (
 // Trial tests a plugin for its author, with the code and the limits of the agent.
 type Trial struct {
 	Program    *Program
-	Facts      bool           // it provides facts, not a collection
+	Facts      bool           // it provides facts, not a resource type
 	Name       string         // of the resource
 	Attributes resource.State // of the resource
 	Apply      bool           // apply the resource, and then put back what was found

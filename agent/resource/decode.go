@@ -10,11 +10,11 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// ErrUnavailable is returned by a collection that cannot work where the agent runs, for example packages if the
+// ErrUnavailable is returned by a resource type that cannot work where the agent runs, for example packages if the
 // agent is confined to a directory.
 var ErrUnavailable = errors.New("not available under --root")
 
-// Values of "ensure" that every collection supports; some support more.
+// Values of "ensure" that every resource type supports; some support more.
 const (
 	Present = "present"
 	Absent  = "absent"

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// FileOwner is a collection whose resources keep files on the machine. The functions Check and Apply compare and
-// correct the SELinux labels of these files, so the collection doesn't have to.
+// FileOwner is a resource type whose resources keep files on the machine. The functions Check and Apply compare and
+// correct the SELinux labels of these files, so the resource type doesn't have to.
 type FileOwner interface {
 	// SELinux returns the machine's policy, or nil if it has none.
 	SELinux() *sys.SELinux

@@ -5,14 +5,14 @@ import (
 	"encoding/json"
 )
 
-// Previewer is a collection that can predict that Apply will refuse a change.
+// Previewer is a resource type that can predict that Apply will refuse a change.
 type Previewer interface {
 	// Preview returns the error with which Apply would refuse want, or nil. It changes nothing.
 	Preview(ctx context.Context, id string, want json.RawMessage) error
 }
 
-// Peers describes the other resources of a collection, for changes that affect more than one: removing a package also
-// removes the packages that depend on it.
+// Peers describes the other resources of a type, for changes that affect more than one: removing a package also removes
+// the packages that depend on it.
 type Peers struct {
 	// Removed has the ids that the same change removes, in an earlier or a later step.
 	Removed []string
@@ -22,7 +22,7 @@ type Peers struct {
 
 type peersKey struct{}
 
-// WithPeers returns a context for Apply and Preview. Only collections that need the peers call the function.
+// WithPeers returns a context for Apply and Preview. Only resource types that need the peers call the function.
 func WithPeers(ctx context.Context, peers func() Peers) context.Context {
 	return context.WithValue(ctx, peersKey{}, peers)
 }

@@ -19,7 +19,7 @@ import (
 // want is a JSON object with the attributes that an application declares. Other attributes are neither compared nor
 // changed, and an unknown attribute is an error. The attribute "ensure" is "present" (the default) or "absent".
 type Type interface {
-	// Name returns the collection's path segment: "files", "packages".
+	// Name returns the resource type's path segment: "files", "packages".
 	Name() string
 	// Read returns the current state. A resource that does not exist has the state "present": false; it is not
 	// an error.
@@ -44,8 +44,8 @@ type Diff struct {
 	// Settle is set while the resource is in a transitional state, such as a service that is starting. The difference
 	// counts as drift only after it has lasted this long.
 	Settle time.Duration `json:"-"`
-	// Subject is the resource of another collection that differs, if this resource only stands for it. The agent
-	// searches the logs for the cause of that resource's change.
+	// Subject is the resource of another type that differs, if this resource only stands for it. The agent searches the
+	// logs for the cause of that resource's change.
 	Subject Ref `json:"-"`
 	// Summary is what a Runner's Apply reports as the output of its step.
 	Summary string `json:"-"`
@@ -68,66 +68,65 @@ func (d *Diff) Add(key string, expected, observed any) {
 	d.Observed[key] = observed
 }
 
-// Intrusive is a collection that cannot promise to inspect a resource without changing the machine, because it runs
+// Intrusive is a resource type that cannot promise to inspect a resource without changing the machine, because it runs
 // other people's code to do so. On an observed host, the agent calls none of its other methods for such a resource.
 type Intrusive interface {
 	// IsIntrusive reports whether checking a resource may change the machine. want is nil if it is unknown.
 	IsIntrusive(want json.RawMessage) bool
 }
 
-// Watcher is a collection that is notified of changes by the system. Watch calls changed(id) when one of the
-// ids may have changed; false alarms are allowed, missed changes are not. It returns when ctx ends or with an
-// error; the agent then relies on its timer and retries with back-off. The agent starts a new Watch when the
-// set of ids changes.
+// Watcher is a resource type that is notified of changes by the system. Watch calls changed(id) when one of the ids may
+// have changed; false alarms are allowed, missed changes are not. It returns when ctx ends or with an error; the agent
+// then relies on its timer and retries with back-off. The agent starts a new Watch when the set of ids changes.
 type Watcher interface {
 	Watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
-// Scheduler is a collection whose resources set their own check interval and timeout.
+// Scheduler is a resource type whose resources set their own check interval and timeout.
 type Scheduler interface {
 	// Schedule returns the longest time between two checks of a resource, and how long one may take.
 	Schedule(want json.RawMessage) (interval, timeout time.Duration)
 }
 
-// Runner is a collection whose Apply runs a program of the user, and whose Check sees only some of its effects. A step
-// therefore calls Apply even if Check finds nothing. An interrupted step is reported instead of repeated, and a dry run
-// calls neither method.
+// Runner is a resource type whose Apply runs a program of the user, and whose Check sees only some of its effects. A
+// step therefore calls Apply even if Check finds nothing. An interrupted step is reported instead of repeated, and a
+// dry run calls neither method.
 type Runner interface {
 	// TimeLimit returns how long Apply may take.
 	TimeLimit(want json.RawMessage) time.Duration
 }
 
-// BootObserver is a collection that knows when the machine's services start and stop together.
+// BootObserver is a resource type that knows when the machine's services start and stop together.
 type BootObserver interface {
 	// IsBootingOrStopping reports whether the machine is booting or shutting down. It returns false if that is unknown.
 	IsBootingOrStopping(ctx context.Context) bool
 }
 
-// Coupler is a collection whose resources may share one object, such as a table of rules.
+// Coupler is a resource type whose resources may share one object, such as a table of rules.
 type Coupler interface {
 	// Coupled reports whether applying one resource also removes the drift of the others.
 	Coupled() bool
 }
 
-// Corrector is a collection whose drift cannot always be corrected without harm.
+// Corrector is a resource type whose drift cannot always be corrected without harm.
 type Corrector interface {
 	// CheckCorrection returns why a correction must wait, or nil. found is the resource as the agent found it.
 	CheckCorrection(ctx context.Context, id string, found Original, copies Copies) error
 }
 
-// Locator is a collection whose ids do not name the files that it writes.
+// Locator is a resource type whose ids do not name the files that it writes.
 type Locator interface {
 	// Paths returns the files that a resource writes, as far as they can be found.
 	Paths(ctx context.Context, id string) []string
 }
 
-// AccountWatcher is a collection that is notified when a user or group of the machine changes.
+// AccountWatcher is a resource type that is notified when a user or group of the machine changes.
 type AccountWatcher interface {
 	// WatchAccounts is like Watcher.Watch.
 	WatchAccounts(ctx context.Context, changed func()) error
 }
 
-// Explainer is a collection that can add details to a difference. The details are too expensive to compute on every
+// Explainer is a resource type that can add details to a difference. The details are too expensive to compute on every
 // Check, so the agent asks for them only when it reports the difference.
 type Explainer interface {
 	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.
@@ -142,7 +141,7 @@ type Action struct {
 	Digest string `json:"-"`
 }
 
-// Actor is a collection with actions.
+// Actor is a resource type with actions.
 type Actor interface {
 	// Act runs the action once. An *ExitError says that the action itself failed.
 	Act(ctx context.Context, id string, a Action) (Output, error)
@@ -154,7 +153,7 @@ type Actor interface {
 // ErrOutcomeUnknown is returned by Actor.Done for an action whose effect cannot be observed.
 var ErrOutcomeUnknown = errors.New("the effect of the action cannot be observed")
 
-// Output is the output of an action. Collections keep only the beginning and the end of long strings.
+// Output is the output of an action. Resource types keep only the beginning and the end of long strings.
 type Output struct {
 	ExitCode  int    `json:"exitCode"`
 	Stdout    string `json:"stdout,omitempty"`
@@ -162,7 +161,7 @@ type Output struct {
 	Truncated bool   `json:"truncated,omitempty"`
 }
 
-// ContentReader is a collection whose resources have readable content.
+// ContentReader is a resource type whose resources have readable content.
 type ContentReader interface {
 	// ReadContent reads up to limit bytes from offset. Errors wrap fs.ErrNotExist, ErrInvalidName, ErrPrivate,
 	// or an error of the operating system.
@@ -184,7 +183,7 @@ var (
 	ErrInvalidName = errors.New("not a valid file name")
 )
 
-// Lister is a collection that can list its resources.
+// Lister is a resource type that can list its resources.
 type Lister interface {
 	List(ctx context.Context) ([]string, error)
 }

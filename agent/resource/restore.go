@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Restorer is a collection that can return a resource to the state it had before an application managed it. The agent
-// asks for that when it releases the resource, that is, when no application declares it any more. Resources of other
-// collections stay on the machine.
+// Restorer is a resource type that can return a resource to the state it had before an application managed it. The
+// agent asks for that when it releases the resource, that is, when no application declares it any more. Resources of
+// other types stay on the machine.
 //
 // Neither method changes anything, and both may run concurrently with other calls for the same id.
 type Restorer interface {
@@ -20,14 +20,14 @@ type Restorer interface {
 	Restore(ctx context.Context, id string, r Release) (Plan, error)
 }
 
-// Aliaser is a collection in which a resource may have several ids. Paths of one resource have the same last part.
+// Aliaser is a resource type in which a resource may have several ids. Paths of one resource have the same last part.
 type Aliaser interface {
 	// Canonical returns the same string for all ids of a resource. It returns id if the machine cannot tell.
 	Canonical(ctx context.Context, id string) string
 }
 
-// Claimer is a collection that records which resource declares an item, such as an SSH key, so that other resources do
-// not remove the item.
+// Claimer is a resource type that records which resource declares an item, such as an SSH key, so that other resources
+// do not remove the item.
 type Claimer interface {
 	// Claim is called in place of Apply for a resource that is already in the desired state.
 	Claim(ctx context.Context, id string, want json.RawMessage) error
@@ -44,7 +44,7 @@ type Copies interface {
 // Original is a resource as the agent found it. It never leaves the machine.
 type Original struct {
 	Exists bool            `json:"exists,omitempty"`
-	State  json.RawMessage `json:"state,omitempty"` // in a format of the collection
+	State  json.RawMessage `json:"state,omitempty"` // in a format of the resource type
 	Copy   string          `json:"copy,omitempty"`  // digest from Copies.Keep
 	Dir    string          `json:"dir,omitempty"`   // a directory that Apply creates with its parents if it is missing
 }
@@ -140,7 +140,7 @@ type Plan struct {
 	Effect Effect
 	// Detail is a human-readable summary of what is restored, or of why the resource stays.
 	Detail string
-	// Also lists other resources of the collection that are removed with this one.
+	// Also lists other resources of the type that are removed with this one.
 	Also []string
 	// Files lists the files that are deleted with the resource, so that their directories count as empty.
 	Files []string

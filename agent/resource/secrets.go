@@ -8,9 +8,9 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the
-// results. So collections need not know which attributes were rendered from secret settings, except to keep them out of
-// arguments.
+// The functions of this file call a resource type with the wanted attributes of a step, and mask the step's secrets in
+// the results. So resource types need not know which attributes were rendered from secret settings, except to keep them
+// out of arguments.
 
 type secretsKey struct{}
 
@@ -23,7 +23,7 @@ func IsSecret(ctx context.Context, attribute string) bool {
 	return slices.Contains(SecretsOf(ctx).Attributes, attribute)
 }
 
-// SecretsOf returns the secrets of the attributes passed to Check, Apply or Preview. A collection needs them only to
+// SecretsOf returns the secrets of the attributes passed to Check, Apply or Preview. A resource type needs them only to
 // mask what it stores.
 func SecretsOf(ctx context.Context) resourcetype.Secrets {
 	secrets, _ := ctx.Value(secretsKey{}).(resourcetype.Secrets)

@@ -31,7 +31,7 @@ const (
 
 const reserveSize = 1 << 20 // bytes
 
-// Collections that are treated specially.
+// Resource types that are treated specially.
 const (
 	services    = "services"
 	executables = "executables"

@@ -23,7 +23,7 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 	if e, ok := r.types.Get(s.Type).(resource.Explainer); ok {
 		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
 
-		// A compliance error shows what happened to the file. Here we show what applying would do, which is the reverse.
+		// A drift record shows what happened to the file. Here we show what applying would do, which is the reverse.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
 

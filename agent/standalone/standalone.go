@@ -36,12 +36,12 @@ type Options struct {
 	DryRun      bool   // change nothing, not even State
 	RunChecks   bool   // a dry run runs the checks of commands
 	Diff        bool   // print how contents differ
-	Confined    bool   // the collections work below another root
+	Confined    bool   // the resource types work below another root
 	StepTimeout time.Duration
 	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
 	// Facts returns the facts of the machine. It is called only for an application that is a template.
 	Facts func() (map[string]any, error)
-	// Types opens the collections. They get the contents of files from the given function.
+	// Types opens the resource types. They get the contents of files from the given function.
 	Types func(contents func(digest string) ([]byte, error)) (all []resource.Type, closeAll func(), err error)
 
 	Log            *slog.Logger
@@ -384,7 +384,7 @@ func (r *run) plan(ctx context.Context) error {
 	return nil
 }
 
-// addTreeContents makes the files in the manifest of a playbook's tree available to the collections.
+// addTreeContents makes the files in the manifest of a playbook's tree available to the resource types.
 func (r *run) addTreeContents(manifest []byte) {
 	entries, _ := resourcetype.ParseManifest(manifest) // loadTree has written it
 	for _, digest := range resourcetype.PlaybookContents(entries) {

@@ -58,7 +58,7 @@ type stepWalker struct {
 	*run
 	due          map[string]bool // pending restarts and notifications
 	changed      []bool          // by step; in a dry run, whether it would change something
-	changedTypes map[string]bool // collections in which a dry run would change something
+	changedTypes map[string]bool // resource types in which a dry run would change something
 	nextToCheck  int             // first step that may have something to do
 }
 
@@ -178,8 +178,8 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	})
 }
 
-// mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file
-// or the unit of a service.
+// mayBeProvided reports whether changes in these resource types may bring what a step lacks, such as the owner of a
+// file or the unit of a service.
 func mayBeProvided(s wire.Step, changed map[string]bool) bool {
 	return (len(changed) > 0 && model.IsEntryType(s.Type)) ||
 		changed[model.TypeGroups] || changed[model.TypeUsers] ||

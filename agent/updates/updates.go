@@ -59,8 +59,8 @@ type index struct {
 	Next      time.Time `json:"next"`
 }
 
-// New returns the machine with a collection of packages. The outcome of refreshes is kept in file, and the services
-// to check in a file next to it. If file is "", nothing is kept.
+// New returns the machine with the resource type for packages. The outcome of refreshes is kept in file, and the
+// services to check in a file next to it. If file is "", nothing is kept.
 func New(m *sys.Machine, c *packages.Type, file string) *Machine {
 	u := &Machine{sys: m, packages: c, file: file, declared: func() packages.Declared { return nil }}
 	u.services = openServices(m, file)

@@ -31,7 +31,7 @@ type ResourceType struct {
 	Example json.RawMessage `json:"example"` // a value for Schema
 }
 
-// ListResourceTypes returns the built-in collections by name.
+// ListResourceTypes returns the built-in resource types by name.
 func ListResourceTypes() ([]ResourceType, error) {
 	return model.Decode[[]ResourceType](resourceTypesJSON)
 }

@@ -109,7 +109,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 }
 
 // patcherOf returns the Patcher that updates and reboots the machine. It returns nil if the machine is confined to a
-// directory or its collections are simulated.
+// directory or its resource types are simulated.
 func patcherOf(m *sys.Machine, all []resource.Type, file string) agent.Patcher {
 	for _, c := range all {
 		if real, ok := c.(*packages.Type); ok && !m.Confined() {

@@ -1,5 +1,5 @@
 // Command muster-agent keeps a machine in its desired state. This package parses the command line and wires up package
-// agent and the resource collections, which do the work.
+// agent and the resource types, which do the work.
 package main
 
 import (

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// choice is the provider of a collection.
+// choice is the provider of a resource type.
 type choice struct {
 	Type string `json:"collection"`
 	resource.Provider
@@ -39,7 +39,7 @@ func logProviders(ctx context.Context, log *slog.Logger, all []resource.Type) {
 	}
 }
 
-// withProviders adds the providers of collections to the facts of a machine.
+// withProviders adds the providers of resource types to the facts of a machine.
 type withProviders struct {
 	inventory.Machine
 	types []resource.Type
@@ -56,8 +56,8 @@ func (m withProviders) Facts() map[string]any {
 	return facts
 }
 
-// providersCommand implements "muster-agent providers". For each resource type (collection) that can use different
-// tools, such as apt or dnf for packages, it prints which tool (the provider) was chosen and why.
+// providersCommand implements "muster-agent providers". For each resource type that can use different tools, such as
+// apt or dnf for packages, it prints which tool (the provider) was chosen and why.
 func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)

@@ -35,9 +35,9 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
-// resourceTypes creates the agent's implementation of every collection (resource type). They act on the machine, or on
-// the directory root if it is set. The files collection cannot read the agent's state directory. contents returns a
-// file's content by digest. The caller must call closeAll when it is done.
+// resourceTypes creates the agent's implementation of every resource type. They act on the machine, or on the directory
+// root if it is set. The files type cannot read the agent's state directory. contents returns a file's content by
+// digest. The caller must call closeAll when it is done.
 func resourceTypes(
 	root, state string, manager managerFlags, contents func(digest string) ([]byte, error),
 ) (all []resource.Type, closeAll func(), err error) {
@@ -73,7 +73,7 @@ func resourceTypes(
 		executables.New(m, executables.Options{}),
 	}, entries.New(editor), system.New(editor, units))
 
-	// Playbooks watch what their tasks name through the other collections.
+	// Playbooks watch what their tasks name through the other resource types.
 	others := resource.Set{}
 	for _, c := range all {
 		others[c.Name()] = c

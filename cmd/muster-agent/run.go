@@ -249,7 +249,7 @@ func (f *runFlags) check() error {
 	return simulated.CreateRoot(abs)
 }
 
-// resourceTypes returns the collections of the agent that runs with a state directory.
+// resourceTypes returns the resource types of the agent that runs with a state directory.
 func (f *runFlags) resourceTypes(state string) (all []resource.Type, closeAll func(), err error) {
 	if f.simulate {
 		return simulated.Open(f.root, state, agent.ReadContent(state))

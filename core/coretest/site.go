@@ -174,7 +174,7 @@ func (s *Site) SetOnline(host string, up bool) {
 	})
 }
 
-// Report records an alert of a host about a resource, which is named COLLECTION/NAME. Without observed values it is
+// Report records an alert of a host about a resource, which is named TYPE/NAME. Without observed values it is
 // compliant.
 func (s *Site) Report(host, application, resource, observed string, correction model.Correction) {
 	s.T.Helper()

@@ -174,7 +174,7 @@ func (w *World) Steps(hostID string) string {
 	return strings.Join(lines, "\n")
 }
 
-// TaskLine summarizes tasks in one line, for comparison with an expected string. Each task appears as "VERB COLLECTION
+// TaskLine summarizes tasks in one line, for comparison with an expected string. Each task appears as "VERB TYPE
 // RESOURCE", followed by any action and flags. The test fails unless the tasks are pending and numbered from 0.
 func TaskLine(t *testing.T, tasks []model.Task) string {
 	t.Helper()

@@ -64,7 +64,7 @@ func (a Awaited) AddTo(doc *model.Host) {
 //
 // The checks go from the most fundamental condition to the least, and the first one that applies decides the state.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
-	// The instance is the host's machine. Without one, the host is only defined.
+	// Without a machine, the host is only defined.
 	machine, ok := state.Get[model.MachineRow](r, hostID)
 	if !ok {
 		doc.State = model.HostDefined

@@ -143,7 +143,7 @@ func isBeingDeleted(r state.Reader, h *model.HostRow) bool {
 
 // Machine returns the API document of a host's machine, which the API calls an instance. It combines the stored record
 // with the agent's presence and the progress of any provisioning or power action. SynapseState is ComodIT's name for
-// whether the agent is connected. Instance returns a NotFound error if the host does not exist or has no machine.
+// whether the agent is connected. Machine returns a NotFound error if the host does not exist or has no machine.
 func Machine(r state.Reader, orgID, hostID string) (model.Machine, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {

@@ -18,7 +18,7 @@ func hasUnlistedDrift(r state.Reader, hostID string) bool {
 	return state.Any[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))
 }
 
-// UnwaivedDrift returns a host's compliance errors, except the waived ones, which don't affect its state.
+// UnwaivedDrift returns a host's drifted resources, except the waived ones, which don't affect its state.
 func UnwaivedDrift(r state.Reader, hostID string) []*model.DriftRow {
 	all := slices.Clone(state.List[model.DriftRow](r, model.DriftOf(hostID)))
 	return slices.DeleteFunc(all, func(c *model.DriftRow) bool { return c.Sync == model.SyncWaived })
@@ -193,7 +193,7 @@ func unappliedResources(
 	return append(conflicts, unapplied...)
 }
 
-// enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.
+// enforcedResources returns the ids of the resources whose mode is enforce, if the host has drifted resources.
 func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
 	ids := map[string]bool{}
 	drifted := state.Any[model.DriftRow](r, model.DriftOf(h.ID))

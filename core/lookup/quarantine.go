@@ -14,7 +14,7 @@ func Quarantine(r state.Reader, hostID string) *model.Quarantine {
 	return nil
 }
 
-// AcceptedMachine returns a host's instance with the properties that settings and roles may read, or false if the host
+// AcceptedMachine returns a host's machine with the properties that settings and roles may read, or false if the host
 // has no machine. Do not modify it.
 func AcceptedMachine(r state.Reader, hostID string) (*model.MachineRow, bool) {
 	machine, ok := state.Get[model.MachineRow](r, hostID)

@@ -47,8 +47,8 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		return nil, call, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
 
-	// The handle identifies the machine at its provider, and the machine's instance row has the latest one. Only a
-	// machine without a handle is destroyed after its instance is gone.
+	// The handle identifies the machine at its provider, and the machine's row has the latest one. Only a machine without
+	// a handle is destroyed after its row is gone.
 	call.Key = w.MachineID
 	call.Properties = propertyMap(w.Properties)
 	call.Begun = w.Begun

@@ -121,7 +121,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 		return
 	}
 
-	// This read only adds the instance to ws, so that an enrollment ends the wait below.
+	// This read only adds the machine to ws, so that an enrollment ends the wait below.
 	state.Get[model.MachineRow](view.Watched(ws), work.HostID)
 
 	// attempt updates j.previous with the driver's latest response. Comparing the two shows whether there was progress.

@@ -102,7 +102,7 @@ func (d DriverQueries) installerScript(
 	return booter.Boot(ctx, call, s, req)
 }
 
-// claimAddresses returns the MAC addresses in the handle of an instance, or an error if another machine holds one of
+// claimAddresses returns the MAC addresses in the handle of a machine, or an error if another machine holds one of
 // them.
 func claimAddresses(r state.Reader, driver drivers.Driver, orgID, machineID, handle string) ([]string, error) {
 	booter, ok := driver.(drivers.Booter)
@@ -122,7 +122,7 @@ func claimAddresses(r state.Reader, driver drivers.Driver, orgID, machineID, han
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
 	power, err := machines.PowerSettings(r, w.OrgID, w.HostID)
 
-	// A destruction that has outlived its instance uses no BMC, and its host may be gone.
+	// A destruction that has outlived its machine's row uses no BMC, and its host may be gone.
 	if machine, ok := state.Get[model.MachineRow](r, w.HostID); w.Do == model.ActionDestroy &&
 		(!ok || machine.ID != w.MachineID) {
 		power = nil

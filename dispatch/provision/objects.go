@@ -47,8 +47,8 @@ func (d DriverQueries) discover(
 		return inv, platformError(platform, err)
 	}
 
-	// Read the state after listing the platform. An instance is committed before its first object exists, so in this order
-	// a machine that is just being created cannot be mistaken for an orphan.
+	// Read the state after listing the platform. A machine's row is committed before its first object exists, so in this
+	// order a machine that is just being created cannot be mistaken for an orphan.
 	view, err := d.View(ctx)
 	if err != nil {
 		return inv, err
@@ -147,8 +147,8 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 		})
 }
 
-// find returns the object with an id, or the machine with that instance id. It returns a NotFound error if there is
-// none, or a Conflict error on a platform of physical machines, which lists no objects.
+// find returns the object that has an id, either as its own or as its machine's. It returns a NotFound error if there
+// is none, or a Conflict error on a platform of physical machines, which lists no objects.
 func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 	for _, o := range inv.objects {
 		if o.doc.ID == id || (o.found.Kind == drivers.KindMachine && o.doc.MachineID == id) {
@@ -218,7 +218,7 @@ func (d DriverQueries) DeleteOrphan(
 	return nil
 }
 
-// Orphan returns the instance row with which machines.AdoptMachine gives an unused machine on a platform to a host. It
+// Orphan returns the machine row with which machines.AdoptMachine gives an unused machine on a platform to a host. It
 // returns a NotFound error for an unknown id, and a Conflict error if the object cannot be adopted.
 func (d DriverQueries) Orphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,

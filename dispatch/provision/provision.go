@@ -1,6 +1,6 @@
 // Package provision creates, changes and destroys machines through drivers.
 //
-// The leader stores the work on each machine as a row. For each step, it calls the driver with the instance's id as the
+// The leader stores the work on each machine as a row. For each step, it calls the driver with the machine's id as the
 // idempotency key and commits the outcome, so a new leader can continue the work. DriverQueries serves API requests
 // that need a driver, on any node. See DESIGN.md.
 package provision
@@ -29,7 +29,7 @@ type Config struct {
 	Epoch, Term uint64 // of the leader, for the fence
 	Store       Store
 	DriverQueries
-	// ConsoleTail returns the recent console output of an instance, without secrets. It may be nil.
+	// ConsoleTail returns the recent console output of a machine, without secrets. It may be nil.
 	ConsoleTail func(machineID string) string
 	Log         *slog.Logger
 
@@ -65,7 +65,7 @@ type Duty struct {
 	wg    sync.WaitGroup
 
 	jobsMu sync.Mutex
-	jobs   map[string]*job // by instance id
+	jobs   map[string]*job // by the machine's id
 }
 
 // New returns the duty of one term.
@@ -144,7 +144,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	}
 }
 
-// wake makes the job of an instance check its machine now.
+// wake makes the job of a machine check it now.
 func (d *Duty) wake(id string) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()

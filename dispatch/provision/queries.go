@@ -23,7 +23,7 @@ type DriverQueries struct {
 	Addresses func() (node string, bus []string)
 	// HasAgentPackages reports whether machines can install the agent from this node; nil: they can.
 	HasAgentPackages func() bool
-	// MachineToken returns the enrollment token of an instance.
+	// MachineToken returns the enrollment token of a machine.
 	MachineToken func(r state.Reader, i *model.MachineRow) (string, error)
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
 	ClusterID func() string
@@ -60,7 +60,7 @@ func (d DriverQueries) Driver(class string) (machines.DriverInfo, bool) {
 	return info, true
 }
 
-// Token returns the enrollment token of an instance.
+// Token returns the enrollment token of a machine.
 func (d DriverQueries) Token(r state.Reader, i *model.MachineRow) (string, error) {
 	return d.MachineToken(r, i)
 }

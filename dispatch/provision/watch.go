@@ -15,7 +15,7 @@ import (
 
 // Intervals of watching.
 const (
-	regroupInterval = 500 * time.Millisecond // at most, while instances change
+	regroupInterval = 500 * time.Millisecond // at most, while machines change
 	observeInterval = 250 * time.Millisecond // at most, which bounds what a platform's events can cause
 	listInterval    = 5 * time.Minute
 	maxWatchBackoff = 15 * time.Second
@@ -36,21 +36,21 @@ type place struct {
 	changed chan struct{} // signals that stale has grown
 
 	mu    sync.Mutex
-	hosts map[string]string // ids by instance id
-	stale map[string]bool   // by instance id; the driver has to be asked
+	hosts map[string]string // ids by the machine's id
+	stale map[string]bool   // by the machine's id; the driver has to be asked
 }
 
 // watchPlaces keeps the stored status of machines up to date when they change on their platform, until ctx ends.
-// Whenever the instances change, it groups them by place (a hypervisor or cloud region), and makes sure that exactly
-// the places with machines are watched.
+// Whenever the machines change, it groups them by place (a hypervisor or cloud region), and makes sure that exactly the
+// places with machines are watched.
 func (d *Duty) watchPlaces(ctx context.Context) {
 	places := map[placeKey]*place{}
-	var known map[string]placeKey // by instance id; cached because finding a place resolves all settings
+	var known map[string]placeKey // by the machine's id; cached because finding a place resolves all settings
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		view := d.cfg.Store.Local()
 
-		// For each place, the host ids by instance id.
+		// For each place, the host ids by the machine's id.
 		groups := map[placeKey]map[string]string{}
 		nextKnown := map[string]placeKey{}
 		for _, machine := range state.List[model.MachineRow](view.Watched(ws), model.DrivenMachines) {
@@ -79,7 +79,7 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 		d.regroup(ctx, places, groups)
 		wait(ctx, ws, nil, time.Time{})
 
-		// Instances can change many times a second, so limit how often they are regrouped.
+		// Machines can change many times a second, so limit how often they are regrouped.
 		pause(ctx, regroupInterval)
 	}
 }
@@ -287,9 +287,9 @@ func (p *place) observe(ctx context.Context) {
 	}
 }
 
-// refresh asks the driver for the status of the machine with an instance id, and commits it. It does nothing if the
-// host no longer has that machine. It returns Conflict while a job works on the machine, because the job records the
-// status itself, and errAwaitsList if retrying with the same settings is pointless.
+// refresh asks the driver for the status of the machine with an id, and commits it. It does nothing if the host no
+// longer has that machine. It returns Conflict while a job works on the machine, because the job records the status
+// itself, and errAwaitsList if retrying with the same settings is pointless.
 func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	view := p.cfg.Store.Local()
 	instance, ok := state.Get[model.MachineRow](view, hostID)
@@ -321,7 +321,7 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 		return err
 	}
 
-	// The status is only recorded if the instance has not changed during the query.
+	// The status is only recorded if the machine's row has not changed during the query.
 	return p.update(ctx, func(tx *state.Tx) error {
 		return machines.RecordMachineStatus(tx, instance, resultOf(machine).MachineStatus)
 	})

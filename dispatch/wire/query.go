@@ -36,7 +36,7 @@ const (
 type Question struct {
 	Subject Subject `json:"subject"`
 	Type    string  `json:"collection,omitempty"` // of the sensor
-	// Name is the absolute path of the file, the id of the execution, or the id of the sensor within its collection.
+	// Name is the absolute path of the file, the id of the execution, or the id of the sensor within its resource type.
 	Name   string `json:"name"`
 	Offset int64  `json:"offset,omitempty"` // of the part of the file, in bytes
 	Limit  int    `json:"limit,omitempty"`  // maximum length of the part in bytes, up to MaxPart
@@ -53,7 +53,7 @@ const (
 
 // Error codes of an Answer.
 const (
-	RefusedNotFound    = "not-found"   // no such file, collection or sensor
+	RefusedNotFound    = "not-found"   // no such file, resource type or sensor
 	RefusedInvalid     = "invalid"     // for example, the path is not absolute
 	RefusedForbidden   = "forbidden"   // the agent keeps the value private
 	RefusedTooLarge    = "too-large"   // the value exceeds MaxValue

@@ -100,7 +100,7 @@ type Catalog struct {
 type Step struct {
 	Description string          `json:"description"`
 	Type        string          `json:"collection"`
-	Resource    string          `json:"resource"` // id within the collection, such as a path or a package name
+	Resource    string          `json:"resource"` // id within the resource type, such as a path or a package name
 	Verb        Verb            `json:"verb"`
 	Want        json.RawMessage `json:"want,omitempty"`    // desired state, for VerbApply
 	Content     string          `json:"content,omitempty"` // SHA-256 of a file's desired content; "" if Want says it
@@ -121,8 +121,8 @@ type Step struct {
 	// Dropped, for VerbRelease, means that an edit removed the resource. Any access that the resource revoked then stays
 	// revoked.
 	Dropped bool `json:"dropped,omitempty"`
-	// Successor, for VerbRelease, names a later apply step as COLLECTION/RESOURCE. If that step does not succeed, the
-	// released resource is restored.
+	// Successor, for VerbRelease, names a later apply step as TYPE/RESOURCE. If that step does not succeed, the released
+	// resource is restored.
 	Successor string `json:"successor,omitempty"`
 	Risky     *Risky `json:"risky,omitempty"`
 	Origin    Origin `json:"origin"`

@@ -37,7 +37,7 @@ type Subject struct {
 	Cut func(n int) (happened func() bool)
 }
 
-// call returns a call with an instance id that is derived from name.
+// call returns a call with a machine id that is derived from name.
 func (s Subject) call(name, handle string) drivers.Call {
 	c := drivers.Call{
 		Handle: handle,

@@ -327,7 +327,7 @@ func busWarning(bus []string) string {
 }
 
 // defineAs defines the domain in libvirt. An existing domain (earlier) keeps its name. If another domain has the name
-// of a new one, the start of the instance's id is appended to it.
+// of a new one, the start of the machine's id is appended to it.
 func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 	if err := p.fitToHypervisor(doc); err != nil {
 		return err

@@ -139,7 +139,7 @@ func (s *session) fetchDomain(id virt.UUID) (*domain, error) {
 }
 
 // ownDomain returns the domain of the call's machine. It returns errNoDomain if there is none, and errForeign if the
-// domain with that UUID lacks the metadata of the call's instance and organization.
+// domain with that UUID lacks the metadata of the call's machine and organization.
 func (s *session) ownDomain() (*domain, error) {
 	id, err := uuidOf(s.call.Key)
 	if err != nil {

@@ -123,7 +123,7 @@ type options struct {
 }
 
 // parseOptions reads a machine's hardware settings. It returns all problems joined in one error, and uses defaults in
-// place of invalid values. key is the instance's id. The default MAC address is derived from it, so that every attempt
+// place of invalid values. key is the machine's id. The default MAC address is derived from it, so that every attempt
 // gets the same address.
 func parseOptions(s settings, key string) (options, error) {
 	var errs []error

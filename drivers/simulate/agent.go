@@ -79,7 +79,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 	}
 	defer state.Close()
 
-	// A collection manages one resource type. Here, only files and directories are real.
+	// Only files and directories are real.
 	types, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ func (m *inventoryMachine) pick(n int, choices ...string) string {
 	return choices[int(m.seed[n])%len(choices)]
 }
 
-// items returns what was applied to a collection.
+// items returns what was applied to a resource type.
 func (m *inventoryMachine) items(resourceType string) map[string]resource.State {
 	return simulated.Recorded(m.types, resourceType)
 }

@@ -14,7 +14,7 @@ type HostAction struct {
 	Settings    []Setting          `json:"settings,omitempty"`
 	Services    []ServiceSwitch    `json:"services,omitempty"` // which services of the application are enabled
 	Purge       bool               `json:"purge,omitempty"`    // uninstalling also removes what it keeps by default
-	Resource    string             `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
+	Resource    string             `json:"resource,omitempty"` // applications/APPLICATION/TYPE/NAME
 	Handler     string             `json:"handler,omitempty"`  // name of the handler to run
 	Key         string             `json:"key,omitempty"`      // key of the setting
 	Value       json.RawMessage    `json:"value,omitempty"`    // value of the setting

@@ -122,7 +122,7 @@ func (p *Presence) Parent() (table, key string) { return "agent", p.AgentID }
 // alert must not replace a newer one.
 type AlertMark struct {
 	AgentID  string    `json:"agentId"`
-	Resource string    `json:"resource"` // digest of collection and resource
+	Resource string    `json:"resource"` // digest of type and resource
 	Sequence uint64    `json:"sequence"`
 	At       time.Time `json:"at"` // by the machine's clock
 }

@@ -102,7 +102,7 @@ func appendResources[T any, P interface {
 	return out
 }
 
-// Resource returns a resource by its collection and its name in the application, or nil.
+// Resource returns a resource by its type and its name in the application, or nil.
 func (a *Application) Resource(resourceType, name string) Resource {
 	if f := a.File(name); f != nil && resourceType == TypeFiles { // avoid listing what may be thousands of files
 		return f
@@ -183,8 +183,8 @@ func (a *Application) Parameter(key string) *Parameter {
 // Triggers reports whether the handler's on list contains the key.
 func (h *Handler) Triggers(key string) bool { return slices.Contains(h.On, key) }
 
-// Target splits the resource of an action, file://NAME, tree://NAME, service://NAME or resource://COLLECTION/NAME;
-// ok is false for any other text.
+// Target splits the resource of an action, file://NAME, tree://NAME, service://NAME or resource://TYPE/NAME; ok is
+// false for any other text.
 func (a *Action) Target() (kind, name string, ok bool) {
 	kind, name, ok = strings.Cut(a.Resource, "://")
 	return kind, name, ok && name != "" && (kind == "file" || kind == "tree" || kind == "service" || kind == "resource")

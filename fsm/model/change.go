@@ -222,7 +222,7 @@ func (t *Task) Title() string {
 // returns "" for a task that doesn't belong to a resource, such as a reboot.
 func (t *Task) Label() string {
 	switch {
-	case t.Origin.Type == TypeFiles: // the collection differs if the file is executed
+	case t.Origin.Type == TypeFiles: // the resource type differs if the file is executed
 		return "file " + t.Resource
 	case IsEntryType(t.Origin.Type) || ListOf(t.Origin.Type) != "":
 		return ResourceRef{t.Origin.Type, t.Resource, t.Origin.Name}.Label()

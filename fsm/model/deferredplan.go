@@ -15,7 +15,7 @@ type DeferredPlan struct {
 	Cause       Cause     `json:"cause,omitzero"`
 	Rollout     string    `json:"rollout,omitempty"` // key of the rollout
 	Description string    `json:"description"`
-	Hosts       int       `json:"hosts,omitempty"` // hosts with an instance that it may affect, for the quota
+	Hosts       int       `json:"hosts,omitempty"` // hosts with a machine that it may affect, for the quota
 	Delta       Delta     `json:"delta"`
 
 	// Rows is the digest of the rows as the released state had them before the move.
@@ -74,7 +74,7 @@ type DeferredProgress struct {
 	Plan  string `json:"plan"`  // key of the deferred plan
 	After string `json:"after"` // id of a host
 	Done  int    `json:"done"`  // hosts so far
-	Given int    `json:"given"` // how many of those hosts have an instance
+	Given int    `json:"given"` // how many of those hosts have a machine
 }
 
 // Table names the table of progress.

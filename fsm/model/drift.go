@@ -13,7 +13,7 @@ type Drift struct {
 	Application   string          `json:"application"`
 	Type          string          `json:"type"` // serviceResource, fileResource, ...
 	Name          string          `json:"name"`
-	Resource      string          `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
+	Resource      string          `json:"resource,omitempty"` // applications/APPLICATION/TYPE/NAME
 	Waiver        *Waiver         `json:"waiver,omitempty"`
 	CurrentState  json.RawMessage `json:"currentState"`          // an object, never null
 	ExpectedState json.RawMessage `json:"expectedState"`         // an object, never null
@@ -25,14 +25,14 @@ type Drift struct {
 	Correction    Correction      `json:"correction,omitzero"`   // failed attempts of the agent
 }
 
-// DriftRow is the row of a compliance error. If no application on the host declares the resource, AppID is "" and
+// DriftRow is the row of a drifted resource. If no application on the host declares the resource, AppID is "" and
 // Application is the name that the agent reported.
 type DriftRow struct {
 	OrgID       string          `json:"orgId"`
 	HostID      string          `json:"hostId"`
 	AppID       string          `json:"appId,omitempty"`
 	Application string          `json:"application,omitempty"`
-	Type        string          `json:"type"` // collection word: services, files, ...
+	Type        string          `json:"type"` // resource type: services, files, ...
 	Name        string          `json:"name"`
 	Path        string          `json:"path,omitempty"` // set for a file or directory
 	Expected    json.RawMessage `json:"expected"`
@@ -56,32 +56,32 @@ type DriftOutput struct {
 	Correction string `json:"correction,omitempty"`
 }
 
-// Table names the table of compliance errors.
+// Table names the table of drifted resources.
 func (*DriftRow) Table() string { return "drift" }
 
-// Key is made of the host's id and a digest of the application's id or name, the collection word and the resource's
-// name. It is short whatever the name is, since one commit has to delete all errors of a host.
-func (c *DriftRow) Key() string {
-	app := c.AppID
+// Key is made of the host's id and a digest of the application's id or name, the resource type and the resource's name.
+// It is short whatever the name is, since one commit has to delete all drift of a host.
+func (d *DriftRow) Key() string {
+	app := d.AppID
 	if app == "" {
-		app = "=" + c.Application
+		app = "=" + d.Application
 	}
 
-	sum := sha256.Sum256([]byte(app + "/" + c.Type + "/" + c.Name))
-	return c.HostID + "/" + hex.EncodeToString(sum[:8])
+	sum := sha256.Sum256([]byte(app + "/" + d.Type + "/" + d.Name))
+	return d.HostID + "/" + hex.EncodeToString(sum[:8])
 }
 
-// Ranges returns the errors of the host.
-func (c *DriftRow) Ranges() []string { return []string{DriftOf(c.HostID)} }
+// Ranges returns the drift of the host.
+func (d *DriftRow) Ranges() []string { return []string{DriftOf(d.HostID)} }
 
 // Parent returns the host.
-func (c *DriftRow) Parent() (table, key string) { return "host", c.HostID }
+func (d *DriftRow) Parent() (table, key string) { return "host", d.HostID }
 
-// DriftOf returns the range of a host's compliance errors.
+// DriftOf returns the range of a host's drifted resources.
 func DriftOf(hostID string) string { return "host/" + hostID }
 
-// The collection words of compliance identifiers and of the origin of tasks (contract section 4.4).
-// Directories are an addition to the contract.
+// The resource types in the identifiers of drift and in the origin of tasks (contract section 4.4). Directories are an
+// addition to the contract.
 const (
 	TypeServices     = "services"
 	TypeFiles        = "files"
@@ -92,14 +92,14 @@ const (
 	TypeDirectories  = "directories"
 )
 
-// HasFreeText reports whether the observed state of a collection's resources can have any text, such as a secret that
+// HasFreeText reports whether the observed state of a type's resources can have any text, such as a secret that
 // somebody wrote on the machine.
 func HasFreeText(word string) bool {
 	return word == TypeUsers || word == TypeRepositories || IsEntryType(word)
 }
 
-// ResourceType returns the type in a compliance error for a collection, one of the six in contract section 3.6.
-// Directories and other collections are shown as files, because the published client fails on unknown types.
+// ResourceType returns ComodIT's name for the type of a drifted resource, one of the six in contract section 3.6.
+// Directories and other resource types are shown as files, because the published client fails on unknown types.
 func ResourceType(word string) string {
 	switch word {
 	case TypeServices:
@@ -129,4 +129,4 @@ type MonitoringAlert struct {
 }
 
 // Title returns the path of a file or directory, and the name of any other resource.
-func (c *DriftRow) Title() string { return cmp.Or(c.Path, c.Name) }
+func (d *DriftRow) Title() string { return cmp.Or(d.Path, d.Name) }

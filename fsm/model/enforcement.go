@@ -42,7 +42,7 @@ type Enforcement struct {
 
 // EnforcedResource is the rule of one resource on a host.
 type EnforcedResource struct {
-	ID string `json:"id"` // applications/APPLICATION/COLLECTION/NAME
+	ID string `json:"id"` // applications/APPLICATION/TYPE/NAME
 	EffectiveDrift
 	Note string `json:"note,omitempty"` // why it is not corrected although its mode is enforce
 }

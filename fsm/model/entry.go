@@ -58,12 +58,12 @@ const (
 	maxEntryID        = 1024     // bytes
 )
 
-// IsEntryType reports whether the resources of a collection are entries.
+// IsEntryType reports whether the resources of a type are entries.
 func IsEntryType(name string) bool {
 	return ListOf(name) == "" && resourcetype.Has(name)
 }
 
-// ListOf returns the field of an application that lists only the resources of one collection, or "".
+// ListOf returns the field of an application that lists only the resources of one type, or "".
 func ListOf(name string) string {
 	switch name {
 	case TypeRepositories, "repositories":
@@ -186,7 +186,7 @@ func (e *Entry) IsData(attribute string) bool {
 // Label names the entry in errors: `resource "links/current"`.
 func (e *Entry) Label() string { return fmt.Sprintf("resource %.200q", e.Type+"/"+e.Name) }
 
-// Entry returns an entry by COLLECTION/NAME, or nil.
+// Entry returns an entry by TYPE/NAME, or nil.
 func (a *Application) Entry(name string) *Entry {
 	kind, name, _ := strings.Cut(name, "/")
 	return find(a.Entries, func(e *Entry) bool { return e.Type == kind && e.Name == name })
@@ -216,7 +216,7 @@ func (e *Entry) validate(c *checker) {
 	}
 }
 
-// check returns the first problem with the entry's collection, fields or attributes.
+// check returns the first problem with the entry's resource type, fields or attributes.
 func (e *Entry) check() error {
 	if err := e.checkType(); err != nil {
 		return err

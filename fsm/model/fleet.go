@@ -23,7 +23,7 @@ type HostCounts struct {
 	States StatusCounts `json:"states"` // number of hosts with each status
 }
 
-// DriftList is a page of compliance errors across many hosts, in groups.
+// DriftList is a page of drifted resources across many hosts, in groups.
 type DriftList struct {
 	Count     int                `json:"count"`
 	Items     []DriftGroup       `json:"items"`
@@ -37,13 +37,13 @@ type DriftList struct {
 	Warnings  []string           `json:"warnings,omitempty"`  // warnings about the selector
 }
 
-// DriftGroup is the compliance errors of one resource, host or environment, or a single one.
+// DriftGroup is the drift of one resource, host or environment, or a single drifted resource.
 type DriftGroup struct {
 	ID           string             `json:"id"`
 	Name         string             `json:"name"`
 	Path         string             `json:"path,omitempty"` // path of the file or directory
 	Application  string             `json:"application,omitempty"`
-	Type         string             `json:"type,omitempty"` // collection of the resource
+	Type         string             `json:"type,omitempty"` // type of the resource
 	Environment  string             `json:"environment,omitempty"`
 	Host         string             `json:"host,omitempty"`
 	Message      string             `json:"message"`
@@ -55,7 +55,7 @@ type DriftGroup struct {
 	Differences  []*DriftDifference `json:"differences"`  // the most frequent ones
 }
 
-// DriftDifference is a compliance error that is identical on some hosts.
+// DriftDifference is drift that is identical on some hosts.
 type DriftDifference struct {
 	Resource string     `json:"resource"` // id of the resource
 	Message  string     `json:"message"`

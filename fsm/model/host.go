@@ -15,7 +15,7 @@ const (
 	HostProvisioning HostState = "PROVISIONING" // its machine is being created
 	HostReady        HostState = "READY"        // nothing is pending, failed or drifted
 	HostUpdating     HostState = "UPDATING"     // a task is pending
-	HostError        HostState = "ERROR"        // a task of the last change failed, or there is a compliance error
+	HostError        HostState = "ERROR"        // a task of the last change failed, or there is a drifted resource
 )
 
 // Host is a managed server in an environment (contract section 3.3).

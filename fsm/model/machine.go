@@ -91,68 +91,67 @@ type Controller struct {
 	IDs     []string `json:"ids"`     // what was found at that address, regardless of how it is spelled
 }
 
-// WithController returns the range of an organization's instances whose Controller has an ID.
+// WithController returns the range of an organization's machines whose Controller has an ID.
 func WithController(orgID, id string) string { return "bmc/" + orgID + "/" + id }
 
-// Table names the table of instances.
+// Table names the table of machines.
 func (*MachineRow) Table() string { return "machine" }
 
 // Key returns the host's id.
-func (i *MachineRow) Key() string { return i.HostID }
+func (m *MachineRow) Key() string { return m.HostID }
 
-// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same
+// Ranges returns the machines of the organization, the one with its id, those with a handle, and those with the same
 // machine id or address.
-func (i *MachineRow) Ranges() []string {
-	ranges := []string{MachinesOf(i.OrgID), MachineWithID(i.ID)}
-	if i.Handle != "" {
+func (m *MachineRow) Ranges() []string {
+	ranges := []string{MachinesOf(m.OrgID), MachineWithID(m.ID)}
+	if m.Handle != "" {
 		ranges = append(ranges, DrivenMachines)
 	}
 
-	if id, _ := i.Property(MachineIDProperty); id != "" {
-		ranges = append(ranges, WithMachineID(i.OrgID, id))
+	if id, _ := m.Property(MachineIDProperty); id != "" {
+		ranges = append(ranges, WithMachineID(m.OrgID, id))
 	}
 
-	for _, address := range i.Addresses {
-		ranges = append(ranges, WithAddress(i.OrgID, address))
+	for _, address := range m.Addresses {
+		ranges = append(ranges, WithAddress(m.OrgID, address))
 	}
 
-	for _, id := range i.Controller.IDs {
-		ranges = append(ranges, WithController(i.OrgID, id))
+	for _, id := range m.Controller.IDs {
+		ranges = append(ranges, WithController(m.OrgID, id))
 	}
 
 	return ranges
 }
 
-// WithAddress returns the range of an organization's instance that holds a MAC address in lower case
-// with colons.
+// WithAddress returns the range of an organization's machine that holds a MAC address in lower case with colons.
 func WithAddress(orgID, mac string) string { return "mac/" + orgID + "/" + mac }
 
 // NoAgent says why an agentless host gets no applications and no actions of an agent.
 const NoAgent = "it has no agent (" + ProvisionAgent + " is " + AgentNone + ")"
 
-// MachineWithID returns the range of the one instance with an id.
+// MachineWithID returns the range of the one machine with an id.
 func MachineWithID(id string) string { return "id/" + id }
 
-// DrivenMachines is the range of the instances that a driver knows.
+// DrivenMachines is the range of the machines that a driver knows.
 const DrivenMachines = "driven"
 
 // MachineIDProperty is the property that identifies a machine's /etc/machine-id.
 const MachineIDProperty = "machineId"
 
-// WithMachineID returns the range of an organization's instances whose agents report a machine id.
+// WithMachineID returns the range of an organization's machines whose agents report a machine id.
 func WithMachineID(orgID, id string) string {
 	return fmt.Sprintf("machine/%s/%.16x", orgID, sha256.Sum256([]byte(id)))
 }
 
 // Parent returns the host.
-func (i *MachineRow) Parent() (table, key string) { return "host", i.HostID }
+func (m *MachineRow) Parent() (table, key string) { return "host", m.HostID }
 
-// MachinesOf returns the range of an organization's instances.
+// MachinesOf returns the range of an organization's machines.
 func MachinesOf(orgID string) string { return "org/" + orgID }
 
 // Property returns the value of a property of the machine.
-func (i *MachineRow) Property(key string) (string, bool) {
-	for _, p := range i.Properties {
+func (m *MachineRow) Property(key string) (string, bool) {
+	for _, p := range m.Properties {
 		if p.Key == key {
 			return p.Value, true
 		}

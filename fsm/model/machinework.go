@@ -73,7 +73,7 @@ type MachineWork struct {
 	AwaitsRollout string `json:"awaitsRollout,omitempty"`
 	// DeletesHost means that the host is deleted once its machine is destroyed.
 	DeletesHost bool `json:"deletesHost,omitempty"`
-	// Properties are the instance's properties, for a destruction that outlives the instance.
+	// Properties are the machine's properties, for a destruction that outlives its row.
 	Properties []Property `json:"properties,omitempty"`
 
 	Image *Image `json:"image,omitempty"` // the image to create
@@ -109,7 +109,7 @@ const WaitsAtQuestion = "the installer waits at a question: "
 // Table names the table of work on machines.
 func (*MachineWork) Table() string { return "machinework" }
 
-// Key returns the id of the instance.
+// Key returns the id of the machine.
 func (w *MachineWork) Key() string { return w.MachineID }
 
 // Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work.
@@ -161,7 +161,7 @@ type PlanMachine struct {
 
 // MachineOperation describes a driver's ongoing or failed work on a machine. It is not part of the ComodIT API.
 type MachineOperation struct {
-	ID           string        `json:"id"` // ID of the instance
+	ID           string        `json:"id"` // ID of the machine
 	Organization string        `json:"organization"`
 	Platform     string        `json:"platform"`
 	Host         string        `json:"host"` // ENVIRONMENT/HOST, when the work began
@@ -203,7 +203,7 @@ type PlatformObject struct {
 	Name      string    `json:"name"`
 	Status    Ownership `json:"status"`
 	Host      string    `json:"host,omitempty"`      // ENVIRONMENT/HOST
-	MachineID string    `json:"instance,omitempty"`  // id of the instance that it was made for
+	MachineID string    `json:"instance,omitempty"`  // id of the machine that it was made for
 	State     string    `json:"state,omitempty"`     // as the platform reports it
 	Size      int64     `json:"size,omitempty"`      // bytes
 	Overlays  int       `json:"overlays,omitempty"`  // disks that depend on it

@@ -18,7 +18,7 @@ const (
 	NoticeCompliant   = "compOk"              // a resource is compliant again
 	NoticeDrift       = "compError"           // a resource has drifted
 	NoticeProvisioned = "provisioned"         // the agent of a new machine has enrolled
-	NoticeExecute     = "execute"             // an action on an instance
+	NoticeExecute     = "execute"             // an action on a machine
 	NoticeError       = "NOTIFY_ERROR"        // a job, a change or the work on a machine failed
 	NoticeAgent       = "AGENT_MESSAGE"       // an agent has enrolled or reported a problem
 	NoticeOffline     = "offline"             // a host has been silent for too long, or is back; not in the contract

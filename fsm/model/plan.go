@@ -121,7 +121,7 @@ type PlanTask struct {
 	Description string `json:"description"`
 	Application string `json:"application,omitempty"`
 	Type        string `json:"collection"` // type of the resource
-	Resource    string `json:"resource"`   // id of the resource in its collection
+	Resource    string `json:"resource"`   // id of the resource within its type
 	Action      string `json:"action"`     // apply, release, forget, render, or an action: stop, restart, reload, run
 	// Error explains why the step would fail: its file cannot be rendered, or the agent would reject it.
 	Error string `json:"error,omitempty"`

@@ -7,7 +7,7 @@ import (
 )
 
 // Resource is a part of an application that agents apply on machines. docs/develop/adding.md
-// lists what a new collection needs.
+// lists what a new resource type needs.
 type Resource interface {
 	// Ref names the resource.
 	Ref() ResourceRef
@@ -20,7 +20,7 @@ type Resource interface {
 	validate(c *checker)
 }
 
-// ResourceRef names a resource: its collection, its key there, and its name in the application.
+// ResourceRef names a resource: its type, its key there, and its name in the application.
 type ResourceRef struct{ Type, Key, Name string }
 
 // present returns the desired attributes of a resource that should exist: "ensure": "present", and the attributes that

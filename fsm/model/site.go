@@ -44,7 +44,7 @@ type SiteSource struct {
 }
 
 // MachineClaim is the SiteClaim.Type for a host's machine. The claim has the ID of the host, and the site then owns the
-// ID of the instance.
+// ID of the machine.
 const MachineClaim = "instance"
 
 // SiteClaim names an existing object or setting that a site declares, and therefore owns.

@@ -57,7 +57,7 @@ type HostSummary struct {
 	Observed     bool         `json:"observed,omitempty"` // Muster changes nothing on it
 	Applications []string     `json:"applications"`       // names of its applications
 	Labels       Labels       `json:"labels,omitempty"`   // labels of the host
-	Drift        int          `json:"drift"`              // number of compliance errors
+	Drift        int          `json:"drift"`              // number of drifted resources
 	Updates      *HostUpdates `json:"updates,omitempty"`  // missing without a machine
 	LastChange   *LastChange  `json:"lastChange,omitempty"`
 	// Failure says why a change has failed, if that is the reason for the status.

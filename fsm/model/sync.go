@@ -31,7 +31,7 @@ type SyncStatus struct {
 
 // SyncResource is a resource that is not in sync. One that has drifted and is not applied is listed twice.
 type SyncResource struct {
-	ID      string `json:"id"` // applications/APPLICATION/COLLECTION/NAME; "" if the resources are not named
+	ID      string `json:"id"` // applications/APPLICATION/TYPE/NAME; "" if the resources are not named
 	Sync    Sync   `json:"sync"`
 	Message string `json:"message"`
 	Command string `json:"command,omitempty"` // the command line that brings it in sync
@@ -121,8 +121,8 @@ func (*NotAppliedRow) Ranges() []string { return nil }
 // Parent returns the host.
 func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
 
-// UnlistedDrift is one shard of the set of a host's drifted resources that have no compliance error, because the error
-// was deleted or the host had too many. The set is sharded so that an alert rewrites only a small part of it.
+// UnlistedDrift is one shard of the set of a host's drifted resources that have no drift record, because the record was
+// deleted or the host had too many. The set is sharded so that an alert rewrites only a small part of it.
 type UnlistedDrift struct {
 	HostID string `json:"hostId"`
 	Part   int    `json:"part"`

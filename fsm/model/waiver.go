@@ -6,7 +6,7 @@ import "time"
 type Subject struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
-	Resource    string `json:"resource"`        // applications/APPLICATION/COLLECTION/NAME
+	Resource    string `json:"resource"`        // applications/APPLICATION/TYPE/NAME
 	Path        string `json:"path,omitempty"`  // path of the drifted file or directory
 	Drift       string `json:"drift,omitempty"` // how it differs now; absent if it does not
 }
@@ -70,7 +70,7 @@ func (*WaiverRow) Table() string { return "waiver" }
 // Adoption is a proposed edit to the desired state that makes it match a drifted resource's actual state.
 type Adoption struct {
 	Proposal string   `json:"proposal"` // identifies the edit, the desired state and the machine's state
-	Resource string   `json:"resource"` // applications/APPLICATION/COLLECTION/NAME
+	Resource string   `json:"resource"` // applications/APPLICATION/TYPE/NAME
 	Scope    string   `json:"scope"`    // what is edited: application or host
 	Edits    []string `json:"edits"`    // human-readable list of the edits
 	Diff     string   `json:"diff"`     // the edit as a diff of the desired state

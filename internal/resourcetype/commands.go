@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Commands is the name of the collection of Command.
+// Commands is the name of the resource type of Command.
 const Commands = "commands"
 
 // Once is the name of the attribute Command.Once.
@@ -154,7 +154,7 @@ func RetryInterval(kind string, want json.RawMessage) time.Duration {
 	return command.retryInterval()
 }
 
-// IsGuard reports whether want, the attributes of a resource in the named collection, describes a guard.
+// IsGuard reports whether want, the attributes of a resource of the named type, describes a guard.
 func IsGuard(name string, want json.RawMessage) bool {
 	var c struct{ Guard bool }
 	return name == Commands && json.Unmarshal(want, &c) == nil && c.Guard

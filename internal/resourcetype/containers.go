@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Containers is the name of the collection of Container.
+// Containers is the name of the resource type of Container.
 const Containers = "containers"
 
 // The default and the limit of Container.StartTimeout, in seconds. A start and its rollback must both fit into one

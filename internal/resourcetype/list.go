@@ -1,6 +1,6 @@
 package resourcetype
 
-// List returns the definitions of the built-in collections.
+// List returns the definitions of the built-in resource types.
 func List() []Definition {
 	return []Definition{
 		archives(),

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// PermissionsName is the name of the collection of Permissions.
+// PermissionsName is the name of the resource type of Permissions.
 const PermissionsName = "permissions"
 
 // Permissions is the owner, group and mode of the files and directories that match a pattern. Nothing is created, and a

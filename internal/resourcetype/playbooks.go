@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Playbooks is the name of the collection of Playbook.
+// Playbooks is the name of the resource type of Playbook.
 const Playbooks = "playbooks"
 
 // Defaults of a Playbook, in seconds.

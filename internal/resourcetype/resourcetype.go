@@ -1,17 +1,18 @@
-// Package resourcetype defines and validates the attributes of the resources that an application lists under "resources".
-// A collection is a resource type, such as links or mounts. The server and the agent both validate with this package,
-// so the API rejects whatever an agent would reject. The package never touches a machine.
+// Package resourcetype defines and validates the attributes of the resources that an application lists under
+// "resources". Each has a type, such as links or mounts. The server and the agent both validate with this package, so
+// the API rejects whatever an agent would reject. The package never touches a machine.
 //
-// Each collection has a struct of attributes, from which its JSON schema and its reference page are generated. A
+// Each resource type has a struct of attributes, from which its JSON schema and its reference page are generated. A
 // field's comment is its documentation, and a field is required unless its json tag has omitempty. The tag enum lists
 // the allowed values, and id:"true" makes the field part of the resource's id. An attribute tagged secret:"true" must
-// come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template.
-// An attribute tagged exposed:"true" is visible to all users of the machine, so it must not read a secret.
+// come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template. An
+// attribute tagged exposed:"true" is visible to all users of the machine, so it must not read a secret.
 package resourcetype
 
 import "strings"
 
-// PluginPrefix is the prefix of the names of collections that plugins provide. Only the machine knows their attributes.
+// PluginPrefix is the prefix of the names of resource types that plugins provide. Only the machine knows their
+// attributes.
 const PluginPrefix = "plugin."
 
 // Incomplete is a key in an observed state. It indicates that the resource differs in more ways than the reported
@@ -31,7 +32,7 @@ type Attributes interface {
 	Validate(id string) error
 }
 
-// Definition describes a collection.
+// Definition describes a resource type.
 type Definition struct {
 	Name    string // "links"
 	Noun    string // for one resource: "link"
@@ -42,7 +43,7 @@ type Definition struct {
 	New func() Attributes
 }
 
-// Get returns the definition of a built-in collection.
+// Get returns the definition of a built-in resource type.
 func Get(name string) (Definition, bool) {
 	for _, d := range List() {
 		if d.Name == name {
@@ -53,7 +54,7 @@ func Get(name string) (Definition, bool) {
 	return Definition{}, false
 }
 
-// Noun returns the word for one resource of any collection: "link", "file", "plugin.motd".
+// Noun returns the word for one resource of any type: "link", "file", "plugin.motd".
 func Noun(name string) string {
 	if d, ok := Get(name); ok {
 		return d.Noun
@@ -71,7 +72,7 @@ func Noun(name string) string {
 	return strings.TrimSuffix(name, "s")
 }
 
-// Has reports whether name refers to a plugin's collection or to a collection that this package defines.
+// Has reports whether name refers to a plugin's resource type or to one that this package defines.
 func Has(name string) bool {
 	_, builtIn := Get(name)
 	return builtIn || strings.HasPrefix(name, PluginPrefix)

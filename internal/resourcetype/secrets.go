@@ -9,8 +9,8 @@ import (
 )
 
 // SecretsMember is the key under which a step's desired attributes carry their Secrets. Keeping both in one object
-// means that no copy of the attributes can lose track of its secrets. Collections reject the key as unknown, so callers
-// must remove it with CutSecrets.
+// means that no copy of the attributes can lose track of its secrets. Resource types reject the key as unknown, so
+// callers must remove it with CutSecrets.
 const SecretsMember = "_secret"
 
 // Mask stands for a secret in what an agent reports.

@@ -19,7 +19,7 @@ import (
 // enrollmentsAtOnce is how many agents of a group enroll at the same time.
 const enrollmentsAtOnce = 16
 
-// agentGroup is a child process with agents whose collections do nothing. It counts what happens to them.
+// agentGroup is a child process with agents whose resource types do nothing. It counts what happens to them.
 type agentGroup struct {
 	agents   manyAgents
 	urls     []string

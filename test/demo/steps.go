@@ -284,7 +284,7 @@ func (d *demo) install(ctx context.Context) (string, error) {
 	return shown, nil
 }
 
-// errorsOf lists a host's compliance errors.
+// errorsOf lists a host's drifted resources.
 func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.Drift, error) {
 	c, err := d.client(node)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package apt runs Debian's package tools on behalf of the packages and repos collections.
+// Package apt runs Debian's package tools on behalf of the packages and repos resource types.
 package apt
 
 import (

@@ -31,7 +31,7 @@ type Type struct {
 	changing sync.Mutex // archives may share directories
 }
 
-// New returns the collection for a machine. It keeps manifests and archives below the agent's state directory.
+// New returns the resource type for a machine. It keeps manifests and archives below the agent's state directory.
 func New(m *sys.Machine, state string) *Type {
 	absolute, _ := filepath.Abs(state) // programs have another working directory
 	return &Type{sys: m, dir: filepath.Join(cmp.Or(absolute, state), "archives")}

@@ -24,7 +24,7 @@ const maxOutput = 4 << 10
 // Type implements resource.Type, Actor, Scheduler, Intrusive and Restorer.
 type Type struct{ programs *executables.Type }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s executables.System) *Type {
 	return &Type{executables.New(s, executables.Options{Limit: maxOutput})}
 }

@@ -1,4 +1,4 @@
-// Package containers implements the collection of Podman containers, which systemd runs from Quadlet files. See
+// Package containers implements the resource type of Podman containers, which systemd runs from Quadlet files. See
 // DESIGN.md.
 package containers
 
@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Units is the part of the services collection that observes systemd.
+// Units is the part of the services resource type that observes systemd.
 type Units interface {
 	resource.Watcher
 	resource.BootObserver
@@ -31,7 +31,7 @@ type Type struct {
 	paths  resource.Paths
 }
 
-// New returns the collection. It keeps its records among the notes of the editor.
+// New returns the resource type. It keeps its records among the notes of the editor.
 func New(editor *textfile.Editor, units Units) *Type {
 	return &Type{editor: editor, units: units}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	posix.System
 	posix.Setter
@@ -41,7 +41,7 @@ type Type struct {
 	packages *dpkg.Database
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, _ Options) *Type { return &Type{sys: s, packages: dpkg.New(s)} }
 
 // Name returns "directories".

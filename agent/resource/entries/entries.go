@@ -1,5 +1,5 @@
-// Package entries provides the collections whose resources are entries in a file that others edit too: lines, blocks,
-// ini, hosts and sshkeys.
+// Package entries provides the resource types whose resources are entries in a file that others edit too: lines,
+// blocks, ini, hosts and sshkeys.
 package entries
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/internal/redact"
 )
 
-// New returns the collections.
+// New returns the resource types.
 func New(e *textfile.Editor) []resource.Type {
 	keys := sshKeys{e}
 	return []resource.Type{

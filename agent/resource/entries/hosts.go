@@ -122,7 +122,9 @@ func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 // are declared. It returns the difference and a function that removes it. Declared aliases are exclusive: that function
 // takes them off the lines of other hosts, and gives back the ones that are no longer declared. If no aliases are
 // declared, the existing ones are preserved.
-func (k hosts) Plan(ctx context.Context, id string, entry *resourcetype.HostsEntry) (resource.Diff, func() error, error) {
+func (k hosts) Plan(
+	ctx context.Context, id string, entry *resourcetype.HostsEntry,
+) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
 	if err != nil {
 		return resource.Diff{}, nil, err

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	Lstat(name string) (sys.Info, error)
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)
@@ -46,7 +46,7 @@ type Type struct {
 	ownsProcess bool
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, o Options) *Type {
 	return &Type{sys: s, limit: o.Limit, ownsProcess: o.OwnsProcess}
 }

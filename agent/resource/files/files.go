@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	posix.System
 	posix.Setter
@@ -60,7 +60,7 @@ type Type struct {
 	packages    *dpkg.Database
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, o Options) *Type {
 	return &Type{s, o.Private, o.Contents, o.Validate, dpkg.New(s)}
 }

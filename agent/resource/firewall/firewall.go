@@ -57,7 +57,7 @@ type Type struct {
 	stored          string     // the last intact content of scriptFile
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(m *sys.Machine) *Type { return &Type{sys: m} }
 
 // Name returns "firewall".

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	Confined() bool
 	Lstat(name string) (sys.Info, error)
@@ -31,7 +31,7 @@ type Options struct{}
 // Type implements resource.Type, resource.Watcher and resource.Lister.
 type Type struct{ sys System }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, _ Options) *Type { return &Type{sys: s} }
 
 // Name returns "groups".

@@ -22,7 +22,7 @@ type Type struct {
 	targets resource.Paths
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(m *sys.Machine) *Type { return &Type{sys: m} }
 
 // Name returns "links".

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	pkgmgr.System
 	pkgmgr.Locks
@@ -42,7 +42,7 @@ type Type struct {
 	changing chan struct{} // held during a change
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, o Options) *Type {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute

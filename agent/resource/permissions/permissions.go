@@ -20,7 +20,7 @@ import (
 // maxListed is how many paths a difference names.
 const maxListed = 5
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	posix.System
 	posix.Setter
@@ -37,7 +37,7 @@ type Type struct {
 	watched resource.Paths
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System) *Type { return &Type{sys: s} }
 
 // Name returns "permissions".

@@ -1,4 +1,4 @@
-// Package pkgmgr detects the machine's package manager and provides the operations that several collections share:
+// Package pkgmgr detects the machine's package manager and provides the operations that several resource types share:
 // checking its locks, running its tools, and listing the files of its packages.
 package pkgmgr
 

@@ -54,7 +54,7 @@ type playbook struct {
 	notBefore  time.Time // for the next periodic check
 }
 
-// New returns the collection for a machine. The program must call Supervise if it is started with SupervisorCommand.
+// New returns the resource type for a machine. The program must call Supervise if it is started with SupervisorCommand.
 func New(m *sys.Machine, o Options) *Type {
 	removeStaleScratch()
 	o.Program = cmp.Or(o.Program, "ansible-playbook")

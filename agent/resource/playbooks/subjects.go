@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// The collections that watch what tasks name.
+// The resource types that watch what tasks name.
 const (
 	filesType       = "files"
 	directoriesType = "directories"
@@ -86,7 +86,7 @@ func (c *Type) recordSubjects(ctx context.Context, r *record, w *wanted, tasks [
 	return nil
 }
 
-// subjectOf returns what to watch for a claim. It returns false if the agent's collections cannot watch it, which
+// subjectOf returns what to watch for a claim. It returns false if the agent's resource types cannot watch it, which
 // leaves it to the periodic check.
 func (s *snapshot) subjectOf(ctx context.Context, cl *claim) (found subject, ok bool) {
 	found = subject{Kind: cl.kind, Name: cl.name, Task: s.secrets.MaskText(cl.task)}
@@ -111,7 +111,7 @@ func (s *snapshot) setWant(
 	return s.checkWant(ctx, *found)
 }
 
-// checkWant compares the desired state of a subject with the machine, by asking its collection.
+// checkWant compares the desired state of a subject with the machine, by asking its resource type.
 func (c *Type) checkWant(ctx context.Context, s subject) (resource.Diff, error) {
 	d, err := c.options.Types[s.Type].Check(ctx, s.Name, s.Want)
 
@@ -196,8 +196,8 @@ func (s *snapshot) addPath(ctx context.Context, cl *claim, found *subject) bool 
 	return err == nil && d.Empty()
 }
 
-// describePath returns the collection and the desired state for an existing path, and completes found. The collection
-// is "" if none can watch it.
+// describePath returns the resource type and the desired state for an existing path, and completes found. The type is
+// "" if none can watch it.
 func (s *snapshot) describePath(
 	ctx context.Context, cl *claim, info sys.Info, found *subject,
 ) (kind string, want resource.State) {
@@ -217,7 +217,7 @@ func (s *snapshot) describePath(
 	case info.Type.IsDir():
 		return directoriesType, want
 	case info.Type == fs.ModeSymlink:
-		target, _, _ := s.machine.Readlink(cl.name) // the collection refuses an empty target
+		target, _, _ := s.machine.Readlink(cl.name) // the resource type refuses an empty target
 		return linksType, resource.State{"path": cl.name, "target": target}
 	case !info.Type.IsRegular():
 		return "", nil

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	files.System
 	pkgmgr.Locks
@@ -44,7 +44,7 @@ type Type struct {
 	options Options
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, o Options) *Type {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute

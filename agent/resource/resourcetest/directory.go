@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// Directory tests one resource of a collection that needs only a temporary directory. In ids and attributes, $D stands
-// for its path.
+// Directory tests one resource of a type that needs only a temporary directory. In ids and attributes, $D stands for
+// its path.
 type Directory struct {
 	T       *testing.T
 	Path    string

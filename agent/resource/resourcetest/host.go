@@ -11,10 +11,10 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// Host calls collections of package resourcetype as the agent does. Its methods fail the test on any error.
+// Host calls resource types of package resourcetype as the agent does. Its methods fail the test on any error.
 type Host []resource.Type
 
-// Get returns the collection with a name.
+// Get returns the resource type with a name.
 func (h Host) Get(name string) resource.Type {
 	return h[slices.IndexFunc(h, func(c resource.Type) bool { return c.Name() == name })]
 }

@@ -1,4 +1,4 @@
-// Package resourcetest provides the tests that every collection must pass, and helpers for a collection's own tests.
+// Package resourcetest provides the tests that every resource type must pass, and helpers for a type's own tests.
 package resourcetest
 
 import (
@@ -38,8 +38,8 @@ type Case struct {
 	Slow bool
 }
 
-// Run tests that a collection fulfills the contracts of resource.Type, Watcher and Restorer. System calls are
-// made to fail with strace, on the goroutine that calls the collection.
+// Run tests that a resource type fulfills the contracts of resource.Type, Watcher and Restorer. System calls are made
+// to fail with strace, on the goroutine that calls the resource type.
 func Run(t *testing.T, col resource.Type, c Case) { newSuite(col, c).run(t, true) }
 
 // RunWithoutFaults runs the parts of Run that need no strace.
@@ -135,7 +135,7 @@ func (s suite) invalid(t *testing.T) {
 		refused(s.c.ID, want, text)
 	}
 
-	// These are invalid for every collection, with any error text.
+	// These are invalid for every resource type, with any error text.
 	for _, want := range []string{`[]`, `null`, `"x"`, `{`, `{"ensure":"perhaps"}`, `{"ensure":1}`} {
 		refused(s.c.ID, want, "")
 	}

@@ -20,7 +20,7 @@ import (
 // changes.
 type Type struct{ sys *sys.Machine }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(m *sys.Machine) *Type { return &Type{m} }
 
 // Name returns "selinux".

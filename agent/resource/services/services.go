@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/pattern"
 )
 
-// System is the part of the machine that the collection uses.
+// System is the part of the machine that the resource type uses.
 type System interface {
 	pkgmgr.Locks
 	pkgmgr.System
@@ -49,7 +49,7 @@ type Type struct {
 	options Options
 }
 
-// New returns the collection for a machine.
+// New returns the resource type for a machine.
 func New(s System, o Options) *Type { return &Type{sys: s, options: o} }
 
 // Name returns "services".

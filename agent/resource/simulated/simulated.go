@@ -1,5 +1,5 @@
-// Package simulated provides the collections of a simulated machine. Files and directories are real, and live below a
-// root directory. All other resources are only recorded, and no program is run.
+// Package simulated provides the resource types of a simulated machine. Files and directories are real, and live below
+// a root directory. All other resources are only recorded, and no program is run.
 package simulated
 
 import (
@@ -46,9 +46,9 @@ func CreateRoot(root string) error {
 		fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
 }
 
-// Open returns the collections (one for each resource type) of a simulated machine. Files and directories are real, and
-// live below root. All other resources are only recorded, in JSON files in dir. contents looks up a file's content by
-// its digest. The caller must call closeAll when it is done.
+// Open returns the resource types of a simulated machine. Files and directories are real, and live below root. All
+// other resources are only recorded, in JSON files in dir. contents looks up a file's content by its digest. The caller
+// must call closeAll when it is done.
 func Open(
 	root, dir string, contents func(digest string) ([]byte, error),
 ) (all []resource.Type, closeAll func(), err error) {
@@ -80,7 +80,7 @@ func Open(
 	return all, func() { _ = m.Close() }, nil
 }
 
-// Recorded returns the resources that were applied to the named collection. all is the result of Open.
+// Recorded returns the resources that were applied to the named resource type. all is the result of Open.
 func Recorded(all []resource.Type, name string) map[string]resource.State {
 	for _, c := range all {
 		if s, ok := c.(*fakeType); ok && s.name == name {
@@ -96,8 +96,7 @@ func Recorded(all []resource.Type, name string) map[string]resource.State {
 // missingPrefix marks packages that cannot be installed, so that users can try out failures.
 const missingPrefix = "no-such-"
 
-// fakeType is a collection that only records the applied attributes in a file, and reports them as the actual
-// state.
+// fakeType is a resource type that only records the applied attributes in a file, and reports them as the actual state.
 type fakeType struct {
 	name, file string
 
@@ -177,7 +176,7 @@ func (s *fakeType) Check(_ context.Context, id string, want json.RawMessage) (re
 	return d, err
 }
 
-// Apply implements resource.Type. It records the attributes and saves all records to the collection's file. If
+// Apply implements resource.Type. It records the attributes and saves all records to the resource type's file. If
 // saving fails, it reverts the record in memory, so that a retry sees the same difference.
 func (s *fakeType) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()

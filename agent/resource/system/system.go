@@ -1,5 +1,5 @@
-// Package system provides the collections for machine-wide settings: sudoers, cron, timers, sysctl, mounts, hostname,
-// timezone and certificates.
+// Package system provides the resource types for machine-wide settings: sudoers, cron, timers, sysctl, mounts,
+// hostname, timezone and certificates.
 package system
 
 import (
@@ -17,11 +17,11 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// New returns the package's collections, which edit files through e. The timers collection uses units to watch systemd
+// New returns the package's resource types, which edit files through e. The timers type uses units to watch systemd
 // units by name.
 //
-// WholeMachine makes a collection unavailable to an agent that is confined to a directory. Access marks resources that
-// can grant access, Permanent those that cannot be absent, and Triggers lists additional paths to watch.
+// WholeMachine makes a resource type unavailable to an agent that is confined to a directory. Access marks resources
+// that can grant access, Permanent those that cannot be absent, and Triggers lists additional paths to watch.
 func New(e *textfile.Editor, units resource.Watcher) []resource.Type {
 	m := machine{e}
 	return []resource.Type{
@@ -58,7 +58,7 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Type {
 	}
 }
 
-// The collections that have further methods.
+// The resource types that have further methods.
 type (
 	cronType struct {
 		*textfile.Type[*resourcetype.CronEntry]

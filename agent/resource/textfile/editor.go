@@ -1,6 +1,6 @@
-// Package textfile is the base for collections whose resources are lines in a shared file, or small files of their own.
-// A resource may also have a live value. Editor changes these parts of files, and Type adds dry runs, watching
-// and restoring.
+// Package textfile is the base for resource types whose resources are lines in a shared file, or small files of their
+// own. A resource may also have a live value. Editor changes these parts of files, and Type adds dry runs, watching and
+// restoring.
 package textfile
 
 import (
@@ -82,7 +82,7 @@ func (f File) equal(other File) bool {
 	return f.Exists == other.Exists && string(f.Data) == string(other.Data) && f.Link == other.Link && f.Attr == other.Attr
 }
 
-// Editor changes parts of files, one at a time. All collections of an agent share one.
+// Editor changes parts of files, one at a time. All resource types of an agent share one.
 type Editor struct {
 	Machine *sys.Machine
 	host    *sys.Machine // not confined, since the notes may be outside the root

@@ -196,7 +196,7 @@ func (p Part) withContent(f File, content []byte) File {
 }
 
 // Clip shortens observed text for a report and makes it valid UTF-8. Shortened text ends with a NUL, so that no
-// collection accepts it as an attribute if somebody adopts the drift.
+// resource type accepts it as an attribute if somebody adopts the drift.
 func Clip(text string) string {
 	const limit = 16 << 10
 	if len(text) > limit {

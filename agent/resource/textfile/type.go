@@ -41,10 +41,10 @@ type Verifier[A resourcetype.Attributes] interface {
 	Verify(ctx context.Context, a A) error
 }
 
-// Options describes a collection.
+// Options describes a resource type.
 type Options struct {
 	Name string
-	// WholeMachine says that the collection is not available below a root directory.
+	// WholeMachine says that the resource type is not available below a root directory.
 	WholeMachine bool
 	// Permanent says that a resource cannot be absent, so that a purge restores it.
 	Permanent bool
@@ -63,7 +63,7 @@ type Type[A resourcetype.Attributes] struct {
 	options Options
 }
 
-// New returns the collection of a kind.
+// New returns the resource type of a kind.
 func New[A resourcetype.Attributes](e *Editor, kind Kind[A], o Options) *Type[A] {
 	return &Type[A]{e, kind, o}
 }

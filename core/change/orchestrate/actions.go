@@ -25,8 +25,7 @@ import (
 )
 
 // provisionedContext looks up an application in a host's view, and checks that the host has an agent to send changes
-// to. It can fail with a NotFound error, or a Conflict error if the host has no instance, or its agent has not
-// enrolled.
+// to. It can fail with a NotFound error, or a Conflict error if the host has no machine, or its agent has not enrolled.
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -163,7 +162,7 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version 
 }
 
 // RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound
-// error, or a Conflict error if the host has no instance.
+// error, or a Conflict error if the host has no machine.
 func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -214,8 +213,7 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	return QueueChange(tx, hostID, plan.Rebuild(view, hostID))
 }
 
-// ParseResource parses a resource id of the form applications/APPLICATION/COLLECTION/NAME. It can fail with an Invalid
-// error.
+// ParseResource parses a resource id of the form applications/APPLICATION/TYPE/NAME. It can fail with an Invalid error.
 func ParseResource(id string) (model.Origin, error) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {

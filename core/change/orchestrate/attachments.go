@@ -17,7 +17,7 @@ type attachment[T any] interface {
 
 // SetPlatform sets or replaces a host's platform, together with the host's settings for that platform. It returns a
 // NotFound error if the host does not exist, an Invalid error if the platform does not exist, and a Conflict error if
-// the host has an instance on another platform.
+// the host has a machine on another platform.
 func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) (*model.PlatformContextRow, error) {
 	return attach[model.PlatformContextRow, model.PlatformRow](tx, orgID, hostID, doc.Platform, doc.Settings)
 }
@@ -92,7 +92,7 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 	return attached, createSettings(tx, lookup.OwnerOf(attached), settings)
 }
 
-// checkReplaceable returns Conflict if a host has an instance, because the instance was created from the host's current
+// checkReplaceable returns Conflict if a host has a machine, because the machine was created from the host's current
 // platform and distribution.
 func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 	if _, ok := state.Get[model.MachineRow](r, h.ID); ok {
@@ -104,7 +104,7 @@ func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 }
 
 // DetachPlatform removes the platform of a host. It can fail with a NotFound error, or a Conflict error if the host has
-// an instance.
+// a machine.
 func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
 	c, p, err := lookup.PlatformOf(tx, orgID, hostID)
 	if err != nil {
@@ -115,7 +115,7 @@ func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
 }
 
 // DetachDistribution removes the distribution of a host. It can fail with a NotFound error, or a Conflict error if the
-// host has an instance.
+// host has a machine.
 func DetachDistribution(tx *state.Tx, orgID, hostID string) error {
 	c, d, err := lookup.DistributionOf(tx, orgID, hostID)
 	if err != nil {

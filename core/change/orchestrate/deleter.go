@@ -32,9 +32,9 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
 }
 
-// checkDeletable returns an InUseError if any host in organization o has an instance, and Conflict if machines are
-// still being destroyed. If o is nil, it checks only the instances in environment e. Its reads make the transaction
-// conflict with one that creates an instance.
+// checkDeletable returns an InUseError if any host in organization o has a machine, and Conflict if machines are still
+// being destroyed. If o is nil, it checks only the machines in environment e. Its reads make the transaction conflict
+// with one that creates a machine.
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
 		with := machinesIn(tx, e)
@@ -42,7 +42,7 @@ func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.Environment
 			e.Name, model.Quantity(len(with), "host"))
 	}
 
-	with := state.Keys[model.MachineRow](tx, model.MachinesOf(o.ID)) // instances have the keys of their hosts
+	with := state.Keys[model.MachineRow](tx, model.MachinesOf(o.ID)) // machines have the keys of their hosts
 	if err := errInUse(tx, with, "organization %q has %s with a machine: destroy or forget the machines first",
 		o.Name, model.Quantity(len(with), "host")); err != nil {
 		return err
@@ -56,7 +56,7 @@ func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.Environment
 	return nil
 }
 
-// machinesIn returns the ids of an environment's hosts that have an instance. A commit lists everything that its
+// machinesIn returns the ids of an environment's hosts that have a machine. A commit lists everything that its
 // transaction read, so for many hosts it reads two ranges instead of one row per host.
 func machinesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	hosts := state.Keys[model.HostRow](tx, model.ObjectsOf(e.ID))

@@ -446,7 +446,7 @@ func sentView(r state.Reader, host *model.HostRow) revision.View {
 	return revision.ViewOf(r, host.ID).Earlier(rows...)
 }
 
-// newMachines returns, by host id, the instances whose provisioning the transaction starts or retries.
+// newMachines returns, by host id, the machines whose provisioning the transaction starts or retries.
 func newMachines(tx *state.Tx) map[string]*model.MachineRow {
 	out := map[string]*model.MachineRow{}
 	for _, e := range state.Changed[model.MachineRow](tx) {
@@ -463,8 +463,8 @@ func newMachines(tx *state.Tx) map[string]*model.MachineRow {
 }
 
 // planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
-// them. It stores the properties known so far in the instance, because templates may read them, so use it only in a dry
-// run.
+// them. It stores the properties known so far in the machine's row, because templates may read them, so use it only in
+// a dry run.
 func planInstallation(tx *state.Tx, host *model.HostRow, machine *model.MachineRow) ([]*model.Change, error) {
 	machine, _ = state.Edit[model.MachineRow](tx, machine.HostID)
 	machine.Properties = instances.InitialProperties(host, machine, nil)

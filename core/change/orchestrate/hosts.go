@@ -195,8 +195,7 @@ func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
 }
 
 // DeleteHost deletes a host with its dependents. If the host's machine is being destroyed, the host is only deleted
-// once the platform has confirmed that. It can fail with a NotFound error, or a Conflict error if it has an
-// instance.
+// once the platform has confirmed that. It can fail with a NotFound error, or a Conflict error if it has a machine.
 func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -246,7 +245,7 @@ func freeHostName(r state.Reader, envID, base string) string {
 }
 
 // copyHost copies a host into an environment under the given name, with its settings, platform, distribution and
-// applications. The copy has no instance, changes, drift or generated secrets (contract section 4.1), and no settings
+// applications. The copy has no machine, changes, drift or generated secrets (contract section 4.1), and no settings
 // that identify the original's hardware.
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	if err := revision.CheckCurrent(tx, from); err != nil {
@@ -289,8 +288,8 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	return to, nil
 }
 
-// AdoptHost attaches a running machine to the host with the given name, creating the host if necessary. It creates an
-// instance with the given properties, and queues the installation of the host's applications (contract section 3.3). It
+// AdoptHost attaches a running machine to the host with the given name, creating the host if necessary. It records the
+// machine with the given properties, and queues the installation of the host's applications (contract section 3.3). It
 // returns a NotFound error if the environment does not exist, an Invalid error if the name is invalid, and a Conflict
 // error if the host already has a machine.
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
@@ -298,8 +297,8 @@ func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property)
 }
 
 // AdoptEnrollingHost attaches a machine that enrolls with a token to the host with the given name, creating the host if
-// necessary. It creates the host's instance (the record of its machine) with the given properties, and queues the
-// installation of the host's applications. It returns a Conflict error if the host already has a machine.
+// necessary. It records the machine with the given properties, and queues the installation of the host's applications.
+// It returns a Conflict error if the host already has a machine.
 //
 // Before it plans the installation, it calls report (if not nil) to store the machine's facts, and adds the labels that
 // the host lacks. Both can affect the host's roles and how its applications render.

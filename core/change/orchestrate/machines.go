@@ -12,8 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// createMachine creates a running instance (the record of a machine) for a host whose machine already exists, and
-// queues the installation of the host's applications.
+// createMachine records a host's existing machine as running, and queues the installation of the host's applications.
 func createMachine(tx *state.Tx, host *model.HostRow, props []model.Property) error {
 	machine := &model.MachineRow{
 		ID:         model.NewID(),
@@ -25,7 +24,7 @@ func createMachine(tx *state.Tx, host *model.HostRow, props []model.Property) er
 		Created:    tx.Now(),
 	}
 
-	// Store the instance as provisioning first, because a machine in that state receives no changes. Otherwise the new
+	// Store the machine as provisioning first, because a machine in that state receives no changes. Otherwise the new
 	// properties and roles would queue changes of their own ahead of the installation.
 	waiting := *machine
 	waiting.Provisioning = true
@@ -45,7 +44,7 @@ func createMachine(tx *state.Tx, host *model.HostRow, props []model.Property) er
 }
 
 // PrepareInstallation brings a host up to date before InstallAll: it skips past all deferred plans, and assigns the
-// roles that depend on the machine. Call it while the instance is still provisioning, so that it queues no changes.
+// roles that depend on the machine. Call it while the machine is still provisioning, so that it queues no changes.
 func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	if err := ResetPosition(tx, h); err != nil {
 		return err
@@ -69,8 +68,8 @@ func ResetPosition(tx *state.Tx, h *model.HostRow) error {
 	return err
 }
 
-// PutProperties stores an instance whose properties have changed, and plans the hosts that read them. It is a delivery
-// of its own, because what a machine reports must never remove a resource.
+// PutProperties stores a machine whose properties have changed, and plans the hosts that read them. It is a delivery of
+// its own, because what a machine reports must never remove a resource.
 func PutProperties(tx *state.Tx, machine *model.MachineRow) error {
 	if err := Deliver(tx); err != nil {
 		return err
@@ -121,10 +120,10 @@ func InstallAll(tx *state.Tx, hostID string) error {
 	return nil
 }
 
-// DeleteMachine makes a host forget its machine, without destroying the machine. It deletes the instance, the agent,
-// unsent changes and drift records, so the host is DEFINED again. Processed changes remain. If the agent was working on
-// a change, its unfinished tasks end as interrupted. It can fail with a NotFound error, or a Conflict error if the
-// instance is locked or a driver is destroying the machine.
+// DeleteMachine makes a host forget its machine, without destroying it. It deletes the machine's row, the agent, unsent
+// changes and drift records, so the host is DEFINED again. Processed changes remain. If the agent was working on a
+// change, its unfinished tasks end as interrupted. It can fail with a NotFound error, or a Conflict error if the
+// machine is locked or a driver is destroying it.
 func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 	machine, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -165,10 +164,9 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 	return instances.CancelStage(tx, machine)
 }
 
-// SetProperties merges props into the properties of a host's instance, which are values that describe its machine, such
-// as IP addresses. Delivery plans the settings that read a changed property. SetProperties also updates the roles that
-// select by properties. It writes nothing if no value changes. It returns a NotFound error if the instance does not
-// exist.
+// SetProperties merges props into the properties of a host's machine, which are values that describe it, such as IP
+// addresses. Delivery plans the settings that read a changed property. SetProperties also updates the roles that select
+// by properties. It writes nothing if no value changes. It returns a NotFound error if the machine does not exist.
 func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	machine, ok := state.Edit[model.MachineRow](tx, hostID)
 	if !ok {

@@ -198,7 +198,7 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 }
 
 // DeleteOrganization deletes an organization with everything in it in one transaction. It can fail with a NotFound
-// error, or a Conflict error if a host has an instance.
+// error, or a Conflict error if a host has a machine.
 func DeleteOrganization(tx *state.Tx, orgID string) error {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {

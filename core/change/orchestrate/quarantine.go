@@ -93,8 +93,8 @@ func putInQuarantine(tx *state.Tx, row model.FactsRow, secrets []string) error {
 	return notify.Admission(tx, model.NoticeGate, row.HostID, quarantine.Reason())
 }
 
-// checkProperties stores an instance with new properties. accept makes them take effect, unless they would deliver a
-// new secret or the host is already in quarantine.
+// checkProperties stores a machine with new properties. accept makes them take effect, unless they would deliver a new
+// secret or the host is already in quarantine.
 func checkProperties(tx *state.Tx, machine *model.MachineRow, accept func() error) error {
 	if err := CatchUp(tx, machine.HostID); err != nil {
 		return err

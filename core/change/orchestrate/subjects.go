@@ -180,7 +180,7 @@ func (s hostSubjects) addHost(old, updated *model.HostRow) {
 	}
 }
 
-// addMachine records an instance that was created, deleted, replaced, locked or unlocked.
+// addMachine records a machine that was created, deleted, replaced, locked or unlocked.
 func (s hostSubjects) addMachine(c state.RowChange[model.MachineRow]) {
 	hostID := cmp.Or(c.New, c.Old).HostID
 	createdOrDeleted := c.Old == nil || c.New == nil

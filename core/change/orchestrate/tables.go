@@ -232,7 +232,7 @@ func quotas() state.TableDef {
 	return state.Define(o)
 }
 
-// driftTable defines the table of compliance errors. Their events say what differs.
+// driftTable defines the table of drift records. Their events say what differs.
 func driftTable() state.TableDef {
 	o := organizationOptions[model.DriftRow](sealed, state.AuditName,
 		func(c *model.DriftRow) string { return c.OrgID })

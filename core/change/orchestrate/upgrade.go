@@ -29,7 +29,7 @@ func UpgradeAgent(
 		return nil, err
 	}
 
-	// CheckHasAgent has found the instance. If it has no architecture, find receives "".
+	// CheckHasAgent has found the machine. If it has no architecture, find receives "".
 	machine, _ := state.Get[model.MachineRow](tx, hostID)
 	architecture, _ := machine.Property("architecture")
 	version, digest, err := find(architecture)

@@ -65,8 +65,8 @@ func IneffectiveReason(c *model.DriftRow) string {
 	return model.PlainText(found.Reason)
 }
 
-// DescribeDrift returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600
-// instead of 0644". key is the path or name of the resource on the machine.
+// DescribeDrift returns the kind of a drift record and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead
+// of 0644". key is the path or name of the resource on the machine.
 func DescribeDrift(c *model.DriftRow, key string) (model.Sync, string) {
 	kind := model.SyncDrifted
 	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")

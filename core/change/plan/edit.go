@@ -14,8 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// typeApplications is the collection of the task that reports a failed expansion. The agent only returns its
-// error.
+// typeApplications is the resource type of the task that reports a failed expansion. The agent only returns its error.
 const typeApplications = "applications"
 
 // failureTask returns the task that reports why the current application cannot be planned.

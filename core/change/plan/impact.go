@@ -350,7 +350,7 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	}
 }
 
-// other adds a resource of a context, named COLLECTION/NAME, unless its host is hidden.
+// other adds a resource of a context, named TYPE/NAME, unless its host is hidden.
 func (x *impact) other(h *model.HostRow, o model.Owner, name string) {
 	if _, ok := x.see(lookup.OwnerOf(h)); !ok {
 		x.out.NoAccessToAllResources = true

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Collections and verbs of tasks, as in dispatch/wire.
+// Resource types and verbs of tasks, as in dispatch/wire.
 const (
 	typeExecutables = "executables"
 	typeMounts      = "mounts"

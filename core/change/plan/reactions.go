@@ -14,7 +14,7 @@ type Reaction struct {
 	// Handles names the notification that makes the action due. The name is the same in every change, so a later change
 	// can run an action that an earlier one missed.
 	Handles string
-	// Collection, Resource and Action say what the agent does after a correction, which never starts a service.
+	// Type, Resource and Action say what the agent does after a correction, which never starts a service.
 	Type, Resource, Action string
 	Risky                  *model.Risky
 

@@ -46,7 +46,7 @@ type applyIndex struct {
 	paths         taskRanges
 	occupied      taskRanges // by their path, if nothing else can be below it
 	below         taskRanges // by each directory above their path
-	inFilesOf     taskRanges // by the collection among whose files their path is
+	inFilesOf     taskRanges // by the resource type among whose files their path is
 	absentUsers   taskRanges // by name
 	anyAbsentUser taskRange
 }
@@ -105,7 +105,7 @@ func filesOfTypes() map[string][]string {
 	}
 }
 
-// writersOf returns the collections that may write a path.
+// writersOf returns the resource types that may write a path.
 func writersOf(name string, files map[string][]string) (types []string) {
 	for resourceType, parts := range files {
 		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) }) {

@@ -65,7 +65,7 @@ func CheckDestructions(tx *state.Tx, orgID, site string, claimed []string) error
 	return nil
 }
 
-// destroyedMachines returns the earlier versions of the instances that a transaction deletes or starts to destroy.
+// destroyedMachines returns the earlier versions of the machines that a transaction deletes or starts to destroy.
 func destroyedMachines(tx *state.Tx) (destroyed []*model.MachineRow) {
 	for _, change := range state.Changed[model.MachineRow](tx) {
 		if change.New == nil && change.Old != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// driftRow returns a row with the key of a compliance error. If the agent's application was renamed, it is found
-// by the resource that it declares.
+// driftRow returns a row with the key of a drift record. If the agent's application was renamed, it is found by the
+// resource that it declares.
 func driftRow(latest state.Reader, h *model.HostRow, o model.Origin) *model.DriftRow {
 	r := revision.ViewOf(latest, h.ID)
 	row := &model.DriftRow{OrgID: h.OrgID, HostID: h.ID, Application: o.Application, Type: o.Type, Name: o.Name}
@@ -43,25 +43,25 @@ func driftRow(latest state.Reader, h *model.HostRow, o model.Origin) *model.Drif
 	return row
 }
 
-// PutDrift writes a compliance error of a host and keeps the time of its first report. expected and observed are
-// JSON objects. It does nothing if the host or its instance was deleted, or if no application on the host declares the
+// PutDrift writes a drift record of a host and keeps the time of its first report. expected and observed are JSON
+// objects. It does nothing if the host or its machine was deleted, or if no application on the host declares the
 // resource any more.
 func PutDrift(tx *state.Tx, hostID string, o model.Origin, expected, observed json.RawMessage) error {
 	seen := Observation{Origin: o, Expected: expected, Observed: observed}
 	return putDrift(tx, hostID, seen, &model.AlertMark{}, DriftLimits{Errors: math.MaxInt, Bytes: math.MaxInt})
 }
 
-// DriftLimits bound the compliance errors of a host, since an agent may invent them.
+// DriftLimits bound the drifted resources of a host, since an agent may invent them.
 type DriftLimits struct {
 	Errors int
 	Bytes  int // total size of their expected and observed states
 }
 
-// putDrift creates or updates the compliance error (the record of drift) for the resource in o, and sends
-// notifications about new drift. The parameter by identifies the alert that reported it.
+// putDrift creates or updates the drift record for the resource in o, and sends notifications about new drift. The
+// parameter by identifies the alert that reported it.
 //
 // It does nothing if the host or its machine is gone, or if the resource belongs to none of the host's applications. If
-// the host already has limits.Errors errors, a new one is only noted in the host's set of unlisted drift, without
+// the host already has limits.Errors records, a new one is only noted in the host's set of unlisted drift, without
 // details.
 func putDrift(tx *state.Tx, hostID string, o Observation, by *model.AlertMark, limits DriftLimits) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
@@ -148,13 +148,13 @@ func fillDriftRow(tx *state.Tx, row *model.DriftRow, o Observation, by *model.Al
 	row.Sync, row.Message = plan.DescribeDrift(row, o.Resource)
 }
 
-// isSameReport reports whether two compliance errors come from the same alert and show the same drift.
+// isSameReport reports whether two drift records come from the same alert and show the same drift.
 func isSameReport(a, b *model.DriftRow) bool {
 	return a.Key() == b.Key() && a.Sequence == b.Sequence &&
 		bytes.Equal(a.Expected, b.Expected) && bytes.Equal(a.Observed, b.Observed)
 }
 
-// declaredKey returns the path or name on the machine of the resource of a compliance error.
+// declaredKey returns the path or name on the machine of the resource of a drift record.
 func declaredKey(latest state.Reader, c *model.DriftRow) string {
 	r := revision.ViewOf(latest, c.HostID)
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
@@ -181,8 +181,8 @@ func TitleOf(r state.Reader, res *model.HostResource) string {
 	return OriginOf(r, res).Title(path)
 }
 
-// driftIsFull reports whether a host has reached its limit of compliance errors. If there is room for exactly one
-// more, it logs a warning for the host.
+// driftIsFull reports whether a host has reached its limit of drifted resources. If there is room for exactly one more,
+// it logs a warning for the host.
 func driftIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 	n := len(state.Keys[model.DriftRow](tx, model.DriftOf(hostID)))
 	if n != limit-1 {
@@ -194,7 +194,7 @@ func driftIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 }
 
 // omitLargeStates replaces the expected and observed states in row with a short explanation if the states of all the
-// host's compliance errors would exceed limit bytes.
+// host's drifted resources would exceed limit bytes.
 func omitLargeStates(tx *state.Tx, row *model.DriftRow, limit int) {
 	size := len(row.Expected) + len(row.Observed)
 	for _, c := range state.List[model.DriftRow](tx, model.DriftOf(row.HostID)) {
@@ -237,9 +237,9 @@ func compactObject(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(m)
 }
 
-// lastReported returns the existing compliance error for the resource of row, or nil. If that error is stored under
+// lastReported returns the existing drift record for the resource of row, or nil. If that record is stored under
 // another key, it is deleted. That happens when a file is renamed or moves to another application, and no later report
-// would clear the old error.
+// would clear the old record.
 func lastReported(tx *state.Tx, row *model.DriftRow) (last *model.DriftRow) {
 	for _, c := range state.List[model.DriftRow](tx, model.DriftOf(row.HostID)) {
 		switch {
@@ -254,7 +254,7 @@ func lastReported(tx *state.Tx, row *model.DriftRow) (last *model.DriftRow) {
 	return last
 }
 
-// ClearDrift deletes a compliance error of a host, if there is one, and logs that.
+// ClearDrift deletes a drift record of a host, if there is one, and logs that.
 func ClearDrift(tx *state.Tx, hostID string, o model.Origin) error {
 	return clearDrift(tx, hostID, Observation{Origin: o}, &model.AlertMark{})
 }
@@ -276,9 +276,9 @@ func clearDrift(tx *state.Tx, hostID string, o Observation, by *model.AlertMark)
 	return reportCompliant(tx, hostID, o, last.Path)
 }
 
-// ListDrift lists the compliance errors of a host by application, type and name. A file's digest is masked if
-// the file may contain secrets that the caller may not see, according to the parameter see. It returns a NotFound error
-// if the host does not exist.
+// ListDrift lists the drifted resources of a host by application, type and name. A file's digest is masked if the file
+// may contain secrets that the caller may not see, according to the parameter see. It returns a NotFound error if the
+// host does not exist.
 func ListDrift(r state.Reader, orgID, hostID string, see plan.See) ([]model.Drift, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
@@ -296,9 +296,9 @@ func ListDrift(r state.Reader, orgID, hostID string, see plan.See) ([]model.Drif
 	return out, nil
 }
 
-// driftDoc converts a compliance error (the record of one drifted resource) to its API document. showSecrets means
-// that the caller may see all secrets of the host. Otherwise the output of programs stays hidden and content digests
-// are masked, because a short secret can be guessed from its digest.
+// driftDoc converts a drift record to its API document. showSecrets means that the caller may see all secrets of the
+// host. Otherwise the output of programs stays hidden and content digests are masked, because a short secret can be
+// guessed from its digest.
 func driftDoc(r state.Reader, c *model.DriftRow, showSecrets bool) model.Drift {
 	if showSecrets {
 		c = WithOutput(c)
@@ -346,8 +346,8 @@ func maskDigest(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(fields)
 }
 
-// driftAt finds a compliance error (the record of one drifted resource) by the parts of its API identifier,
-// applications/appName/typ/name. It returns a NotFound error if the host or the compliance error does not exist.
+// driftAt finds a drift record by the parts of its API identifier, applications/appName/typ/name. It returns a NotFound
+// error if the host or the drift record does not exist.
 func driftAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.DriftRow, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
@@ -377,8 +377,8 @@ func driftAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.D
 	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
 }
 
-// GetDrift returns one compliance error like ComplianceErrors; typ is the collection, such as services. It
-// returns a NotFound error if the host or the compliance error does not exist.
+// GetDrift returns one drift record like ListDrift; typ is the resource type, such as services. It returns a NotFound
+// error if the host or the drift record does not exist.
 func GetDrift(
 	r state.Reader, orgID, hostID, appName, typ, name string, see plan.See,
 ) (model.Drift, error) {
@@ -390,8 +390,8 @@ func GetDrift(
 	return driftDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
 }
 
-// DeleteDrift deletes one compliance error. The agent reports it again when the drift changes. It can return
-// a NotFound error or a Conflict error.
+// DeleteDrift deletes one drift record. The agent reports it again when the drift changes. It can return a NotFound
+// error or a Conflict error.
 func DeleteDrift(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
 	c, err := driftAt(tx, orgID, hostID, appName, typ, name)
 	if err != nil {
@@ -405,8 +405,8 @@ func DeleteDrift(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
 	return Dismiss(tx, c)
 }
 
-// DeleteAllDrift deletes the compliance errors of a host, except those that are waived. It returns a NotFound
-// error if the host does not exist.
+// DeleteAllDrift deletes the drift records of a host, except those that are waived. It returns a NotFound error if the
+// host does not exist.
 func DeleteAllDrift(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err

@@ -156,8 +156,8 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 		cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
 }
 
-// addCorrection appends the agent's failed attempts at correcting drift to the message of a compliance error. It logs
-// the first failure, and again when the agent gives up. old is the previous version of the error, or nil.
+// addCorrection appends the agent's failed attempts at correcting drift to the message of a drift record. It logs the
+// first failure, and again when the agent gives up. old is the previous version of the record, or nil.
 func addCorrection(tx *state.Tx, o Observation, row, old *model.DriftRow) error {
 	c := row.Correction
 	if !c.Hindered() {

@@ -18,7 +18,7 @@ const (
 	MaxError     = 4 << 10  // error of one task
 	minError     = 60       // an error that exceeds maxTexts keeps this much
 	maxAlertName = 4096     // a path or name in an alert
-	maxObserved  = 8 << 10  // the expected or the observed state in a compliance error
+	maxObserved  = 8 << 10  // the expected or the observed state in a drift record
 	maxAttribute = 1 << 10  // one attribute of such a state
 )
 

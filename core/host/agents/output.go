@@ -131,8 +131,7 @@ func hideOutput(tx *state.Tx, row *model.DriftRow) {
 	}
 }
 
-// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the
-// host.
+// WithOutput returns a copy of a drift record with its hidden errors, for a caller who may see all secrets of the host.
 func WithOutput(c *model.DriftRow) *model.DriftRow {
 	out := *c
 	if text := c.Output.Check; text != "" {

@@ -66,7 +66,7 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 }
 
 // recordSteps copies step results into the tasks of c, with secrets masked, and reports whether any result was new. It
-// also deletes the compliance errors of resources that the agent has stopped watching. The caller stores c.
+// also deletes the drift records of resources that the agent has stopped watching. The caller stores c.
 func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated bool) {
 	var unwatched []*model.Task
 	for _, out := range maskOutcomes(tx, c.HostID, outs) {
@@ -168,9 +168,9 @@ func endsInFailure(tasks []model.Task) bool {
 	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
 }
 
-// deleteUnwatched deletes the compliance errors and waivers of resources that the agent no longer
-// watches, because no report would ever clear them. It lists the host's errors instead of looking up each resource,
-// because thousands of tracked reads would not fit in the commit.
+// deleteUnwatched deletes the drift records and waivers of resources that the agent no longer watches, because no
+// report would ever clear them. It lists the host's records instead of looking up each resource, because thousands of
+// tracked reads would not fit in the commit.
 func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	if len(tasks) == 0 {
 		return
@@ -242,7 +242,7 @@ func AlertRecorded(r state.Reader, agentID string, o Observation) bool {
 }
 
 // RecordAlert records an agent's report that a resource has drifted or is compliant again, by storing or deleting a
-// compliance error. It ignores alerts from unknown agents, and alerts that are not newer than the last one for the
+// drift record. It ignores alerts from unknown agents, and alerts that are not newer than the last one for the
 // resource.
 //
 // Agents are not trusted, so names are validated, states are shortened, and secrets are masked. It returns an Invalid

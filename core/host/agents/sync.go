@@ -159,8 +159,8 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	return false, state.Put(tx, syncRow)
 }
 
-// deleteStaleErrors deletes the compliance errors from alerts up to the sequence number alertsReset, which may have
-// been fixed after the snapshot. The agent reports the ones that still exist again.
+// deleteStaleErrors deletes the drift records from alerts up to the sequence number alertsReset, which may have been
+// fixed after the snapshot. The agent reports the ones that still exist again.
 func deleteStaleErrors(tx *state.Tx, hostID string, alertsReset uint64) {
 	if alertsReset == 0 {
 		return

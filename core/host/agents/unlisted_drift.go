@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Unlisted drift is drift without a compliance error, because the error was dismissed or the host has too many. It is
+// Unlisted drift is drift without a drift record, because the record was dismissed or the host has too many. It is
 // stored as a set of short hashes, split into parts. The set has room for 16,384 resources, and fits in a third of a
 // commit.
 const (
@@ -69,8 +69,8 @@ func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
 	return state.Put(tx, &model.UnlistedDrift{HostID: old.HostID, Part: old.Part, Hashes: hashes})
 }
 
-// Dismiss deletes compliance errors. That does not repair the machine, so the host is not in sync until the resources
-// are applied, released, or reported again.
+// Dismiss deletes drift records. That does not repair the machine, so the host is not in sync until the resources are
+// applied, released, or reported again.
 func Dismiss(tx *state.Tx, errs ...*model.DriftRow) error {
 	for _, c := range errs {
 		state.Delete[model.DriftRow](tx, c.Key())

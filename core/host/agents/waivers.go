@@ -53,7 +53,7 @@ func awaitsChanges(r state.Reader, orgID, hostID string) bool {
 		slices.ContainsFunc(revision.ListUnreleased(r, orgID), isListingHosts)
 }
 
-// ResourceOf returns the resource of a compliance error.
+// ResourceOf returns the resource of a drift record.
 func ResourceOf(r state.Reader, c *model.DriftRow) model.HostResource {
 	id := declaredKey(r, c)
 	return model.HostResource{
@@ -72,13 +72,13 @@ func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 	return model.Origin{Application: lookup.ApplicationName(r, res.AppID), Type: res.Type, Name: res.Name}
 }
 
-// isAbout reports whether a compliance error concerns res. Both must belong to the same host.
+// isAbout reports whether a drift record concerns res. Both must belong to the same host.
 func isAbout(c *model.DriftRow, res *model.HostResource) bool {
 	return c.Resource == res.Resource ||
 		(c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
 }
 
-// DriftOf returns the compliance error of a resource, or nil.
+// DriftOf returns the drift record of a resource, or nil.
 func DriftOf(r state.Reader, res *model.HostResource) *model.DriftRow {
 	for _, c := range state.List[model.DriftRow](r, model.DriftOf(res.HostID)) {
 		if isAbout(c, res) {
@@ -90,7 +90,7 @@ func DriftOf(r state.Reader, res *model.HostResource) *model.DriftRow {
 }
 
 // waiverOf returns the waiver of a drifted resource, or nil. It lists all waivers of the host, which is one tracked
-// read, so that a commit about many errors stays small.
+// read, so that a commit about many records stays small.
 func waiverOf(r state.Reader, c *model.DriftRow) *model.WaiverRow {
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(c.HostID)) {
 		if isAbout(c, &w.HostResource) {
@@ -137,7 +137,7 @@ func Deviations(c *model.DriftRow) []string {
 	return out
 }
 
-// isWaived reports whether a waiver covers all differences of a compliance error.
+// isWaived reports whether a waiver covers all differences of a drift record.
 func isWaived(r state.Reader, c *model.DriftRow) bool {
 	w := waiverOf(r, c)
 	if w == nil {
@@ -147,8 +147,8 @@ func isWaived(r state.Reader, c *model.DriftRow) bool {
 	return w.Any || !slices.ContainsFunc(Deviations(c), func(d string) bool { return !slices.Contains(w.Covers, d) })
 }
 
-// DeleteWaiver deletes a waiver, and logs "the waiver" followed by why. If the waiver covered a compliance error, that
-// error counts as drift again and is returned.
+// DeleteWaiver deletes a waiver, and logs "the waiver" followed by why. If the waiver covered a drift record, that
+// record counts as drift again and is returned.
 func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.DriftRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
 	if err := notify.Resource(tx, "", w.HostID,
@@ -187,7 +187,7 @@ func DeleteWaivers(tx *state.Tx, hostID string, match func(*model.HostResource) 
 	}
 }
 
-// DriftText returns the message of a compliance error with its waiver and its likely cause.
+// DriftText returns the message of a drift record with its waiver and its likely cause.
 func DriftText(r state.Reader, c *model.DriftRow) string {
 	text := c.Message
 	if w := waiverOf(r, c); w != nil && c.Sync == model.SyncWaived {

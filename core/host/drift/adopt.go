@@ -61,7 +61,7 @@ func observedValues(c *model.DriftRow) map[string]json.RawMessage {
 	return observed
 }
 
-// NeedsContent reports whether adopting a compliance error requires fetching the file from the machine.
+// NeedsContent reports whether adopting a drifted resource requires fetching the file from the machine.
 func NeedsContent(c *model.DriftRow) bool {
 	return c.Type == model.TypeFiles && observedValues(c)["content"] != nil
 }

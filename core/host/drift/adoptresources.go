@@ -311,7 +311,7 @@ func isInstruction(name string) bool {
 		"knownHosts", "username", "maxSize", "depth"}, name)
 }
 
-// hasAttribute reports whether a built-in collection has an attribute.
+// hasAttribute reports whether a built-in resource type has an attribute.
 func hasAttribute(d resourcetype.Definition, name string) bool {
 	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeOf(d.New()).Elem()), func(f reflect.StructField) bool {
 		return strings.HasPrefix(f.Tag.Get("json")+",", name+",")

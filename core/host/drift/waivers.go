@@ -19,8 +19,8 @@ const (
 	maxWaiver  = 3650 * day
 )
 
-// Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its
-// path. It can return a NotFound error, or an Invalid error if several resources match.
+// Find returns the drift of a host's resource, which is named by its id, TYPE/NAME, its name or its path. It can return
+// a NotFound error, or an Invalid error if several resources match.
 func Find(r state.Reader, h *model.HostRow, name string) (*model.DriftRow, error) {
 	all := state.List[model.DriftRow](r, model.DriftOf(h.ID))
 	c, err := find(r, all, name, func(c *model.DriftRow) model.HostResource { return agents.ResourceOf(r, c) })

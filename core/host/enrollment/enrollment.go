@@ -247,8 +247,8 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 	return agent, state.Put(tx, &model.Presence{AgentID: agent.ID, Up: true, Since: tx.Now()})
 }
 
-// hostOfEnrollment returns the host that a new agent becomes, with a running instance and its installation queued. A
-// token can be bound to an instance, to a host, or only to an environment.
+// hostOfEnrollment returns the host that a new agent becomes, with a running machine and its installation queued. A
+// token can be bound to a machine, to a host, or only to an environment.
 func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
 	switch {
 	case token.MachineID != "":

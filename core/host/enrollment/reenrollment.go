@@ -12,7 +12,7 @@ import (
 // Separate recovers from a cloned machine that shares its agent's identity with the original. It revokes that identity,
 // and binds the given token to the host. The machine that enrolls with the token receives the pending changes and a
 // full installation, because some changes may have run only on the other copy. Separate can be called again with
-// another token. It returns a NotFound error if the host, instance or token does not exist, and a Conflict error if a
+// another token. It returns a NotFound error if the host, machine or token does not exist, and a Conflict error if a
 // driver is working on the machine.
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error {
@@ -66,10 +66,9 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes a host's agent and drift records, and binds token to the host's instance (the record of its
-// machine), so that only this token can enroll the next agent. The instance counts as provisioning until then. The
-// caller stores the token. why is used in log messages. It can fail with a NotFound error, or a Conflict error if a
-// driver is working on the machine.
+// replaceAgent deletes a host's agent and drift records, and binds token to the host's machine, so that only this token
+// can enroll the next agent. The machine counts as provisioning until then. The caller stores the token. why is used in
+// log messages. It can fail with a NotFound error, or a Conflict error if a driver is working on the machine.
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
 	machine, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {

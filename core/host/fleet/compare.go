@@ -141,7 +141,7 @@ func (m *matcher) anyValue(f *field, passes test) predicate {
 
 // test compiles the comparison with one value that cannot be looked up in a set: a wildcard pattern, a network in CIDR
 // notation, or a value that is compared by order or by the field's own compare function. Each call of the result is
-// charged to the query's work budget.
+// charged to the matcher's work budget.
 func (m *matcher) test(f *field, operator selector.Operator, v selector.Value) (test, error) {
 	switch {
 	case v.Pattern && operator != selector.Equal:

@@ -24,8 +24,8 @@ func facetKeys() []string {
 	return []string{keyState, keyEnvironment, keyApplication, keyOS, keyPlatform, keyAgent, keyUpdates, keyReboot}
 }
 
-// distinctOf returns a host's values, sorted and without duplicates. It reuses buffer, and returns nil once the query's
-// work budget is used up.
+// distinctOf returns a host's values, sorted and without duplicates. It reuses buffer, and returns nil once the
+// matcher's work budget is used up.
 func (m *matcher) distinctOf(values valuesFunc, h *Host, buffer []string) []string {
 	if m.work < 0 {
 		return nil
@@ -121,7 +121,7 @@ func urgency(status model.HostStatus) int { return slices.Index(model.HostStatus
 // GroupBy counts the selected hosts for each value of a selector key, such as os or label.tier. A host with several
 // values counts in each of their groups, and hosts without a value form the group "". Each group includes the selector
 // term that selects its hosts. States are sorted by urgency, and other groups by size. GroupBy returns an Invalid error
-// for an unknown key, for too many groups, or if the query has exceeded its limit on computation.
+// for an unknown key, for too many groups, or if the matcher has exceeded its limit on computation.
 func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	f, err := s.matcher.groupField(key)
 	if err != nil {
@@ -130,7 +130,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 
 	groups := map[model.Facet]*model.HostCount{}
 
-	// count adds h to the group for value. An empty query stands for the usual term, key:value.
+	// count adds h to the group for value. An empty selector stands for the usual term, key:value.
 	count := func(value, selector string, h *Host) {
 		id := model.Facet{Value: value, Selector: selector}
 		g := groups[id]

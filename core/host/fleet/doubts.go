@@ -19,7 +19,7 @@ const (
 	unsafe
 )
 
-// doubt raises the query's doubt to at least level, and adds the reason as a warning.
+// doubt raises the matcher's doubt to at least level, and adds the reason as a warning.
 func (m *matcher) doubt(level doubt, reason string) {
 	m.doubts = max(m.doubts, level)
 	m.warn(reason)
@@ -48,7 +48,7 @@ func (m *matcher) noteMissing(lacks bool, what string) {
 }
 
 // trackMissingData wraps a predicate that is part of an exclusion. If a host escapes the exclusion while lacking the
-// data that the predicate reads, the wrapper records that in q.missingForExclusion. Outside of exclusions, it returns
+// data that the predicate reads, the wrapper records that in m.missingForExclusion. Outside of exclusions, it returns
 // matches unchanged.
 func (m *matcher) trackMissingData(matches predicate) predicate {
 	if !m.excluding || m.rechecking || m.hosts == nil {

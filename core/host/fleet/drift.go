@@ -13,13 +13,13 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Limits of what a group of compliance errors lists.
+// Limits of what a group of drifted resources lists.
 const (
 	differencesInGroup = 20
 	hostsInDifference  = 50
 )
 
-// The groupings of compliance errors.
+// The groupings of drifted resources.
 const (
 	byResource    = "resource"
 	byHost        = "host"
@@ -27,14 +27,14 @@ const (
 	byNothing     = "none"
 )
 
-// finding is a compliance error of a host.
+// finding is a drifted resource of a host.
 type finding struct {
 	*model.DriftRow
 	host     *Host
 	resource string // its id
 }
 
-// resourceIDs returns a function that returns the API identifier of a compliance error's resource.
+// resourceIDs returns a function that returns the API identifier of a drifted resource.
 func (m *matcher) resourceIDs() func(c *model.DriftRow) string {
 	id := memoize(func(o model.Origin) string {
 		o.Application = cmp.Or(lookup.ApplicationName(m.shared, o.Application), o.Application)
@@ -46,10 +46,10 @@ func (m *matcher) resourceIDs() func(c *model.DriftRow) string {
 	}
 }
 
-// Drift returns one page of the drift (deviations from the desired state) on the selected hosts. Each drifted resource
-// on a host is a compliance error, and the parameter by says how to group them: by "resource" (the default), "host",
-// "environment" or "none". By default, the groups with the most hosts come first. If resource is not empty, only errors
-// with that resource ID, name or path are included.
+// Drift returns one page of the drift (deviations from the desired state) on the selected hosts. The parameter by says
+// how to group the drifted resources: by "resource" (the default), "host", "environment" or "none". By default, the
+// groups with the most hosts come first. If resource is not empty, only resources with that ID, name or path are
+// included.
 //
 // The result's Cursor is the position of the next page. If there is no drift, LastDrift says when there last was some.
 // Drift returns an Invalid error for an unknown grouping or sort order, or if the work budget is exceeded.
@@ -75,7 +75,7 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	drifted.SortByName() // extent needs the findings of each host to be adjacent.
 	for _, h := range drifted.Hosts {
 		for _, c := range h.drift {
-			// Once the query has used up its budget, spend returns false, and checkWork reports that below.
+			// Once the matcher has used up its budget, spend returns false, and checkWork reports that below.
 			if f := (finding{c, h, resourceID(c)}); wanted(c) && s.matcher.spend(len(f.resource)) {
 				group := f.group(by)
 				groups[group] = append(groups[group], f)
@@ -163,10 +163,10 @@ func extent(findings []finding) (hosts int, since time.Time) {
 	return hosts, since
 }
 
-// describeDrift summarizes one group of compliance errors (drifted resources) for the API. Each finding is one resource
-// on one host. findings must not be empty and must be sorted by host. The parameter by names the grouping, which
-// decides which details all findings share and can therefore be shown, how the message is worded, and which selector
-// leads to the affected hosts.
+// describeDrift summarizes one group of drifted resources for the API. Each finding is one resource on one host.
+// findings must not be empty and must be sorted by host. The parameter by names the grouping, which decides which
+// details all findings share and can therefore be shown, how the message is worded, and which selector leads to the
+// affected hosts.
 func (s *Selection) describeDrift(by string, findings []finding) model.DriftGroup {
 	first := findings[0]
 	host := &findings[0].host.Summary

@@ -84,7 +84,7 @@ func (m *matcher) packageField(f *field, name string) {
 	f.values = func(h *Host, list []string) []string {
 		m.noteMissing(h.packages == nil, "their packages")
 
-		// A host without a machine (instance) has nothing to report, so it causes no warning.
+		// A host without a machine has nothing to report, so it causes no warning.
 		if h.machine != nil && h.packages == nil {
 			m.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}

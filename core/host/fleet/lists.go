@@ -56,7 +56,9 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	l := &HostList{
 		tree:     tree,
 		networks: networks,
-		matcher:  &matcher{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true},
+		matcher: &matcher{
+			own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true,
+		},
 	}
 
 	if l.matches, err = l.matcher.compile(tree); err != nil {
@@ -186,7 +188,7 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	without := &Host{record: &record{}}
 	with.Summary.Applications = []string{app}
 
-	// A negative q.work means that the work budget ran out, so the two results cannot be trusted.
+	// A negative m.work means that the work budget ran out, so the two results cannot be trusted.
 	return matches(with) != matches(without) || m.work < 0
 }
 

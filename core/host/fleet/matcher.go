@@ -19,7 +19,7 @@ const (
 	maxTerms     = 200 // including the terms in roles
 	maxWork      = 1 << 29
 	workPerValue = 32
-	freeWork     = 1 << 24 // after this much, the query must wait for admission; see state.Admit
+	freeWork     = 1 << 24 // after this much, the matcher must wait for admission; see state.Admit
 	minIDMatch   = 6       // shorter words, such as "db", occur in many ids by chance
 )
 
@@ -49,8 +49,8 @@ type matcher struct {
 	missingForExclusion string // the same, if an exclusion needed it
 }
 
-// spend charges the work for processing a value of the given size to the query's budget, and reports whether the budget
-// allows it. When the query first exceeds freeWork, spend waits for admission.
+// spend charges the work for processing a value of the given size to the matcher's budget, and reports whether the
+// budget allows it. When the matcher first exceeds freeWork, spend waits for admission.
 func (m *matcher) spend(bytes int) bool {
 	free := m.work > maxWork-freeWork
 	m.work -= workPerValue + bytes
@@ -172,7 +172,7 @@ func (m *matcher) has(key string, name selector.Value) (predicate, error) {
 }
 
 // word compiles a term without a key. A pattern matches host names. A bare word matches any part of a host's name,
-// addresses or ID, which is too loose for unconfirmed actions, so it marks the query as unsafe.
+// addresses or ID, which is too loose for unconfirmed actions, so it marks the matcher as unsafe.
 func (m *matcher) word(v selector.Value) (predicate, error) {
 	if v.Pattern && v.Text == "*" && m.keys != nil { // It matches every name, so it doesn't count as reading the name.
 		return selector.AllOf[*Host](), nil
@@ -206,7 +206,7 @@ func (m *matcher) word(v selector.Value) (predicate, error) {
 }
 
 // role compiles the term role:NAME. For a role that assigns applications or settings, it matches the hosts that are
-// stored as the role's members, unless q.bySelector is set. For any other role, it compiles the role's selector.
+// stored as the role's members, unless m.bySelector is set. For any other role, it compiles the role's selector.
 func (m *matcher) role(name selector.Value) (predicate, error) {
 	if !m.access.Read("", "") {
 		return nil, errors.New("roles belong to the organization, which you may not read: use their terms instead")

@@ -123,7 +123,7 @@ func readRecord(r state.Reader, id string) *record {
 }
 
 // readMachine fills in the addresses, operating system, power state, need for a reboot and pending updates of the
-// host's machine. rec.facts and rec.instance must already be set. It does nothing if the host has no machine.
+// host's machine. rec.facts and rec.machine must already be set. It does nothing if the host has no machine.
 func (rec *record) readMachine(r state.Reader) {
 	if rec.machine == nil {
 		return
@@ -267,7 +267,7 @@ func (rec *record) readStatus(r state.Reader) {
 	canceled := revision.CanceledRolloutOf(r, rec.Row)
 	var since time.Time
 	switch {
-	// The host has no machine. All later cases can rely on rec.instance.
+	// The host has no machine. All later cases can rely on rec.machine.
 	case host.State == model.HostDefined:
 		summary.Status = model.StatusNotProvisioned
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxRoleWork is the work budget for matching one role against one host, in the units of query.spend. A host that needs
-// more does not match.
+// maxRoleWork is the work budget for matching one role against one host, in the units of matcher.spend. A host that
+// needs more does not match.
 const maxRoleWork = 1 << 16
 
 // keyWord stands for a bare word among the keys that a selector reads.
@@ -142,7 +142,7 @@ func (m *matcher) compileWithKeys(row *model.RoleRow) (matches predicate, keys [
 	return matches, keys, err
 }
 
-// noteKey records that the selector reads a key, if q.keys is not nil.
+// noteKey records that the selector reads a key, if m.keys is not nil.
 func (m *matcher) noteKey(key string) {
 	if m.keys == nil {
 		return

@@ -65,7 +65,7 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	return f.newMatcher(access).selectHosts(text)
 }
 
-// selectHosts compiles the selector text and evaluates it for each host that q may read. Along the way it determines
+// selectHosts compiles the selector text and evaluates it for each host that m may read. Along the way it determines
 // whether an exclusion (a negated term) might have missed a host, because the host has not reported the necessary data.
 // The result's NeedsConfirmation, Unsafe and Warnings report such doubts. It returns an Invalid error for an invalid
 // selector or if the work budget is exceeded.

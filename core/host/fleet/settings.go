@@ -150,7 +150,7 @@ func (m *matcher) newResolver(key, path string) *resolver {
 // appendValues appends the values of the setting that is in effect for one application on a host, which appContext
 // identifies. The most specific setting takes precedence, unless a less specific one is marked as final.
 func (r *resolver) appendValues(list []string, h *Host, appContext *model.ContextRow) []string {
-	// Give up if the query has exceeded its work budget. The query reports that as an error later.
+	// Give up if the matcher has exceeded its work budget. The matcher reports that as an error later.
 	if !r.q.spend(len(h.settings)) {
 		return list
 	}

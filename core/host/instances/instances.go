@@ -1,5 +1,5 @@
-// Package instances reads and validates a host's instance, which is the record that the host has a machine. It contains
-// the parts that the packages orchestrate, machines and enrollment all need, and never queues a change.
+// Package instances reads and validates the record of a host's machine. It contains the parts that the packages
+// orchestrate, machines and enrollment all need, and never queues a change.
 package instances
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Edit returns a modifiable copy of a host's instance. It returns a NotFound error if the host or the instance does not
+// Edit returns a modifiable copy of a host's machine. It returns a NotFound error if the host or the machine does not
 // exist.
 func Edit(tx *state.Tx, orgID, hostID string) (*model.MachineRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
@@ -32,7 +32,7 @@ func Edit(tx *state.Tx, orgID, hostID string) (*model.MachineRow, error) {
 	return i, nil
 }
 
-// LockMachine locks an instance against deletion, or unlocks it. It can fail with a NotFound error.
+// LockMachine locks a machine against deletion, or unlocks it. It can fail with a NotFound error.
 func LockMachine(tx *state.Tx, orgID, hostID string, locked bool) error {
 	i, err := Edit(tx, orgID, hostID)
 	if err != nil {
@@ -44,8 +44,8 @@ func LockMachine(tx *state.Tx, orgID, hostID string, locked bool) error {
 	return state.Put(tx, i)
 }
 
-// DeleteRows deletes a host's instance together with its agent, pending driver work, drift records and inventory. It
-// checks no lock and runs no handlers: orchestrate.DeleteMachine does that.
+// DeleteRows deletes the row of a host's machine together with its agent, pending driver work, drift records and
+// inventory. It checks no lock and runs no handlers: orchestrate.DeleteMachine does that.
 func DeleteRows(tx *state.Tx, hostID string) {
 	DeleteAgent(tx, hostID)
 	deleteMachineWork(tx, hostID)
@@ -94,7 +94,7 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 	}
 }
 
-// MachineToken returns the id of an instance's enrollment token, and the seed of the token's private key. Both are
+// MachineToken returns the id of a machine's enrollment token, and the seed of the token's private key. Both are
 // derived from the organization's seed instead of being stored, so a new leader that repeats a driver call passes the
 // same token.
 func MachineToken(r state.Reader, orgID, machineID string) (id string, seed []byte, err error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Limits on the facts that become properties of an instance. Facts beyond them are ignored.
+// Limits on the facts that become properties of a machine. Facts beyond them are ignored.
 const (
 	maxFacts     = 256
 	maxFactValue = 1024 // bytes
@@ -33,7 +33,7 @@ func CheckRequestedName(name string) error {
 
 func factNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._:@-]{0,63}$`) }
 
-// PropertiesFromFacts converts the facts that an agent or driver reports into instance properties, sorted by key. A
+// PropertiesFromFacts converts the facts that an agent or driver reports into machine properties, sorted by key. A
 // machine can report anything, so facts that are invalid or exceed the limits are dropped.
 func PropertiesFromFacts(facts map[string]string) []model.Property {
 	validKey := factNames()
@@ -81,7 +81,7 @@ func checkValue(p model.Property) error {
 	return nil
 }
 
-// InitialProperties returns the properties that an instance has once its agent has enrolled. The agent's facts take
+// InitialProperties returns the properties that a machine has once its agent has enrolled. The agent's facts take
 // precedence over the properties known before, and hostname defaults to the host's name.
 func InitialProperties(h *model.HostRow, i *model.MachineRow, facts map[string]string) []model.Property {
 	return MergeProperties(MergeProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties),

@@ -32,7 +32,7 @@ func BootLink(r state.Reader, i *model.MachineRow) (string, error) {
 	return i.HostID + "." + hex.EncodeToString(secret), nil
 }
 
-// MachineOfBootLink returns the instance that a BootLink belongs to. A link is valid only while the machine is being
+// MachineOfBootLink returns the machine that a BootLink belongs to. A link is valid only while the machine is being
 // provisioned. It can fail with a NotFound error.
 func MachineOfBootLink(r state.Reader, link string) (*model.MachineRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
@@ -47,8 +47,8 @@ func MachineOfBootLink(r state.Reader, link string) (*model.MachineRow, error) {
 		"this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
 }
 
-// isBeingInstalled reports whether a driver is provisioning the instance. It is false for a machine that waits to
-// enroll again, because its old URLs may be known from logs and from copies of the machine.
+// isBeingInstalled reports whether a driver is provisioning the machine. It is false for a machine that waits to enroll
+// again, because its old URLs may be known from logs and from copies of the machine.
 func isBeingInstalled(r state.Reader, i *model.MachineRow) bool {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	return ok && w.Provisions() && i.Provisioning

@@ -27,7 +27,7 @@ func powerAddress(r state.Reader, orgID, hostID string) string {
 
 // CheckController returns a Conflict error if the BMC in a host's settings belongs to another machine of the
 // organization. ids identify what the driver has found at the BMC's address. isClaimed reports whether the host's
-// machine has claimed that BMC already. It may read all the organization's instances, so r should be untracked.
+// machine has claimed that BMC already. It may read all the organization's machines, so r should be untracked.
 func CheckController(r state.Reader, orgID, hostID string, ids []string) (isClaimed bool, err error) {
 	if err := checkNotClaimed(r, orgID, hostID, ids); err != nil {
 		return false, err

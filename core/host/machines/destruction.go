@@ -14,9 +14,9 @@ import (
 
 const onlyForgotten = "its machine was only forgotten, because no platform created it"
 
-// Destroy asks the driver to destroy a host's machine in the background. The host keeps its instance (the record of the
-// machine) and its agent until the driver has succeeded. A machine that no driver created is only forgotten. It can
-// fail with a NotFound error, or a Conflict error if the instance is locked, or the machine was migrated.
+// Destroy asks the driver to destroy a host's machine in the background. The host keeps its machine and its agent until
+// the driver has succeeded. A machine that no driver created is only forgotten. It can fail with a NotFound error, or a
+// Conflict error if the machine is locked or was migrated.
 func Destroy(tx *state.Tx, orgID, hostID string) error {
 	machine, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -92,7 +92,7 @@ func Removal(r state.Reader, hostID, machineID string) (text string, ok bool) {
 	return model.RemovalOf(timeline.Entries, machineID)
 }
 
-// removalText says what a successful destruction has done, because not every driver deletes anything. instance may be
+// removalText says what a successful destruction has done, because not every driver deletes anything. machine may be
 // nil.
 func removalText(r state.Reader, work *model.MachineWork, machine *model.MachineRow) string {
 	platform, ok := state.Get[model.PlatformRow](r, work.PlatformID)
@@ -106,7 +106,7 @@ func removalText(r state.Reader, work *model.MachineWork, machine *model.Machine
 	return "its machine was destroyed"
 }
 
-// finishDestruction records that the platform has destroyed a machine. It deletes the instance unless that is nil, and
+// finishDestruction records that the platform has destroyed a machine. It deletes the row, unless machine is nil, and
 // the host if someone has asked for that in the meantime.
 func finishDestruction(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow) error {
 	if err := finishWork(tx, work, nil, "it was destroyed"); err != nil {

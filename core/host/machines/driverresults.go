@@ -48,7 +48,7 @@ const (
 	maxConsole   = 64 << 10
 )
 
-// DeletedOnPlatform is the error of an instance whose machine no longer exists.
+// DeletedOnPlatform is the error of a machine that no longer exists.
 const DeletedOnPlatform = "the machine was deleted on the platform, or migrated: provision the host for a new one, " +
 	"or keep it with muster machine forget"
 
@@ -59,7 +59,7 @@ func currentWork(tx *state.Tx, machineID, mark string) (*model.MachineWork, bool
 	return w, ok && w.Mark == mark && !w.Failed
 }
 
-// machineOfWork returns a modifiable copy of the instance that w belongs to, or nil if the instance was deleted.
+// machineOfWork returns a modifiable copy of the machine that w belongs to, or nil if the machine was deleted.
 func machineOfWork(tx *state.Tx, w *model.MachineWork) *model.MachineRow {
 	if i, ok := state.Edit[model.MachineRow](tx, w.HostID); ok && i.ID == w.MachineID {
 		return i
@@ -68,7 +68,7 @@ func machineOfWork(tx *state.Tx, w *model.MachineWork) *model.MachineRow {
 	return nil
 }
 
-// putMachine stores an instance with the next version, unless the fields that drivers report are unchanged.
+// putMachine stores a machine with the next version, unless the fields that drivers report are unchanged.
 func putMachine(tx *state.Tx, i *model.MachineRow) error {
 	if old, ok := state.Get[model.MachineRow](tx, i.HostID); ok && hasSameStatus(old, i) {
 		return nil
@@ -134,7 +134,7 @@ func RecordDriverResult(tx *state.Tx, machineID, mark string, result DriverResul
 		}
 	}
 
-	// Read the instance only now, because SetProperties has modified it.
+	// Read the machine only now, because SetProperties has modified it.
 	machine := machineOfWork(tx, work)
 	if machine != nil {
 		// Handle is the driver's id for the machine. Seeded means that the driver has put an enrollment token on the
@@ -154,7 +154,7 @@ func RecordDriverResult(tx *state.Tx, machineID, mark string, result DriverResul
 }
 
 // recordSuccess moves a machine's work (its pending operation) to its next step after a successful driver call, or
-// finishes it. instance is nil if a destruction has outlived it.
+// finishes it. machine is nil if a destruction has outlived it.
 func recordSuccess(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow, result DriverResult) error {
 	switch {
 	case machine == nil, work.Do == model.ActionDestroy:
@@ -168,7 +168,7 @@ func recordSuccess(tx *state.Tx, work *model.MachineWork, machine *model.Machine
 	booted := result.Booted || work.Installer == "done"
 	switch {
 	case work.Provisions() && !machine.Provisioning && result.Next != model.StepCall:
-		// Enrollment clears instance.Provisioning, so the agent has enrolled before the driver returned. Nothing is left to
+		// Enrollment clears machine.Provisioning, so the agent has enrolled before the driver returned. Nothing is left to
 		// wait for, unless the driver asks to be called again (StepCall).
 		return finishProvisioning(tx, work, machine)
 		// The next step would be to wait for an agent, but this machine has none. It is ready if the driver says so, or if
@@ -262,7 +262,7 @@ func beginCleanUp(tx *state.Tx, i *model.MachineRow) error {
 
 // recordFailure records that a machine's work (its pending operation) had a failed driver call or exceeded a time
 // limit. The work is retried after result.RetryAfter, unless result.Final is set. In that case it is marked as failed,
-// and users are notified. instance is nil if a destruction has outlived it.
+// and users are notified. machine is nil if a destruction has outlived it.
 func recordFailure(tx *state.Tx, work *model.MachineWork, machine *model.MachineRow, result DriverResult) error {
 	work.Attempts++
 	work.Error = plainLines(result.Error)
@@ -287,7 +287,7 @@ func recordFailure(tx *state.Tx, work *model.MachineWork, machine *model.Machine
 		return err
 	}
 
-	// A failed cleanup says nothing about the machine, so it does not appear on the instance.
+	// A failed cleanup says nothing about the machine, so it does not appear in its row.
 	if machine == nil || work.Do == model.ActionCleanUp {
 		return state.Put(tx, work)
 	}

@@ -127,8 +127,8 @@ func endQuestion(w *model.MachineWork) bool {
 	return true
 }
 
-// installation returns modifiable copies of the work that creates a machine, and of its instance. It returns a Conflict
-// error if the machine is not being created.
+// installation returns modifiable copies of a machine and of the work that creates it. It returns a Conflict error if
+// the machine is not being created.
 func installation(tx *state.Tx, machineID string) (*model.MachineWork, *model.MachineRow, error) {
 	if w, ok := state.Edit[model.MachineWork](tx, machineID); ok && w.Do == model.ActionCreate {
 		if i, ok := state.Edit[model.MachineRow](tx, w.HostID); ok {

@@ -35,10 +35,10 @@ type DriverInfo struct {
 }
 
 // Provision starts creating a host's machine with the driver of the host's platform, which makes the host PROVISIONING.
-// If the host already has an instance (the record of a machine), Provision retries a failed provisioning, or replaces a
-// machine that was deleted on the platform. driver looks up a driver by its class name. It returns a NotFound error if
-// the host does not exist, and a Conflict error if the platform or driver is missing, the host has a machine, or the
-// deleted machine's agent is still connected.
+// If the host already has a machine, Provision retries a failed provisioning, or replaces a machine that was deleted on
+// the platform. driver looks up a driver by its class name. It returns a NotFound error if the host does not exist, and
+// a Conflict error if the platform or driver is missing, the host has a machine, or the deleted machine's agent is
+// still connected.
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -155,10 +155,10 @@ func Reattach(
 		instances.MergeProperties(nil, props))
 }
 
-// beginProvisioning creates a host's instance (the record of its machine) with the given properties, and the token with
-// which its agent will enroll. It also stores work, the operation that the platform's driver then runs in the
-// background to create a machine or attach an existing one. It returns a Conflict error if the platform or its driver
-// is missing, or the host's agent setting cannot work.
+// beginProvisioning records a host's machine with the given properties, and the token with which its agent will enroll.
+// It also stores work, the operation that the platform's driver then runs in the background to create a machine or
+// attach an existing one. It returns a Conflict error if the platform or its driver is missing, or the host's agent
+// setting cannot work.
 func beginProvisioning(
 	tx *state.Tx,
 	host *model.HostRow,
@@ -213,7 +213,7 @@ func beginProvisioning(
 		return err
 	}
 
-	// The enrollment token is computed from the organization's seed and the instance's id, so one exists for every
+	// The enrollment token is computed from the organization's seed and the machine's id, so one exists for every
 	// machine. The cluster accepts it only once its row is stored. An agentless machine must not enroll, so it gets no
 	// row.
 	if !agentless {
@@ -378,7 +378,7 @@ func ResumeMachine(tx *state.Tx, machineID, mark string) error {
 	return restartWork(tx, w)
 }
 
-// ensureMachineToken returns the single-use token with which an instance's agent enrolls, and stores it first if
+// ensureMachineToken returns the single-use token with which a machine's agent enrolls, and stores it first if
 // necessary. Only the token's public key is stored, because its private key can be derived again from the
 // organization's seed.
 func ensureMachineToken(tx *state.Tx, machine *model.MachineRow) (*model.EnrollToken, error) {
@@ -411,9 +411,9 @@ func ensureMachineToken(tx *state.Tx, machine *model.MachineRow) (*model.EnrollT
 	return token, state.Put(tx, token)
 }
 
-// MachineTokenOf returns the unused enrollment token of a host's machine, and the host's instance. It returns a
-// NotFound error if the host or the instance does not exist, and a Conflict error if the machine is agentless, or the
-// token was already used.
+// MachineTokenOf returns the unused enrollment token of a host's machine, and that machine. It returns a NotFound error
+// if the host or the machine does not exist, and a Conflict error if the machine is agentless, or the token was already
+// used.
 func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.MachineRow, error) {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -440,10 +440,10 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	return token, machine, err
 }
 
-// CompleteEnrollment marks the instance (the record of a machine) that a token is bound to as running, because its
-// agent is enrolling. It stores the agent's facts as properties, queues the installation of the host's applications,
-// and returns the host. The caller stores the agent. It returns a Forbidden error if the instance was deleted, and a
-// Conflict error if it already has an agent.
+// CompleteEnrollment marks the machine that a token is bound to as running, because its agent is enrolling. It stores
+// the agent's facts as properties, queues the installation of the host's applications, and returns the host. The caller
+// stores the agent. It returns a Forbidden error if the machine was deleted, and a Conflict error if it already has an
+// agent.
 func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	machine, ok := state.Edit[model.MachineRow](tx, token.HostID)
 	host, hostExists := state.Get[model.HostRow](tx, token.HostID)
@@ -456,7 +456,7 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", host.Name)
 	}
 
-	// Set the properties and roles while the instance is still provisioning. The installation needs them, and they must
+	// Set the properties and roles while the machine is still provisioning. The installation needs them, and they must
 	// not queue changes of their own.
 	if err := orchestrate.SetProperties(tx, host.ID, instances.InitialProperties(host, machine, facts)); err != nil {
 		return nil, err
@@ -495,7 +495,7 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 	return host, state.Put(tx, machine)
 }
 
-// markProvisioned stores an instance as running and no longer provisioning.
+// markProvisioned stores a machine as running and no longer provisioning.
 func markProvisioned(tx *state.Tx, i *model.MachineRow) error {
 	i.Provisioning = false
 	i.TokenHolder = ""
@@ -556,7 +556,7 @@ func DescribeMachine(r state.Reader, w *model.MachineWork) model.MachineOperatio
 	return doc
 }
 
-// machineWork returns a modifiable copy of the work on the instance with the given id. It can fail with a NotFound
+// machineWork returns a modifiable copy of the work on the machine with the given id. It can fail with a NotFound
 // error.
 func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	w, ok := state.Edit[model.MachineWork](tx, id)

@@ -19,7 +19,7 @@ import (
 // maxInstallations is how many times a machine may boot its installer for one provisioning request.
 const maxInstallations = 2
 
-// CheckAddresses returns an error if another machine of the organization was provisioned with one of an instance's MAC
+// CheckAddresses returns an error if another machine of the organization was provisioned with one of this machine's MAC
 // addresses. The error does not name that machine, because the user may not have permission to see it. It can fail with
 // a Conflict error.
 //
@@ -34,8 +34,8 @@ func CheckAddresses(r state.Reader, orgID, machineID string, addresses []string)
 	return nil
 }
 
-// CheckReportedAddresses returns a Conflict error if the agent of another machine of the organization reports one of an
-// instance's MAC addresses. It reads the facts of all the organization's hosts, so r should be untracked.
+// CheckReportedAddresses returns a Conflict error if the agent of another machine of the organization reports one of
+// this machine's MAC addresses. It reads the facts of all the organization's hosts, so r should be untracked.
 func CheckReportedAddresses(r state.Reader, orgID, machineID string, addresses []string) error {
 	if len(addresses) == 0 {
 		return nil
@@ -87,9 +87,9 @@ type NetworkBoot struct {
 	Failed    bool   // the machine could not start the installer that this boot got
 }
 
-// RecordNetworkBoot records a network boot of an instance, and reports whether the machine should receive the
-// installer. Repeated requests of the same boot count once. The provisioning fails if the machine cannot start the
-// installer, or boots it more than maxInstallations times, which would otherwise reinstall it forever.
+// RecordNetworkBoot records a network boot of a machine, and reports whether the machine should receive the installer.
+// Repeated requests of the same boot count once. The provisioning fails if the machine cannot start the installer, or
+// boots it more than maxInstallations times, which would otherwise reinstall it forever.
 func RecordNetworkBoot(tx *state.Tx, orgID, machineID string, boot NetworkBoot) (install bool, err error) {
 	stored, ok := state.Find[model.MachineRow](tx, model.WithAddress(orgID, boot.MAC))
 	if !ok || stored.ID != machineID {

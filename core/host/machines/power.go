@@ -12,7 +12,7 @@ import (
 
 // Power asks the driver to start, stop, power off, reboot, pause or resume a host's machine (contract section 4.1).
 // driver looks up a driver by its class name. It can fail with a NotFound error, or a Conflict error if the driver does
-// not support the action, the machine's state does not allow it, the instance is locked, or other work is in progress.
+// not support the action, the machine's state does not allow it, the machine is locked, or other work is in progress.
 func Power(
 	tx *state.Tx,
 	orgID, hostID string,
@@ -122,9 +122,9 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 }
 
 // drivenMachine looks up everything that a request to a machine's driver needs, such as a power action: a modifiable
-// copy of the host's instance (the record of its machine), the host, the platform and the driver's capabilities. It
-// returns a NotFound error if the host or its instance does not exist. It returns a Conflict error if no platform
-// created the machine, the machine is gone or still being provisioned, or this server lacks the driver.
+// copy of the host's machine, the host, the platform and the driver's capabilities. It returns a NotFound error if the
+// host or its machine does not exist. It returns a Conflict error if no platform created the machine, the machine is
+// gone or still being provisioned, or this server lacks the driver.
 func drivenMachine(
 	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
 ) (machine *model.MachineRow, host *model.HostRow, platform *model.PlatformRow, info DriverInfo, err error) {

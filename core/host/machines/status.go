@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// AddsProperties reports whether recording the status would change the properties of an instance.
+// AddsProperties reports whether recording the status would change the properties of a machine.
 func (s MachineStatus) AddsProperties(i *model.MachineRow) bool {
 	return slices.ContainsFunc(instances.PropertiesFromFacts(s.Properties), func(p model.Property) bool {
 		value, _ := i.Property(p.Key)
@@ -22,9 +22,9 @@ func (s MachineStatus) AddsProperties(i *model.MachineRow) bool {
 }
 
 // RecordMachineStatus stores a status that a driver observed while no operation was running on the machine, for example
-// because someone stopped the machine on the platform. seen is the instance (the record of the machine) as it was
-// before the driver was asked. It returns a Conflict error if the instance has changed or work has started in the
-// meantime, because the status may then be stale.
+// because someone stopped the machine on the platform. seen is the machine's row as it was before the driver was asked.
+// It returns a Conflict error if the machine's row has changed or work has started in the meantime, because the status
+// may then be stale.
 func RecordMachineStatus(tx *state.Tx, seen *model.MachineRow, status MachineStatus) error {
 	machine, ok := state.Edit[model.MachineRow](tx, seen.HostID)
 	if !ok || machine.ID != seen.ID {
@@ -42,7 +42,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.MachineRow, status MachineSta
 		// A machine that was never started may be missing simply because it was never created.
 		return nil
 	case hasWork && work.Do == model.ActionStart && status.State == model.MachineStopped:
-		return nil // the instance keeps saying why it did not start
+		return nil // the row keeps saying why it did not start
 	case machine.State == status.State && machine.Gone == status.Gone:
 		return orchestrate.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties))
 	}
@@ -87,7 +87,7 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.MachineRow) e
 		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", host.Name)
 	}
 
-	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of instance ids,
+	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of machine ids,
 	// so make sure that this one is well formed and unused.
 	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
 	taken := hasWork || state.Any[model.MachineRow](tx, model.MachineWithID(orphan.ID))

@@ -32,7 +32,7 @@ func (d *departure) revokeTokens(env *model.EnvironmentRow) {
 
 		name := token.ID + " of " + env.Name
 
-		// The token of a provisioned machine is derived from its instance, so a deleted one would come back.
+		// The token of a provisioned machine is derived from the machine's id, so a deleted one would come back.
 		if token.MachineID != "" && token.Expires.IsZero() {
 			d.note(kind, name, "replace it with muster agent reenroll")
 			continue

@@ -43,7 +43,7 @@ type Recorder struct {
 	asked    chan struct{} // signals that a reader needs a recording
 
 	mu         sync.Mutex
-	recordings map[string]*recording // by instance id
+	recordings map[string]*recording // by the machine's id
 }
 
 // recording is the output of one machine. Recorder.mu guards the fields that change.

@@ -102,7 +102,7 @@ func ParseUpdates(data []byte) (u Updates, err error) {
 	return u, nil
 }
 
-// ResourceType is the collection of the steps that patch and reboot. It has no resources that could be watched.
+// ResourceType is the resource type of the steps that patch and reboot. It has no resources that could be watched.
 const ResourceType = "machine"
 
 // The verbs of these steps.
