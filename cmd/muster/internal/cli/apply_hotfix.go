@@ -209,12 +209,16 @@ func (s *session) hotfixBase(
 	}
 
 	commit, err := checkout.NewestOf(s.ctx, applied)
-	if err == nil && commit == "" {
-		err = model.Errorf(model.Conflict, "no commit in this checkout's history was applied to site %s: "+
+	if err != nil {
+		return "", err
+	}
+
+	if commit == "" {
+		return "", model.Errorf(model.Conflict, "no commit in this checkout's history was applied to site %s: "+
 			"start a branch from the commit that %s runs, which muster promote lists", local.Site, env)
 	}
 
-	return commit, err
+	return commit, nil
 }
 
 // readHotfix returns the edit from a commit to the checkout, whose content is local.

@@ -119,15 +119,21 @@ func debugLog(s *session) (err error) {
 
 		return list.add(doc)
 	})
-	if err == nil && s.whole() {
-		err = list.end()
+	if err != nil {
+		return err
 	}
 
-	if err == nil && damaged {
-		err = errDamage
+	if s.whole() {
+		if err := list.end(); err != nil {
+			return err
+		}
 	}
 
-	return err
+	if damaged {
+		return errDamage
+	}
+
+	return nil
 }
 
 // printLogLine prints one Raft log entry as text: a heading, each commit, and the rows that the commit wrote. It shows

@@ -92,14 +92,15 @@ func readBundleIndex(f io.ReadSeeker) (index spec.BundleIndex, err error) {
 	}
 
 	archive := tar.NewReader(z)
-	if _, err = archive.Next(); err == nil {
-		err = json.NewDecoder(archive).Decode(&index)
+	if _, err := archive.Next(); err != nil {
+		return index, err
 	}
 
-	if err == nil {
-		_, err = io.Copy(io.Discard, z)
+	if err := json.NewDecoder(archive).Decode(&index); err != nil {
+		return index, err
 	}
 
+	_, err = io.Copy(io.Discard, z)
 	return index, err
 }
 

@@ -160,11 +160,11 @@ func listHostDrift(s *session, op client.Op) error {
 	}
 
 	status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
-	if err == nil {
-		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
+	if err != nil {
+		return err
 	}
 
-	if err != nil || !s.tabular() {
+	if err := s.printDrift(op.Params, status.Resources, s.on("diff")); err != nil || !s.tabular() {
 		return err
 	}
 

@@ -43,15 +43,7 @@ func listFleetDrift(s *session) error {
 		err = s.printList(documentsOf(list.Items),
 			columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
 	default:
-		// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
-		var ungrouped model.DriftList
-		if ungrouped, err = s.readDrift(op, "none"); err == nil {
-			_, err = io.WriteString(s.w, driftText(list.Items, ungrouped.Items))
-		}
-
-		if err == nil {
-			err = printWaivedDrift(s)
-		}
+		err = printDriftGroups(s, op, list.Items)
 	}
 
 	if err == nil && s.tabular() {
@@ -59,6 +51,21 @@ func listFleetDrift(s *session) error {
 	}
 
 	return err
+}
+
+// printDriftGroups prints each group with its hosts, and then the drift that is waived.
+func printDriftGroups(s *session, op client.Op, groups []model.DriftGroup) error {
+	// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
+	ungrouped, err := s.readDrift(op, "none")
+	if err != nil {
+		return err
+	}
+
+	if _, err := io.WriteString(s.w, driftText(groups, ungrouped.Items)); err != nil {
+		return err
+	}
+
+	return printWaivedDrift(s)
 }
 
 // readDrift reads all pages of the drift in a grouping. The groups with the most hosts come first.

@@ -76,8 +76,10 @@ func (s *session) visitPassedFlags(visit func(f *pflag.Flag)) {
 // checkInput rejects a command line with an empty value, or with two values for a flag that takes one. An empty value
 // usually comes from an unset shell variable, and ignoring it could apply a change to more than the user meant. It also
 // starts tracking the use of flags that watchFlags skipped.
-func (s *session) checkInput(use string) (err error) {
-	s.visitPassedFlags(func(f *pflag.Flag) {
+func (s *session) checkInput(use string) error {
+	var passed []*pflag.Flag
+	s.visitPassedFlags(func(f *pflag.Flag) { passed = append(passed, f) })
+	for _, f := range passed {
 		v, ok := f.Value.(*watchedValue)
 		if !ok {
 			v = &watchedValue{Value: f.Value, given: []string{f.Value.String()}}
@@ -88,10 +90,10 @@ func (s *session) checkInput(use string) (err error) {
 			f.Value = v
 		}
 
-		if err == nil {
-			err = s.checkFlag(f, v)
+		if err := s.checkFlag(f, v); err != nil {
+			return err
 		}
-	})
+	}
 
 	if s.cmd.Flags().Changed("selector") {
 		use = hostWord.ReplaceAllString(use, "")
@@ -100,12 +102,12 @@ func (s *session) checkInput(use string) (err error) {
 	for i, word := range argumentsOf(use) {
 		// Only the argument VALUE may be empty, because the empty string is a valid value for a setting.
 		isEmpty := i < len(s.args) && s.args[i] == ""
-		if err == nil && isEmpty && word != "VALUE" {
-			err = usagef("%s is empty: specify a value", strings.TrimSuffix(word, "..."))
+		if isEmpty && word != "VALUE" {
+			return usagef("%s is empty: specify a value", strings.TrimSuffix(word, "..."))
 		}
 	}
 
-	return err
+	return nil
 }
 
 func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {

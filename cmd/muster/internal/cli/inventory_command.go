@@ -242,10 +242,11 @@ func showDocument(s *session, op client.Op) error {
 	}
 
 	lines, err := valueLines(d.Value)
-	if err == nil {
-		_, err = fmt.Fprintln(s.w, strings.Join(lines, "\n"))
+	if err != nil {
+		return err
 	}
 
+	_, err = fmt.Fprintln(s.w, strings.Join(lines, "\n"))
 	return err
 }
 

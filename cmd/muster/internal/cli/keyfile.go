@@ -67,11 +67,15 @@ func (s *session) passphrase(isNew bool) (string, error) {
 	}
 
 	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Repeat the passphrase")
-	if err == nil && again != pass {
-		err = usagef("the passphrases do not match: nothing was written")
+	if err != nil {
+		return "", err
 	}
 
-	return pass, err
+	if again != pass {
+		return "", usagef("the passphrases do not match: nothing was written")
+	}
+
+	return pass, nil
 }
 
 // keyFile reads a file of cluster keys, which may be encrypted with a passphrase. It returns nil for the path "".

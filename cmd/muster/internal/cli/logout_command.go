@@ -21,10 +21,11 @@ func logoutCommand() command {
 
 			at := all.Contexts[name]
 			cl, err := s.newClient(client.Config{URL: at.root(), JWT: at.Token})
-			if err == nil {
-				err = cl.DeleteSession(s.ctx, "current")
+			if err != nil {
+				return err
 			}
 
+			err = cl.DeleteSession(s.ctx, "current")
 			if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already
 				return err
 			}

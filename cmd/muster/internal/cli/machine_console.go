@@ -98,12 +98,12 @@ func printConsole(s *session, op client.Op) error {
 
 func printVNCAddress(s *session, op client.Op) error {
 	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil || s.whole() {
-		if err == nil {
-			err = s.printDocument(doc)
-		}
-
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
+	}
+
+	if s.whole() {
+		return s.printDocument(doc)
 	}
 
 	var at struct{ Hostname, Port string }

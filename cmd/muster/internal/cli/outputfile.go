@@ -94,9 +94,10 @@ func writeWhole(out io.Writer, write func(f *os.File) error) error {
 		return err
 	}
 
-	if _, err = f.Seek(0, io.SeekStart); err == nil {
-		_, err = io.Copy(out, f)
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
 	}
 
+	_, err = io.Copy(out, f)
 	return err
 }

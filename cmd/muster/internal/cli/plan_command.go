@@ -100,16 +100,26 @@ func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
 		return nil, c.site.Refusal
 	}
 
-	doc, err := s.siteRequest(c)
-	if err == nil {
-		plan, err = s.planSite(c.local.Organization, doc)
-	}
-
+	plan, err := s.planComparison(c)
 	if model.CodeOf(err) == model.Conflict {
 		return nil, err
 	}
 
 	return plan, nil
+}
+
+// planComparison requests a dry run of applying the compared site, unless the site is already known to be refused.
+func (s *session) planComparison(c comparison) (*model.Plan, error) {
+	if c.site.Refusal != nil {
+		return nil, c.site.Refusal
+	}
+
+	doc, err := s.siteRequest(c)
+	if err != nil {
+		return nil, err
+	}
+
+	return s.planSite(c.local.Organization, doc)
 }
 
 // sitePlanText formats the part of "muster plan" that concerns hosts.
@@ -159,16 +169,7 @@ func (s *session) printMarkdown(c comparison) error {
 // pull request comment. It returns the reason why applying the site would be refused, or nil. A reviewer's lack of
 // permission for the dry run is not such a reason.
 func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
-	var p *model.Plan
-	doc, err := s.siteRequest(c)
-	if c.site.Refusal != nil {
-		err = c.site.Refusal
-	}
-
-	if err == nil {
-		p, err = s.planSite(c.local.Organization, doc)
-	}
-
+	p, err := s.planComparison(c)
 	var hosts strings.Builder
 	switch {
 	case model.CodeOf(err) == model.Forbidden:

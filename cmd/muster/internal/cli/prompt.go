@@ -17,11 +17,15 @@ var errCanceled = errors.New("canceled, and nothing was done")
 // ask asks for a secret, which must not be empty. hint is added to the error.
 func (s *session) ask(prompt, secret, hint string) (string, error) {
 	answer, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), prompt)
-	if err == nil && answer == "" {
-		err = usagef("there is no %s on standard input: %s", secret, hint)
+	if err != nil {
+		return "", err
 	}
 
-	return answer, err
+	if answer == "" {
+		return "", usagef("there is no %s on standard input: %s", secret, hint)
+	}
+
+	return answer, nil
 }
 
 // askSecret asks without echo on a terminal, or else reads the first line of in.

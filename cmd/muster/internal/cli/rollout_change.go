@@ -299,11 +299,12 @@ func showChange(s *session, op client.Op) error {
 func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
 	err := s.fill(&op, nil)
-	if err == nil {
-		// Keep following the same host, even if it is renamed during the wait.
-		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
+	if err != nil {
+		return err
 	}
 
+	// Keep following the same host, even if it is renamed during the wait.
+	op.Params, err = s.cl.PinHost(s.ctx, op.Params)
 	if err != nil {
 		return err
 	}
@@ -311,23 +312,25 @@ func waitForChanges(s *session) error {
 	var after int
 	isFirstKnown := true
 	if len(s.args) > 0 || s.peek("change") != "" {
-		var number string
-		number, err = s.changeNumber("", nil)
-		after, _ = strconv.Atoi(number) // it is a number unless err is set
+		number, err := s.changeNumber("", nil)
+		if err != nil {
+			return err
+		}
+
+		after, _ = strconv.Atoi(number) // changeNumber has checked it
 		after--
 	} else {
-		var pending []model.ChangeView
-		pending, err = client.List[model.ChangeView](s.ctx, s.cl, op)
-		if len(pending) > 0 {
-			after = pending[0].OrderNum - 1
-		} else if err == nil {
-			isFirstKnown = false
-			after, err = s.cl.LastChange(s.ctx, op.Params)
+		pending, err := client.List[model.ChangeView](s.ctx, s.cl, op)
+		if err != nil {
+			return err
 		}
-	}
 
-	if err != nil {
-		return err
+		isFirstKnown = len(pending) > 0
+		if isFirstKnown {
+			after = pending[0].OrderNum - 1
+		} else if after, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
+			return err
+		}
 	}
 
 	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])

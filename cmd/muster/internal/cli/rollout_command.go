@@ -456,10 +456,11 @@ func listRolloutHosts(s *session) error {
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
 		"wave", "REASON", "reason", "FAILED", "failure.summary", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
-	if err == nil {
-		items, cols, err = s.withPatching(items, cols)
+	if err != nil {
+		return err
 	}
 
+	items, cols, err = s.withPatching(items, cols)
 	if err != nil {
 		return err
 	}

@@ -340,7 +340,7 @@ func (f *outputFollower) printLines(prefix, text string) error {
 
 // printResults prints the results of finished hosts, skipping hosts whose result was already printed. It returns the
 // first error. For formats other than tables it does nothing, because finish prints the whole output.
-func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
+func (f *outputFollower) printResults(groups []model.OutputGroup) (firstErr error) {
 	if !f.s.tabular() {
 		return nil
 	}
@@ -365,12 +365,12 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 			printResult = f.printRest
 		}
 
-		if printErr := printResult(g); err == nil {
-			err = printErr
-		}
+		// Continue after an error, so that every finished host is recorded.
+		printErr := printResult(g)
+		firstErr = cmp.Or(firstErr, printErr)
 	}
 
-	return err
+	return firstErr
 }
 
 // printRest prints the lines of a result that were not streamed, and says why it failed.
@@ -480,11 +480,11 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 
 	if !f.s.tabular() {
 		out, err := f.fetch(ctx, 0)
-		if err == nil {
-			err = f.printDocument(out)
+		if err != nil {
+			return err
 		}
 
-		if err != nil {
+		if err := f.printDocument(out); err != nil {
 			return err
 		}
 	}

@@ -68,15 +68,15 @@ func runHostCommand(s *session) error {
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
 	hosts, err := s.readHostCommand(&req.HostCommand)
-	if err == nil {
-		err = s.fill(&op, nil)
-	}
-
-	if err == nil {
-		err = s.selectCommandHosts(req, hosts)
-	}
-
 	if err != nil {
+		return err
+	}
+
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+
+	if err := s.selectCommandHosts(req, hosts); err != nil {
 		return err
 	}
 
@@ -130,14 +130,15 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 	switch file := s.text("script"); {
 	case file != "":
 		script, err := s.readInput(file)
-		c.Script = string(script)
-		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
-			err = usagef("the script is empty or not UTF-8: pass a text file that starts with #!")
-		}
-
 		if err != nil {
 			return nil, err
 		}
+
+		if len(script) == 0 || !utf8.Valid(script) {
+			return nil, usagef("the script is empty or not UTF-8: pass a text file that starts with #!")
+		}
+
+		c.Script = string(script)
 	case len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
 		return nil, missingDashError(s)
 	case len(c.Argv) == 0:

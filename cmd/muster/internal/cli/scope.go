@@ -38,14 +38,15 @@ func organizationOfSite(dir string) (string, error) {
 		Organization string `yaml:"organization"`
 	}
 
+	// Falling back to the context could send the command to another organization than the user has in mind.
+	const unreadable = "cannot read the organization in %s: correct the file, or pass --org: %w"
 	text, err := os.ReadFile(path)
-	if err == nil {
-		err = yaml.Unmarshal(text, &site)
+	if err != nil {
+		return "", usagef(unreadable, path, err)
 	}
 
-	// Falling back to the context could send the command to another organization than the user has in mind.
-	if err != nil {
-		return "", usagef("cannot read the organization in %s: correct the file, or pass --org: %w", path, err)
+	if err := yaml.Unmarshal(text, &site); err != nil {
+		return "", usagef(unreadable, path, err)
 	}
 
 	return site.Organization, nil

@@ -183,11 +183,15 @@ func (s *session) noteWarnings(warnings []string) {
 // matchingHosts returns the hosts that a selector matches, or an error if there are none.
 func (s *session) matchingHosts(selector string) (spec.HostList, error) {
 	list, err := s.selectedHosts(selector)
-	if err == nil && list.Total == 0 {
-		err = model.Errorf(model.NotFound, "no host matches %s", selector)
+	if err != nil {
+		return list, err
 	}
 
-	return list, err
+	if list.Total == 0 {
+		return list, model.Errorf(model.NotFound, "no host matches %s", selector)
+	}
+
+	return list, nil
 }
 
 // confirmedSelector returns the selector in --selector for a command that runs on hosts, or an error if no host

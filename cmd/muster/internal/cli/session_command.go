@@ -139,25 +139,32 @@ func play(s *session, op client.Op) error {
 // that passed since the previous one.
 func playCast(cast io.Reader, w io.Writer, wait func(time.Duration) error) error {
 	in := json.NewDecoder(cast)
-	err := in.Decode(new(struct{})) // the header
+	if err := in.Decode(new(struct{})); err != nil { // the header
+		return fmt.Errorf("playing the recording: %w", err)
+	}
+
 	var before float64
 	var filter screenFilter
-	for err == nil && in.More() {
+	for in.More() {
 		var at float64
 		var code, text string
-		if err = in.Decode(&[]any{&at, &code, &text}); err != nil || code != "o" {
+		if err := in.Decode(&[]any{&at, &code, &text}); err != nil {
+			return fmt.Errorf("playing the recording: %w", err)
+		}
+
+		if code != "o" {
 			continue
 		}
 
-		if err = wait(time.Duration((at - before) * float64(time.Second))); err == nil {
-			_, err = io.WriteString(w, filter.pass(text))
+		if err := wait(time.Duration((at - before) * float64(time.Second))); err != nil {
+			return fmt.Errorf("playing the recording: %w", err)
+		}
+
+		if _, err := io.WriteString(w, filter.pass(text)); err != nil {
+			return fmt.Errorf("playing the recording: %w", err)
 		}
 
 		before = at
-	}
-
-	if err != nil {
-		return fmt.Errorf("playing the recording: %w", err)
 	}
 
 	return nil

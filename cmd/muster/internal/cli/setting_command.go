@@ -236,22 +236,26 @@ func (s *session) readValue() (string, error) {
 	}
 
 	text, err := askText(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Value of "+s.args[0], maxTypedValue+1)
-	if err == nil && len(text) > maxTypedValue {
-		err = usagef("the value on standard input is larger than %d bytes", maxTypedValue)
+	if err != nil {
+		return "", err
 	}
 
-	if err == nil && text == "" {
-		err = usagef("there is no value on standard input: type it or pipe it in; to set the value to a dash, pass " +
+	if len(text) > maxTypedValue {
+		return "", usagef("the value on standard input is larger than %d bytes", maxTypedValue)
+	}
+
+	if text == "" {
+		return "", usagef("there is no value on standard input: type it or pipe it in; to set the value to a dash, pass " +
 			"--json '\"-\"'")
 	}
 
 	// The newline after a single line is not part of the value. A file with several lines keeps it, as with !file in a
 	// site, because programs such as OpenSSH reject a key without it.
 	if line := strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"); !strings.Contains(line, "\n") {
-		return line, err
+		return line, nil
 	}
 
-	return text, err
+	return text, nil
 }
 
 // typedValue returns the value of setting set, as text or as what its JSON means.

@@ -71,10 +71,11 @@ func runSSH(s *session) error {
 		return s.relaySSH(account, params)
 	case knownHosts:
 		key, err := s.hostKey(params)
-		if err == nil {
-			_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
+		if err != nil {
+			return err
 		}
 
+		_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
 		return err
 	}
 
@@ -120,11 +121,15 @@ var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
 
 func (s *session) hostKey(params map[string]string) (string, error) {
 	key, err := s.cl.GetSSHHostKey(s.ctx, params["org"], params["env"], params["host"])
-	if err == nil && !hostKeyLine.MatchString(key.Key) {
-		err = errors.New("the response has no host key: check that --server is a Muster server")
+	if err != nil {
+		return "", err
 	}
 
-	return key.Key, err
+	if !hostKeyLine.MatchString(key.Key) {
+		return "", errors.New("the response has no host key: check that --server is a Muster server")
+	}
+
+	return key.Key, nil
 }
 
 func (s *session) relaySSH(account string, params map[string]string) error {
@@ -178,10 +183,11 @@ func (s *session) sshOptions() ([]string, error) {
 
 func (s *session) printSSHConfig() error {
 	options, err := s.sshOptions()
-	if err == nil {
-		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
+	if err != nil {
+		return err
 	}
 
+	_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
 	return err
 }
 

@@ -156,11 +156,15 @@ func (s *session) newPassword() (string, error) {
 	}
 
 	repeated, err := s.ask("Repeat the password", "password", hint)
-	if err == nil && repeated != password {
-		err = usagef("the passwords differ, so nothing was changed: try again")
+	if err != nil {
+		return "", err
 	}
 
-	return password, err
+	if repeated != password {
+		return "", usagef("the passwords differ, so nothing was changed: try again")
+	}
+
+	return password, nil
 }
 
 func sessionColumns() []column {
