@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-hq/muster/cmd/muster/internal/cli"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 // allCommands returns muster and all commands below it.
@@ -251,7 +251,7 @@ func TestNoSynonymHidesACommand(t *testing.T) {
 	all := allCommands()
 	for _, cmd := range all[1:] {
 		path := strings.Fields(cmd.CommandPath())[1:]
-		if got, err := cli.Normalize(all[0], append(path, "--help")); err != nil || !slices.Equal(got[:len(path)], path) {
+		if got, err := suggest.Normalize(all[0], append(path, "--help")); err != nil || !slices.Equal(got[:len(path)], path) {
 			t.Errorf("%s becomes %q: %v", cmd.CommandPath(), got, err)
 		}
 	}
@@ -260,7 +260,7 @@ func TestNoSynonymHidesACommand(t *testing.T) {
 func TestEverySynonymLeadsToValidCommands(t *testing.T) {
 	t.Parallel()
 	root := rootCommand(func(string) string { return "" })
-	for _, entry := range readLines(t, "../internal/cli/synonyms.txt") {
+	for _, entry := range readLines(t, "../internal/cli/suggest/synonyms.txt") {
 		_, replacements, _ := strings.Cut(strings.Replace(entry, " = ", " -> ", 1), " -> ")
 		for replacement := range strings.SplitSeq(replacements, " or ") {
 			// Without its arguments, a command is suggested with its usage.

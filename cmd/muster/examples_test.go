@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/cmd/muster/internal/cli"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 	"github.com/muster-hq/muster/test/pages"
 )
 
@@ -87,7 +87,7 @@ func checkLine(t *testing.T, root *cobra.Command, place, line string) {
 
 // parse returns the command that some arguments would run, or their usage error. It runs nothing.
 func parse(root *cobra.Command, args []string) (*cobra.Command, error) {
-	args, err := cli.Normalize(root, args)
+	args, err := suggest.Normalize(root, args)
 	if err != nil {
 		return nil, err
 	}

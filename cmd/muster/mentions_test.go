@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-hq/muster/cmd/muster/internal/cli"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 // mentionedCommands returns the words after "muster" in a file: in text, in the strings of Go, and in calls that pass
@@ -107,7 +107,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 
 		for _, words := range mentionedCommands(name, string(text)) {
 			found++
-			if _, err := cli.Normalize(root, words); err != nil && !slices.Contains(strings.Fields(notCommands), words[0]) {
+			if _, err := suggest.Normalize(root, words); err != nil && !slices.Contains(strings.Fields(notCommands), words[0]) {
 				t.Errorf("%s names muster %s: %v", name, strings.Join(words, " "), err)
 			} else if unknown := unknownWord(root, words); unknown != "" && !slices.Contains(strings.Fields(notCommands), unknown) {
 				t.Errorf("%s names muster %s: there is no command %q", name, strings.Join(words, " "), unknown)

@@ -4,10 +4,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
-func invitationColumns() []column {
-	return columns("ORGANIZATION", "organization", "ENVIRONMENT", "environment", "HOST", "host", "GROUP",
+func invitationColumns() []output.Column {
+	return output.Columns("ORGANIZATION", "organization", "ENVIRONMENT", "environment", "HOST", "host", "GROUP",
 		"group", "BY", "by", "SINCE", "created", "ACCEPTED", "accepted")
 }
 
@@ -135,7 +136,7 @@ func accountCommand() command {
 						short:   "Create the secret for your authenticator app, and print it once",
 						route:   "account.totp.begin",
 						request: confirmPassword,
-						columns: columns("SECRET", "secret", "URI", "uri"),
+						columns: output.Columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
 						use:   "confirm",
@@ -153,7 +154,7 @@ func accountCommand() command {
 						short:   "Create the secret for your authenticator app by entering a link from an administrator",
 						route:   "account.totp.enroll",
 						request: askForEnrollmentLink,
-						columns: columns("SECRET", "secret", "URI", "uri"),
+						columns: output.Columns("SECRET", "secret", "URI", "uri"),
 					},
 					{
 						use:   "verify",
@@ -190,7 +191,7 @@ func accountCommand() command {
 	}
 }
 
-func accountColumns() []column {
-	return columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "CODES",
+func accountColumns() []output.Column {
+	return output.Columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "CODES",
 		"totp", "SESSION", "session")
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -25,7 +27,7 @@ func agentCommand() command {
 			"  muster agent accept 7K2M-9QXD-41BF",
 		sub: []command{
 			{
-				use:   "list " + selectorArgument,
+				use:   "list " + syntax.SelectorArgument,
 				short: "List the machines that are waiting to be accepted",
 				long: `List the machines that have asked to join without a token. To list the machines that have already
 joined, run muster host list.
@@ -191,13 +193,14 @@ func discovery(s *session) error {
 		return err
 	}
 
-	if s.form != formTable {
-		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT",
-			"autoAccept", "DISCOVER", "discover", "TRUST", "trust", "OWNER", "owner"))
+	if s.out.Format != output.Table {
+		return s.out.PrintOne(model.ToJSON(d),
+			output.Columns("ENVIRONMENT", "environment", "ENABLED", "enabled",
+				"AUTO-ACCEPT", "autoAccept", "DISCOVER", "discover", "TRUST", "trust", "OWNER", "owner"))
 	}
 
 	if !d.Enabled {
-		s.note("Discovery is off in environment %s.", oneLine(op.Params["env"]))
+		s.note("Discovery is off in environment %s.", output.OneLine(op.Params["env"]))
 		return nil
 	}
 
@@ -209,16 +212,16 @@ func discovery(s *session) error {
 	}
 
 	if d.OwnerProblem != "" {
-		s.note("warning: no machine is accepted automatically, because %s", oneLine(d.OwnerProblem))
+		s.note("warning: no machine is accepted automatically, because %s", output.OneLine(d.OwnerProblem))
 	}
 
-	s.note("# The agent's settings are discover: %s and trust: %s", oneLine(d.Discover), d.Trust)
+	s.note("# The agent's settings are discover: %s and trust: %s", output.OneLine(d.Discover), d.Trust)
 	if d.Line == "" {
 		return nil
 	}
 
 	s.note("# Run this command on each machine, then see muster agent list. It contains no secret.")
-	_, err := fmt.Fprintln(s.w, d.Line)
+	_, err := fmt.Fprintln(s.out.W, d.Line)
 	return err
 }
 
@@ -245,12 +248,12 @@ func listPending(s *session) error {
 		return err
 	}
 
-	cols := columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
-	if s.form != formTable {
-		cols = append(cols, columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
+	cols := output.Columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
+	if s.out.Format != output.Table {
+		cols = append(cols, output.Columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
 	}
 
-	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
+	return s.printList(output.Documents(all), append(cols, output.Columns("DUPLICATE", "duplicate")...))
 }
 
 // chosenCodes returns the codes of the pending machines (those that asked to join without a token) to accept or reject,
@@ -304,7 +307,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	codes := map[string][]string{}
 	count := 0
 	for _, m := range all {
-		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
+		line := output.OneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
 			s.note("warning: skipped, because %s: %s", m.Duplicate, line)
 			continue
@@ -359,12 +362,12 @@ func (s *session) decide(done string, codes map[string][]string, send decisionFu
 		}
 	}
 
-	if s.form == formTable {
+	if s.out.Format == output.Table {
 		s.note("%s will be notified within a minute", model.Quantity(len(all), "machine"))
 		return nil
 	}
 
-	return s.printList(documentsOf(all), columns("CODE", "code", "HOST", "host"))
+	return s.printList(output.Documents(all), output.Columns("CODE", "code", "HOST", "host"))
 }
 
 func (s *session) noteDecisions(org, env, done string, machines []spec.Decision) {
@@ -374,7 +377,7 @@ func (s *session) noteDecisions(org, env, done string, machines []spec.Decision)
 			name += " as host " + m.Host
 		}
 
-		s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org, done, name, env)))
+		s.note("%s", output.OneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org, done, name, env)))
 	}
 }
 

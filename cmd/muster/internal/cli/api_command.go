@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -55,12 +56,12 @@ func callAPI(s *session) error {
 		return err
 	case len(bytes.TrimSpace(response)) == 0:
 		return nil
-	case json.Valid(response) && (s.whole() || isTerminal(s.w)):
-		return s.printDocument(response)
+	case json.Valid(response) && (s.out.IsDocument() || output.IsTerminal(s.out.W)):
+		return s.out.PrintDocument(response)
 	}
 
 	// Anything else may be the content of a file, which must stay as it is.
-	_, err = s.w.Write(response)
+	_, err = s.out.W.Write(response)
 	return err
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -11,8 +12,8 @@ func apiKeyNoun() noun {
 		Type:     typeNamed("applicationkey"),
 		word:     "API key",
 		argument: "KEY",
-		columns: columns("NAME", "name", "GROUP", "group", "ENVIRONMENT", "environment", "HOST", "host", "METHOD", "method",
-			"OWNER", "owner", "HOLDERS", "holders", "EXPIRES", "expirationDate", "TOKEN", "token"),
+		columns: output.Columns("NAME", "name", "GROUP", "group", "ENVIRONMENT", "environment", "HOST", "host",
+			"METHOD", "method", "OWNER", "owner", "HOLDERS", "holders", "EXPIRES", "expirationDate", "TOKEN", "token"),
 		fields: []fieldFlag{
 			descriptionField(),
 			{name: "group", field: "group", help: "`GROUP` whose permissions the key has, such as deployers; see " +

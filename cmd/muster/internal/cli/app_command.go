@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func appNoun() noun {
@@ -11,7 +12,7 @@ func appNoun() noun {
 		Type:     typeNamed("application"),
 		word:     "application",
 		argument: "APPLICATION",
-		columns: columns("NAME", "name", "LOCKED", "locked", "PACKAGES", "packages", "SERVICES", "services",
+		columns: output.Columns("NAME", "name", "LOCKED", "locked", "PACKAGES", "packages", "SERVICES", "services",
 			"DESCRIPTION", "description"),
 		waits:  waitsForAll,
 		fields: []fieldFlag{descriptionField(), driftField()},
@@ -103,7 +104,7 @@ func listInstalledApps() command {
 		when:    "host",
 		route:   "host.applications.list",
 		list:    true,
-		columns: columns("APPLICATION", "application", "SETTINGS", "settings"),
+		columns: output.Columns("APPLICATION", "application", "SETTINGS", "settings"),
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "",
 				"list only the applications that are installed on this `HOST`")
@@ -113,9 +114,10 @@ func listInstalledApps() command {
 
 func showInstalledApp() command {
 	return command{
-		when:    "host",
-		route:   "host.applications.show",
-		columns: columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services", "ENABLED", "enabled"),
+		when:  "host",
+		route: "host.applications.show",
+		columns: output.Columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services",
+			"ENABLED", "enabled"),
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "",
 				"show the application's settings and services on this `HOST` instead")

@@ -104,7 +104,7 @@ func renderTemplate(s *session) error {
 		return err
 	}
 
-	_, err = io.WriteString(s.w, text)
+	_, err = io.WriteString(s.out.W, text)
 	return err
 }
 
@@ -199,7 +199,7 @@ func printExpansion(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.form == "" || s.form == "table" {
+	if s.out.Format == "" || s.out.Format == "table" {
 		fields, err := ordered.DecodeObject(doc)
 		if err != nil {
 			return err
@@ -211,9 +211,9 @@ func printExpansion(s *session, op client.Op) error {
 			}
 		}
 
-		s.form = "yaml"
+		s.out.Format = "yaml"
 		doc = model.ToJSON(fields)
 	}
 
-	return s.printDocument(doc)
+	return s.out.PrintDocument(doc)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 const resourceTypeHelp = `List the resource types that an application can use, or show the attributes of one type.
@@ -32,7 +33,7 @@ func appSchemaCommand() command {
 				return command{route: "collections.show", send: showType}.call(s)
 			}
 
-			cols := columns("NAME", "name", "DESCRIPTION", "description")
+			cols := output.Columns("NAME", "name", "DESCRIPTION", "description")
 			return command{route: "collections.list", list: true, columns: cols}.call(s)
 		},
 	}
@@ -47,16 +48,16 @@ func showType(s *session, op client.Op) error {
 	}
 
 	// Work on a copy, because the output format is overridden below.
-	p := s.printer
+	p := s.out
 	switch {
 	case s.on("json-schema"):
-		if s.tabular() {
-			p.form = "json"
+		if s.out.IsTabular() {
+			p.Format = "json"
 		}
 
-		return p.printDocument(c.Schema)
-	case !s.tabular():
-		return p.printValue(c)
+		return p.PrintDocument(c.Schema)
+	case !s.out.IsTabular():
+		return p.PrintValue(c)
 	}
 
 	rows, err := c.Attributes()
@@ -65,11 +66,11 @@ func showType(s *session, op client.Op) error {
 	}
 
 	out := s.cmd.OutOrStdout()
-	fmt.Fprintf(out, "%s\n\nAttributes:\n", oneLine(c.Description))
+	fmt.Fprintf(out, "%s\n\nAttributes:\n", output.OneLine(c.Description))
 
 	// Each row holds an attribute's name, type and description.
 	for _, row := range rows {
-		fmt.Fprintf(out, "  %s (%s)\n      %s\n", oneLine(row[0]), oneLine(row[1]), oneLine(row[2]))
+		fmt.Fprintf(out, "  %s (%s)\n      %s\n", output.OneLine(row[0]), output.OneLine(row[1]), output.OneLine(row[2]))
 	}
 
 	example, err := c.YAML()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/fsm/model/ordered"
@@ -66,7 +67,7 @@ func (s *session) withApplicationLines(err error) error {
 // showApplication prints an application. By default and as YAML, it prints what a person would write, so that the
 // output can be edited and applied.
 func showApplication(s *session, op client.Op) error {
-	isYAML := s.form == "yaml" || (s.form == formTable && !s.cmd.Flags().Changed("output"))
+	isYAML := s.out.Format == "yaml" || (s.out.Format == output.Table && !s.cmd.Flags().Changed("output"))
 	if isYAML {
 		op.Query = withParam(op.Query, "contents")
 	}
@@ -77,7 +78,7 @@ func showApplication(s *session, op client.Op) error {
 	}
 
 	if !isYAML {
-		return s.printOne(doc, appNoun().columns)
+		return s.out.PrintOne(doc, appNoun().columns)
 	}
 
 	text, err := applicationYAML(doc)
@@ -85,16 +86,16 @@ func showApplication(s *session, op client.Op) error {
 		return err
 	}
 
-	fields := parse(doc)
-	if site := field(fields, "site"); site != "" {
-		text = fmt.Appendf(nil, "# The site %s manages this application.\n%s", oneLine(site), text)
+	fields := output.Parse(doc)
+	if site := output.Field(fields, "site"); site != "" {
+		text = fmt.Appendf(nil, "# The site %s manages this application.\n%s", output.OneLine(site), text)
 	}
 
 	if all, _ := fields.(map[string]any); all["locked"] == true {
 		text = append([]byte("# This application is locked.\n"), text...)
 	}
 
-	_, err = s.w.Write(text)
+	_, err = s.out.W.Write(text)
 	return err
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -208,7 +209,7 @@ func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
 	}
 
 	if err := checkout.AddBase(id); err != nil {
-		s.note("warning: the next apply may be refused, because this one cannot be recorded: %s", oneLine(err.Error()))
+		s.note("warning: the next apply may be refused, because this one cannot be recorded: %s", output.OneLine(err.Error()))
 	}
 }
 
@@ -265,7 +266,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 	all := c.site.Differences
 	s.expected.machines = c.site.Machines()
 	s.expected.hasPostponed = c.site.HasPostponed
-	if s.on("dry-run") || s.whole() {
+	if s.on("dry-run") || s.out.IsDocument() {
 		if err := s.printDifferences(all); err != nil {
 			return nil, err
 		}
@@ -277,7 +278,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 
 	s.rememberApply(c.site.checkout, c.site.last.ID)
 	if len(all)+len(initial) == 0 {
-		s.note("%s", oneLine("The site "+c.local.Site+" has no changes to apply."))
+		s.note("%s", output.OneLine("The site "+c.local.Site+" has no changes to apply."))
 	}
 
 	// With --plan, the server must check the ID even if nothing differs.
@@ -328,7 +329,7 @@ func (s *session) checkLeftovers(site *siteComparison) error {
 	}
 
 	for _, leftover := range leftovers {
-		s.note("warning: %s is no longer in the site, but stays: pass --prune to delete it", oneLine(string(leftover)))
+		s.note("warning: %s is no longer in the site, but stays: pass --prune to delete it", output.OneLine(string(leftover)))
 	}
 
 	return nil
@@ -341,7 +342,7 @@ func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error
 		return comparison{}, err
 	}
 
-	s.note("%s", oneLine("Created organization "+local.Organization))
+	s.note("%s", output.OneLine("Created organization "+local.Organization))
 	return s.compareWithServer(local)
 }
 
@@ -401,14 +402,14 @@ func (s *session) checkPlan(org string, doc model.SiteWrites, secrets []string) 
 		return nil, err
 	}
 
-	if s.on("dry-run") && !s.tabular() {
+	if s.on("dry-run") && !s.out.IsTabular() {
 		s.note("%s", planIDText(p))
 	} else if s.on("dry-run") {
 		var b strings.Builder
 		b.WriteString("\nNothing was done.\n")
 		writePlanHosts(&b, p)
 		writePlanID(&b, p)
-		if _, err := io.WriteString(s.w, b.String()); err != nil {
+		if _, err := io.WriteString(s.out.W, b.String()); err != nil {
 			return nil, err
 		}
 	}
@@ -431,7 +432,7 @@ func (s *session) checkPlan(org string, doc model.SiteWrites, secrets []string) 
 }
 
 func secretDeletionText(secrets []string) string {
-	return oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
+	return output.OneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
 }
 
 // confirmSite shows the differences of a site and their plan, and asks for confirmation. It returns the ID of the plan
@@ -445,13 +446,13 @@ func (s *session) confirmSite(c comparison, plan *model.Plan, prunedSecrets []st
 	destruction := destructionText(c.site.Machines())
 	question = strings.TrimSpace(question + " " + destruction)
 	if destruction != "" && s.on("yes") {
-		s.note("%s", oneLine(destruction))
+		s.note("%s", output.OneLine(destruction))
 	}
 
 	switch {
 	// A deleted secret or machine cannot be restored, so even a reviewed plan is not enough.
 	case (len(prunedSecrets) > 0 || destruction != "") && s.peek("plan") != "":
-		return "", s.confirm("yes", oneLine(question))
+		return "", s.confirm("yes", output.OneLine(question))
 	case len(c.site.Differences) == 0:
 		return "", nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -46,7 +47,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 
 	prunedSecrets := c.site.Select(true) // without --prune, a deletion was refused
 	all := c.site.Differences
-	if s.on("dry-run") || s.whole() {
+	if s.on("dry-run") || s.out.IsDocument() {
 		if err := s.printDifferences(all); err != nil {
 			return nil, err
 		}
@@ -57,7 +58,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 		return nil, c.site.Refusal
 	case len(all) > 0:
 		if len(c.site.lacking) > 0 {
-			s.note("warning: %s", oneLine(lackingText(c.site)))
+			s.note("warning: %s", output.OneLine(lackingText(c.site)))
 		}
 
 		return s.sendSite(c, prunedSecrets)
@@ -73,7 +74,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 		return nil, err
 	}
 
-	s.note("%s", oneLine(env+" has this hotfix already"))
+	s.note("%s", output.OneLine(env+" has this hotfix already"))
 	return nil, nil
 }
 

@@ -39,7 +39,7 @@ func (s *session) awaitsMachines() bool { return s.expected != nil && len(s.expe
 // prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
 // machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
 func (s *session) prunePostponed(dir string) error {
-	isOneRequest := s.whole() || s.peek("dry-run") == "true" || s.peek("plan") != ""
+	isOneRequest := s.out.IsDocument() || s.peek("dry-run") == "true" || s.peek("plan") != ""
 	if !s.on("prune") || !s.isWaiting || isOneRequest {
 		return nil
 	}

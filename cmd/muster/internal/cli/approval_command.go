@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -25,16 +26,16 @@ func (s *session) reportStored(err error) error {
 	}
 
 	req := stored.Request
-	if !s.tabular() {
-		if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil {
+	if !s.out.IsTabular() {
+		if err := s.out.PrintOne(model.ToJSON(req), requestColumns()); err != nil {
 			return err
 		}
 	}
 
-	s.note("%s", oneLine(fmt.Sprintf("Nothing has changed yet: request %s (%s) is waiting for %s", req.ID,
+	s.note("%s", output.OneLine(fmt.Sprintf("Nothing has changed yet: request %s (%s) is waiting for %s", req.ID,
 		req.Description, awaitedBy(req))))
 	for _, reason := range req.Reasons {
-		s.note("  %s", oneLine(reason))
+		s.note("  %s", output.OneLine(reason))
 	}
 
 	if req.State == model.RequestWaiting {
@@ -51,14 +52,14 @@ func awaitedBy(req model.StoredRequest) string {
 	case req.State == model.RequestWaiting:
 		return "approval"
 	case req.At != "":
-		return "its time, " + readableTime(req.At)
+		return "its time, " + output.ReadableTime(req.At)
 	}
 
 	return "its turn or a maintenance window"
 }
 
-func requestColumns() []column {
-	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "AT", "at",
+func requestColumns() []output.Column {
+	return output.Columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "AT", "at",
 		"HOSTS", "hosts", "DESCRIPTION", "description")
 }
 
@@ -135,11 +136,11 @@ func showRequest(s *session) error {
 		return s.followRequest(org, req)
 	}
 
-	if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil || !s.tabular() {
+	if err := s.out.PrintOne(model.ToJSON(req), requestColumns()); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
-	_, err = io.WriteString(s.w, requestDetails(&req))
+	_, err = io.WriteString(s.out.W, requestDetails(&req))
 	if len(req.Actions) > 0 {
 		s.note("  next: muster approval %s %s", strings.ReplaceAll(strings.Join(req.Actions, "|"), "withdraw", "cancel"),
 			req.ID)
@@ -181,7 +182,7 @@ func requestDetails(req *model.StoredRequest) string {
 	}
 
 	for _, line := range lines {
-		b.WriteString(oneLine(line) + "\n")
+		b.WriteString(output.OneLine(line) + "\n")
 	}
 
 	if req.Source != nil {
@@ -199,7 +200,7 @@ func requestDetails(req *model.StoredRequest) string {
 // writeRequestSource writes the diff of everything that a stored request edits or promotes.
 func writeRequestSource(b *strings.Builder, source *model.RequestSource) {
 	if len(source.Authors) > 0 {
-		b.WriteString(oneLine("written by: "+strings.Join(source.Authors, ", ")) + "\n")
+		b.WriteString(output.OneLine("written by: "+strings.Join(source.Authors, ", ")) + "\n")
 	}
 
 	if len(source.Objects) > 0 {
@@ -222,7 +223,7 @@ func (s *session) showBeforeApproval(org string) error {
 		return err // if the caller may not approve, the approval itself says why
 	}
 
-	_, err = io.WriteString(s.w, oneLine(req.Description+", requested by "+req.Actor)+requestDetails(&req))
+	_, err = io.WriteString(s.out.W, output.OneLine(req.Description+", requested by "+req.Actor)+requestDetails(&req))
 	return err
 }
 
@@ -232,7 +233,7 @@ func approveRequest(s *session) error {
 		return err
 	}
 
-	if s.tabular() {
+	if s.out.IsTabular() {
 		if err := s.showBeforeApproval(org); err != nil {
 			return err
 		}
@@ -284,8 +285,8 @@ func withdrawRequest(s *session) error {
 }
 
 func (s *session) printRequest(req model.StoredRequest) error {
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(req), requestColumns())
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(req), requestColumns())
 	}
 
 	result := string(req.State)
@@ -293,7 +294,7 @@ func (s *session) printRequest(req model.StoredRequest) error {
 		result = "approved; it has not run yet" + map[bool]string{true: ", and runs at " + req.At}[req.At != ""]
 	}
 
-	s.note("%s", oneLine(fmt.Sprintf("Request %s (%s): %s", req.ID, req.Description, result)))
+	s.note("%s", output.OneLine(fmt.Sprintf("Request %s (%s): %s", req.ID, req.Description, result)))
 	if req.Rollout != "" && !s.isWaiting {
 		s.namedRollout = true
 		s.note("  to follow its hosts: muster rollout show %s --follow", req.Rollout)
@@ -317,8 +318,8 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 	}
 
 	if req.State != model.RequestDone {
-		return errors.New(
-			oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
+		message := fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error)
+		return errors.New(output.OneLine(strings.TrimSuffix(message, ": ")))
 	}
 
 	if req.Run != "" {

@@ -8,43 +8,24 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
-
-// argumentsOf returns the arguments in a usage line.
-func argumentsOf(use string) (words []string) {
-	_, arguments, _ := strings.Cut(use, " ")
-	for w := range strings.FieldsSeq(arguments) {
-		w, _, _ = strings.Cut(strings.Trim(w, "[]"), "[") // the rest of KEY[=VALUE] is only for the help
-		if w != strings.ToUpper(w) || strings.HasPrefix(w, "-") {
-			break
-		}
-
-		words = append(words, w)
-	}
-
-	return words
-}
 
 // pathArguments returns the arguments that are path parameters.
 func (c command) pathArguments(args []string) []string {
 	count := len(args)
 	if strings.Contains(c.use, "...") {
-		count = min(count, len(argumentsOf(c.use)))
+		count = min(count, len(syntax.Arguments(c.use)))
 	}
 
 	return args[:max(count-c.extra, 0)]
 }
 
-// hostPosition returns the index of HOST among the arguments in a usage line, or -1.
-func hostPosition(use string) int {
-	return slices.IndexFunc(argumentsOf(use), func(word string) bool { return word == "HOST" || word == "HOST..." })
-}
-
 // takesHost reports whether the command acts on the hosts in its arguments. "muster run" reads its hosts itself,
 // because a program follows them.
 func (c command) takesHost() bool {
-	return hostPosition(c.use) >= 0 && !strings.Contains(c.use, " -- ")
+	return syntax.HostPosition(c.use) >= 0 && !strings.Contains(c.use, " -- ")
 }
 
 // withHostFlag returns args with the value of --host in the place of HOST. That flag is a hidden alias of the argument.
@@ -53,7 +34,7 @@ func (c command) withHostFlag(cmd *cobra.Command, args []string) []string {
 		return args
 	}
 
-	position := min(hostPosition(c.use), len(args))
+	position := min(syntax.HostPosition(c.use), len(args))
 	return slices.Insert(slices.Clone(args), position, cmd.Flags().Lookup("host").Value.String())
 }
 
@@ -70,7 +51,7 @@ func (c command) checkUsage(cmd *cobra.Command, args []string) error {
 
 	// The selector replaces HOST.
 	use := hostWord.ReplaceAllString(c.use, "")
-	if len(args) > len(argumentsOf(use)) && !strings.Contains(use, "...") {
+	if len(args) > len(syntax.Arguments(use)) && !strings.Contains(use, "...") {
 		return usagef("specify HOST or --selector, not both: see %s --help", cmd.CommandPath())
 	}
 
@@ -82,17 +63,17 @@ var hostWord = regexp.MustCompile(` \[?HOST\b(\.\.\.)?\]?`)
 
 // checkArgumentCount returns a usage error if there are fewer or more arguments than a usage line allows.
 func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
-	words := argumentsOf(use)
+	words := syntax.Arguments(use)
 	required, _, _ := strings.Cut(strings.ReplaceAll(use, "[=", "="), "[")
 	path := cmd.CommandPath()
 	advice := "see " + path + " --help"
 	switch {
-	case len(args) < len(argumentsOf(required)):
-		if hostPosition(required) >= 0 && hasVisibleFlag(cmd, "selector") {
+	case len(args) < len(syntax.Arguments(required)):
+		if syntax.HostPosition(required) >= 0 && syntax.HasVisibleFlag(cmd, "selector") {
 			advice = "to select hosts in place of HOST, pass -l SELECTOR; " + advice
 		}
 
-		return usagef("%s needs %s: %s", path, strings.Join(argumentsOf(required), " "), advice)
+		return usagef("%s needs %s: %s", path, strings.Join(syntax.Arguments(required), " "), advice)
 	case len(args) > len(words) && !strings.Contains(use, "..."):
 		advice = "the usage is " + cmd.Parent().CommandPath() + " " + use
 		switch {
@@ -100,7 +81,7 @@ func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 			advice = "this command enrolls hosts; for the token of a program, run muster api-key create NAME"
 		case path == "muster promote": // each environment already knows which one it is promoted from
 			advice = "name only the target environment, as in muster promote " + model.ShellWord(args[len(args)-1])
-		case hasVisibleFlag(cmd, "host"):
+		case syntax.HasVisibleFlag(cmd, "host"):
 			advice += "; to name a host, pass --host"
 		default:
 			advice += "; see " + path + " --help"
@@ -110,11 +91,6 @@ func checkArgumentCount(cmd *cobra.Command, use string, args []string) error {
 	}
 
 	return nil
-}
-
-func hasVisibleFlag(cmd *cobra.Command, name string) bool {
-	f := cmd.Flags().Lookup(name)
-	return f != nil && !f.Hidden
 }
 
 // checkVariantFlags returns a usage error for a flag that only another variant of the command takes.

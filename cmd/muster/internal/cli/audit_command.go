@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func auditCommand() command {
@@ -23,7 +24,7 @@ func auditCommand() command {
 				level:   auditLevel,
 				list:    true,
 				in:      []string{"env", "host"},
-				columns: columns("TIME", "timestamp", "ACTOR", "username", "MESSAGE", "message"),
+				columns: output.Columns("TIME", "timestamp", "ACTOR", "username", "MESSAGE", "message"),
 				flags: func(f *pflag.FlagSet) {
 					auditFlags(f)
 					limitFlag(f)
@@ -57,7 +58,7 @@ failed logins.`,
 				level:   auditLevel,
 				long: `Print the audit log as JSON lines, oldest first. To continue an interrupted export, pass the cursor
 from its last line to --cursor.`,
-				send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.w) },
+				send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.out.W) },
 			},
 			auditVerifyCommand(),
 			auditKeyCommand(),

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/record/auditexport"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -36,7 +37,7 @@ func printAuditKey(s *session) error {
 		return model.Errorf(model.NotFound, "the cluster does not export audit records: set audit-url on all nodes")
 	}
 
-	_, err = fmt.Fprint(s.w, status.AuditExport.PublicKey)
+	_, err = fmt.Fprint(s.out.W, status.AuditExport.PublicKey)
 	return err
 }
 
@@ -102,13 +103,13 @@ func (s *session) printAuditReport(report auditexport.Report, period auditexport
 	}
 
 	err := s.printList(chains,
-		columns("CHAIN", "chain", "BATCHES", "batches", "RECORDS", "records", "FROM", "start", "TO", "end"))
+		output.Columns("CHAIN", "chain", "BATCHES", "batches", "RECORDS", "records", "FROM", "start", "TO", "end"))
 	if err != nil {
 		return err
 	}
 
 	for _, problem := range report.Problems[:min(len(report.Problems), maxPrintedProblems)] {
-		s.note("%s", oneLine(problem))
+		s.note("%s", output.OneLine(problem))
 	}
 
 	if n := len(report.Problems); n > 0 {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
@@ -154,7 +155,7 @@ func restoreSnapshot(s *session) error {
 	effect := fmt.Sprintf("all data in the cluster %s (%s) with the backup from %s.",
 		shortID, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))
 	if s.on("dry-run") {
-		_, err := fmt.Fprintln(s.w, "This would replace "+effect)
+		_, err := fmt.Fprintln(s.out.W, "This would replace "+effect)
 		return err
 	}
 
@@ -327,14 +328,14 @@ func verifySnapshot(s *session) error {
 }
 
 func (s *session) printSummary(sum *summary, tables bool) error {
-	err := s.printOne(model.ToJSON(sum),
-		columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
+	err := s.out.PrintOne(model.ToJSON(sum),
+		output.Columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
 			"SCHEMA", "schema", "BYTES", "bytes", "ROWS", "rows", "KEYS", "keys", "SHA256", "sha256"))
-	if err != nil || !tables || !s.tabular() {
+	if err != nil || !tables || !s.out.IsTabular() {
 		return err
 	}
 
-	_, _ = fmt.Fprintln(s.w)
+	_, _ = fmt.Fprintln(s.out.W)
 	return s.printTables(sum.Tables)
 }
 
@@ -345,5 +346,5 @@ func (s *session) printTables(tables map[string]state.TableSize) error {
 			json.RawMessage(fmt.Sprintf(`{"table":%q,"rows":%d,"bytes":%d}`, name, tables[name].Rows, tables[name].Bytes)))
 	}
 
-	return s.printList(items, columns("TABLE", "table", "ROWS", "rows", "BYTES", "bytes"))
+	return s.printList(items, output.Columns("TABLE", "table", "ROWS", "rows", "BYTES", "bytes"))
 }

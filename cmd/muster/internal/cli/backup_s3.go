@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cluster/backup"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 )
@@ -99,7 +100,7 @@ func listBackups(s *session) error {
 		return err
 	}
 
-	return printStructs(s, all, columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
+	return printStructs(s, all, output.Columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
 }
 
 // fetchBackup downloads a backup from S3 to the file in the first argument, without contacting the cluster. The file is

@@ -84,3 +84,12 @@ func TestTimesCanBeNamed(t *testing.T) {
 		}
 	}
 }
+
+// letters removes spaces, which change when a string is wrapped.
+func letters(r rune) rune {
+	if r == ' ' || r == '\n' {
+		return -1
+	}
+
+	return r
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -52,7 +53,7 @@ func clusterCommand() command {
 			short: "List the join tokens, including those that were used up or expired in the last day",
 			route: "cluster.tokens.list",
 			list:  true,
-			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created",
+			columns: output.Columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created",
 				"EXPIRES", "expires", "REVOKED", "revoked"),
 		},
 		{
@@ -166,11 +167,11 @@ func reports(done string) func(s *session, op client.Op) error {
 			text = fmt.Sprintf(done, s.args[0])
 		}
 
-		if s.whole() {
-			return s.printValue(map[string]any{"success": true, "result": text})
+		if s.out.IsDocument() {
+			return s.out.PrintValue(map[string]any{"success": true, "result": text})
 		}
 
-		_, err := fmt.Fprintln(s.w, text)
+		_, err := fmt.Fprintln(s.out.W, text)
 		return err
 	}
 }
@@ -266,7 +267,7 @@ func healthError(status spec.ClusterStatus) error {
 	var unhealthy []string
 	for _, m := range status.Members {
 		if m.Voter && !m.Healthy {
-			unhealthy = append(unhealthy, m.Name+" ("+oneLine(m.Problem)+")")
+			unhealthy = append(unhealthy, m.Name+" ("+output.OneLine(m.Problem)+")")
 		}
 	}
 
@@ -284,13 +285,13 @@ func healthError(status spec.ClusterStatus) error {
 // printStatus prints the cluster's status, given both as JSON and decoded. Tables show a summary, notes about backups
 // and warnings, and then the members. CSV and -o name list only the members.
 func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error {
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
-	if s.tabular() {
-		err := s.printOne(doc,
-			columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
+	if s.out.IsTabular() {
+		err := s.out.PrintOne(doc,
+			output.Columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
 				"SCHEMA", "schema", "VOTERS", "voters", "MAY LOSE", "failureTolerance", "BUS", "bus", "KEY", "key.id"))
 		if err != nil {
 			return err
@@ -305,7 +306,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		}
 
 		for _, w := range st.Warnings {
-			s.note("warning: %s", oneLine(w))
+			s.note("warning: %s", output.OneLine(w))
 		}
 
 		if st.CA.Agents > 0 {
@@ -317,7 +318,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 				st.Unheard)
 		}
 
-		_, _ = fmt.Fprintln(s.w)
+		_, _ = fmt.Fprintln(s.out.W)
 	}
 
 	var members []json.RawMessage
@@ -330,16 +331,16 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		members = append(members, member)
 	}
 
-	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
+	cols := output.Columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
 		"address", "LAG", "lag", "DISK FREE", "disk")
-	if s.form == formWide {
+	if s.out.Format == output.Wide {
 		cols = append(cols,
-			columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
+			output.Columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
 				"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires",
 				"BUS", "bus", "VERSION", "version")...)
 	}
 
-	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
+	return s.printList(members, append(cols, output.Columns("PROBLEM", "problem")...))
 }
 
 // memberRow returns a cluster member as JSON, with its snapshot age and free disk space formatted for a table.

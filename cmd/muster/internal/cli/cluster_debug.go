@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -88,7 +89,7 @@ var errDamage = errors.New("damage was found in the data directory: run muster c
 // debugLog prints the Raft log entries between --from and --to from the data directory of a stopped node. It prints
 // them one at a time, because the log may not fit in memory. It returns errDamage if an entry is damaged.
 func debugLog(s *session) (err error) {
-	if s.byPath() {
+	if s.out.IsJSONPath() {
 		return usagef("-o jsonpath is not supported here, because the log may not fit in memory: pass -o table, json, " +
 			"yaml or name")
 	}
@@ -103,13 +104,13 @@ func debugLog(s *session) (err error) {
 	defer func() { err = errors.Join(err, dataDir.Close()) }()
 
 	damaged := false
-	list := listPrinter{w: s.w, yaml: s.form == "yaml"}
+	list := output.ListPrinter{W: s.out.W, IsYAML: s.out.Format == "yaml"}
 	err = dataDir.Log(from, to, func(entry cluster.LogLine) error {
 		damaged = damaged || entry.Damage != ""
 
 		// Only JSON and YAML print whole documents. Other formats get plain text.
-		if !s.whole() {
-			return printLogLine(s.w, entry)
+		if !s.out.IsDocument() {
+			return printLogLine(s.out.W, entry)
 		}
 
 		doc, err := json.Marshal(entry)
@@ -117,14 +118,14 @@ func debugLog(s *session) (err error) {
 			return fmt.Errorf("printing: %w", err)
 		}
 
-		return list.add(doc)
+		return list.Add(doc)
 	})
 	if err != nil {
 		return err
 	}
 
-	if s.whole() {
-		if err := list.end(); err != nil {
+	if s.out.IsDocument() {
+		if err := list.End(); err != nil {
 			return err
 		}
 	}
@@ -216,7 +217,7 @@ func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []
 
 		found = true
 		row := map[string]any{"key": r.Key, "version": r.Version.String(), "bytes": len(r.Value)}
-		if len(path) == 2 || !s.tabular() {
+		if len(path) == 2 || !s.out.IsTabular() {
 			row["value"] = json.RawMessage(maskedRow(dataDir, r))
 			row["ranges"] = r.Ranges
 		}
@@ -237,10 +238,10 @@ func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []
 		return fmt.Errorf("the table %s has no rows or does not exist: muster cluster debug state DATA "+
 			"lists the tables", path[0])
 	case len(path) == 2:
-		return s.printDocument(items[0])
+		return s.out.PrintDocument(items[0])
 	}
 
-	return s.printList(items, columns("KEY", "key", "VERSION", "version", "BYTES", "bytes"))
+	return s.printList(items, output.Columns("KEY", "key", "VERSION", "version", "BYTES", "bytes"))
 }
 
 // printContents prints the Raft position of a stopped node's state (index, term, and the epoch, which counts restores),
@@ -258,17 +259,17 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 		return fmt.Errorf("printing: %w", err)
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
-	if s.tabular() {
-		if err := s.printOne(doc,
-			columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
+	if s.out.IsTabular() {
+		if err := s.out.PrintOne(doc,
+			output.Columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
 			return err
 		}
 
-		_, _ = fmt.Fprintln(s.w)
+		_, _ = fmt.Fprintln(s.out.W)
 	}
 
 	return s.printTables(sizes)

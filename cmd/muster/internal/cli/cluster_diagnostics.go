@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -77,7 +78,7 @@ func saveBundle(s *session) error {
 	}
 
 	s.note("wrote %s", s.args[0])
-	return s.printList(items, columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
+	return s.printList(items, output.Columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
 }
 
 // readBundleIndex returns the first file of a bundle, and checks that the rest is complete.
@@ -153,7 +154,7 @@ func logLevel(s *session) (err error) {
 		}
 	}
 
-	if err := s.printList(items, columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
+	if err := s.printList(items, output.Columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
 		"configured", "ERROR", "error")); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // probeTimeout is how long a node may take to respond to a probe.
@@ -54,11 +55,11 @@ func probeHealth(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(map[string]any{"success": true, "result": state})
+	if s.out.IsDocument() {
+		return s.out.PrintValue(map[string]any{"success": true, "result": state})
 	}
 
-	_, err := fmt.Fprintln(s.w, state)
+	_, err := fmt.Fprintln(s.out.W, state)
 	return err
 }
 
@@ -104,7 +105,7 @@ func probeNodes(s *session, path string) error {
 			errs = append(errs, err)
 			continue
 		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
-			return fmt.Errorf("%w: %s", errNotReady, oneLine(strings.TrimPrefix(text, "not ready: ")))
+			return fmt.Errorf("%w: %s", errNotReady, output.OneLine(strings.TrimPrefix(text, "not ready: ")))
 		case status != http.StatusOK || text != "ok":
 			return fmt.Errorf("%s responded with status %d and does not look like a Muster node: pass the address of a node "+
 				"with --server",

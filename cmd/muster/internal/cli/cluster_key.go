@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -264,5 +265,5 @@ func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 		return fmt.Errorf("printing: %w", err)
 	}
 
-	return s.printOne(doc, columns("FILE", "file", "KEYS", "keys", strings.ToUpper(name), name))
+	return s.out.PrintOne(doc, output.Columns("FILE", "file", "KEYS", "keys", strings.ToUpper(name), name))
 }

@@ -89,11 +89,11 @@ func recoverNode(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(result)
+	if s.out.IsDocument() {
+		return s.out.PrintValue(result)
 	}
 
-	_, err = fmt.Fprintf(s.w,
+	_, err = fmt.Fprintf(s.out.W,
 		"%s is now the only member of its cluster, with the data up to index %d from %s, in epoch %d.\n"+
 			"No longer members: %s.\nStart it, then let the others join again with a token and empty data directories.\n",
 		result.Node, result.Index, result.Time.Format(time.RFC3339), result.Epoch, strings.Join(result.Dropped, ", "))

@@ -13,6 +13,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 // command declares a client command. Most commands call one route of the API: arguments and flags fill in the path,
@@ -27,7 +29,7 @@ type command struct {
 	// request, if set, completes the operation before it is sent, usually by adding the body.
 	request func(s *session, op *client.Op) error
 	// columns selects the fields of the response to print. If it is nil, nothing is printed.
-	columns []column
+	columns []output.Column
 	list    bool                                 // the response is a list
 	raw     bool                                 // print the response unchanged
 	forms   []string                             // values of -o that it takes besides the common ones
@@ -91,7 +93,7 @@ func (c command) build(env func(string) string) *cobra.Command {
 
 	if c.plural != "" {
 		cmd.Aliases = append(cmd.Aliases, c.plural)
-		cmd.Annotations = map[string]string{pluralAnnotation: c.plural}
+		cmd.Annotations = map[string]string{suggest.PluralAnnotation: c.plural}
 	}
 
 	for _, sub := range c.sub {
@@ -99,7 +101,7 @@ func (c command) build(env func(string) string) *cobra.Command {
 	}
 
 	if len(c.sub) > 0 {
-		addVerbAliases(cmd)
+		suggest.AddVerbAliases(cmd)
 		cmd.Args = refuseUnknownCommand
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 		return cmd
@@ -229,8 +231,8 @@ func isSuccess(err error) bool { return err == nil || errors.Is(err, errDifferen
 
 // checkCommandLine rejects an unknown output format, and empty or repeated values.
 func (c command) checkCommandLine(s *session) error {
-	if err := s.checkForm(); err != nil && !slices.Contains(c.forms, s.form) {
-		return err
+	if err := s.out.CheckFormat(); err != nil && !slices.Contains(c.forms, s.out.Format) {
+		return usageError(err)
 	}
 
 	if err := s.checkInput(c.use); err != nil {
@@ -305,7 +307,7 @@ func (c command) call(s *session) error {
 // confirms on standard error what was done.
 func (c command) print(s *session, op client.Op) error {
 	var before editable
-	if (s.tabular() || (s.isWaiting && editsHosts(op))) && s.peek("dry-run") != "true" {
+	if (s.out.IsTabular() || (s.isWaiting && editsHosts(op))) && s.peek("dry-run") != "true" {
 		before = s.readEditable(op)
 	}
 
@@ -323,7 +325,7 @@ func (c command) print(s *session, op client.Op) error {
 		s.expectDesiredState(op) // the same content may have failed before
 	}
 
-	needsConfirmation := err == nil && s.tabular() && !c.raw && !s.reported
+	needsConfirmation := err == nil && s.out.IsTabular() && !c.raw && !s.reported
 	if needsConfirmation && routeNamed(op.Name, op.Level).Method != spec.GET {
 		c.noteWritten(s, op, answer)
 		s.noteEdits(op, before)
@@ -345,7 +347,7 @@ func (c command) printResponse(s *session, op client.Op) (answer []byte, err err
 			return nil, err
 		}
 
-		if len(items) == 0 && s.tabular() && routeNamed(op.Name, op.Level).Method != spec.GET {
+		if len(items) == 0 && s.out.IsTabular() && routeNamed(op.Name, op.Level).Method != spec.GET {
 			return nil, nil // an empty table would be a confusing response to a modification
 		}
 
@@ -359,11 +361,11 @@ func (c command) printResponse(s *session, op client.Op) (answer []byte, err err
 			return nil, err
 		}
 
-		return doc, s.printOne(doc, c.columns)
+		return doc, s.out.PrintOne(doc, c.columns)
 	}
 
 	if err = s.cl.Call(s.ctx, op, &answer); err == nil && c.raw {
-		_, err = s.w.Write(answer)
+		_, err = s.out.W.Write(answer)
 	}
 
 	return answer, err

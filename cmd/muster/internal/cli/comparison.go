@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -165,7 +166,7 @@ func (s *session) fetchTree(org string, how sitedir.FetchOptions) (*sitedir.Tree
 
 func (s *session) noteMissing(secrets []string) {
 	for _, name := range secrets {
-		s.note("%s", oneLine("warning: neither the directory nor the server has the value of the secret "+name))
+		s.note("%s", output.OneLine("warning: neither the directory nor the server has the value of the secret "+name))
 	}
 }
 
@@ -173,11 +174,11 @@ func (s *session) noteMissing(secrets []string) {
 func (s *session) printApplied(all []sitedir.Difference) error {
 	for _, d := range all {
 		text := d.Path
-		if s.whole() {
+		if s.out.IsDocument() {
 			break
 		}
 
-		if s.tabular() {
+		if s.out.IsTabular() {
 			separator := " "
 			if d.AwaitsPlatform() {
 				separator = " is being "
@@ -190,7 +191,7 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 			}[d.Action] + changedSettings(d)
 		}
 
-		if _, err := fmt.Fprintln(s.w, oneLine(text)); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(text)); err != nil {
 			return err
 		}
 	}
@@ -216,7 +217,7 @@ func changedSettings(d sitedir.Difference) string {
 
 // printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
 func (s *session) printDifferences(all []sitedir.Difference) error {
-	if s.whole() || s.form == "name" {
+	if s.out.IsDocument() || s.out.Format == "name" {
 		items := make([]json.RawMessage, 0, len(all))
 		for _, d := range all {
 			b, err := json.Marshal(d)
@@ -227,17 +228,17 @@ func (s *session) printDifferences(all []sitedir.Difference) error {
 			items = append(items, b)
 		}
 
-		return s.printList(items, columns("PATH", "path"))
+		return s.printList(items, output.Columns("PATH", "path"))
 	}
 
-	_, err := io.WriteString(s.w, differencesText(all))
+	_, err := io.WriteString(s.out.W, differencesText(all))
 	return err
 }
 
 func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
 	for _, d := range all {
 		sign := map[string]string{sitedir.Create: "+", sitedir.Update: "~", sitedir.Delete: "-"}[d.Action]
-		fmt.Fprintf(b, "%s %s\n", sign, oneLine(d.Title()))
+		fmt.Fprintf(b, "%s %s\n", sign, output.OneLine(d.Title()))
 		for _, f := range d.Fields {
 			writeField(b, f)
 		}
@@ -247,9 +248,9 @@ func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
 // writeField writes how a field differs: as a diff if there is one, or else as "server value -> local value".
 func writeField(b *strings.Builder, f sitedir.Field) {
 	if f.Diff != "" {
-		fmt.Fprintf(b, "    %s:\n", oneLine(f.Name))
+		fmt.Fprintf(b, "    %s:\n", output.OneLine(f.Name))
 		for line := range strings.Lines(f.Diff) {
-			fmt.Fprintf(b, "      %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintf(b, "      %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
 		}
 
 		return
@@ -265,5 +266,5 @@ func writeField(b *strings.Builder, f sitedir.Field) {
 		sides[i] = string(doc)
 	}
 
-	fmt.Fprintf(b, "    %s: %s -> %s\n", oneLine(f.Name), oneLine(sides[0]), oneLine(sides[1]))
+	fmt.Fprintf(b, "    %s: %s -> %s\n", output.OneLine(f.Name), output.OneLine(sides[0]), output.OneLine(sides[1]))
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -23,7 +25,7 @@ const completionTimeout = 2 * time.Second
 // complete returns the shell completion function for the command's arguments. It suggests local files for a path
 // argument, and otherwise the names of matching objects on the server.
 func (c command) complete(env func(string) string) cobra.CompletionFunc {
-	if strings.Contains(c.use, selectorArgument) {
+	if strings.Contains(c.use, syntax.SelectorArgument) {
 		return completeSelector(env)
 	}
 
@@ -31,9 +33,9 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		return completeContext(env)
 	}
 
-	words := argumentsOf(c.use)
+	words := syntax.Arguments(c.use)
 	inPath := len(words) - c.extra // the number of arguments that are path parameters
-	if c.route == "" || c.extra < 0 || hostPosition(c.use) > 0 {
+	if c.route == "" || c.extra < 0 || syntax.HostPosition(c.use) > 0 {
 		inPath = 0
 	}
 
@@ -85,7 +87,7 @@ func (s *session) namesForWord(word string) []string {
 		return s.names(op, "name")
 	}
 
-	return s.namesOf(kindOfWord(word))
+	return s.namesOf(syntax.KindOfWord(word))
 }
 
 // completeFrom returns the names that begin with the typed text. Errors are ignored.
@@ -114,32 +116,32 @@ func completeFrom(
 // completionsWithPrefix returns the names that begin with the typed text, except those that shells cannot complete.
 func completionsWithPrefix(names []string, typed string) ([]string, cobra.ShellCompDirective) {
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return n == "" || !strings.HasPrefix(n, typed) || oneLine(n) != n
+		return n == "" || !strings.HasPrefix(n, typed) || output.OneLine(n) != n
 	})
 	slices.Sort(names)
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
 
 // namesOf returns the names of all objects of a kind in the organization or environment that the flags select.
-func (s *session) namesOf(k kind) []string {
-	op := client.Op{Name: k.route + ".list"}
-	if k.name == "host" && s.peek("env") == "" {
+func (s *session) namesOf(k syntax.Kind) []string {
+	op := client.Op{Name: k.Route + ".list"}
+	if k.Name == "host" && s.peek("env") == "" {
 		op.Name = "fleet.hosts.list"
 	}
 
-	if k.route == "" || s.fill(&op, nil) != nil {
+	if k.Route == "" || s.fill(&op, nil) != nil {
 		return nil
 	}
 
-	return s.names(op, nameFieldOf(k.route))
+	return s.names(op, nameFieldOf(k.Route))
 }
 
 // names calls a list route and returns the given field of each item. It returns nil after an error.
 func (s *session) names(op client.Op, field string) (names []string) {
 	items, _ := client.List[json.RawMessage](s.ctx, s.cl, op)
 	for _, item := range items {
-		doc, _ := parse(withGroupLabels(item)).(map[string]any)
-		names = append(names, cell(doc[field]))
+		doc, _ := output.Parse(output.WithGroupLabels(item)).(map[string]any)
+		names = append(names, output.Cell(doc[field]))
 	}
 
 	return names
@@ -155,7 +157,7 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 	}
 
 	if strings.HasSuffix(pattern, "/hosts/") {
-		return s.namesOf(kindOfParam("host"))
+		return s.namesOf(syntax.KindOfParam("host"))
 	}
 
 	for _, r := range routes() {
@@ -192,7 +194,7 @@ func (s *session) parts(pattern string) (names []string) {
 			return nil
 		}
 
-		name = cell(doc[ownerSegment])
+		name = output.Cell(doc[ownerSegment])
 	}
 
 	show := client.Op{Name: owner.Route + ".show"}
@@ -236,7 +238,7 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 			return
 		}
 
-		k := kindOfParam(f.Annotations[namesKind][0])
+		k := syntax.KindOfParam(f.Annotations[namesKind][0])
 
 		// An error means that the flag has a completion already, which is kept.
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, func(
@@ -252,9 +254,9 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 
 	_ = cmd.RegisterFlagCompletionFunc("output",
 		func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-			forms, directive := completionsWithPrefix([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath},
-				typed)
-			if len(forms) == 1 && forms[0] == formPath {
+			formats := []string{output.Table, output.Wide, output.CSV, "json", "yaml", "name", output.JSONPath}
+			forms, directive := completionsWithPrefix(formats, typed)
+			if len(forms) == 1 && forms[0] == output.JSONPath {
 				directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
 			}
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -61,7 +62,7 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 		text = "requested: " + verb + " " + object
 	}
 
-	s.note("%s", oneLine(capitalize(text)))
+	s.note("%s", output.OneLine(capitalize(text)))
 }
 
 func capitalize(text string) string {
@@ -96,7 +97,7 @@ func (s *session) readEditable(op client.Op) editable {
 		return nil
 	}
 
-	all, _ := parse(doc).(map[string]any)
+	all, _ := output.Parse(doc).(map[string]any)
 	fields := editable{}
 	for _, f := range reflect.VisibleFields(update.Body.Type) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -128,7 +129,7 @@ func (s *session) noteEdits(op client.Op, before editable) {
 
 	const maxWidth = 60
 	cellOf := func(fields editable, name string) string {
-		return runewidth.Truncate(cmp.Or(field(map[string]any(fields), name), noSetting), maxWidth, "…")
+		return runewidth.Truncate(cmp.Or(output.Field(map[string]any(fields), name), noSetting), maxWidth, "…")
 	}
 
 	for _, name := range editedFields(before, after) {
@@ -137,7 +138,7 @@ func (s *session) noteEdits(op client.Op, before editable) {
 			change = "changed"
 		}
 
-		s.note("  %s", oneLine(name+": "+change))
+		s.note("  %s", output.OneLine(name+": "+change))
 	}
 }
 

@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 const (
@@ -172,9 +174,9 @@ func (s *session) clientOf(apiRoot string) (*client.Client, error) {
 // userFlagAdvice says how to name another kind of user, because --user has that meaning in most tools.
 func userFlagAdvice(cmd *cobra.Command) string {
 	switch {
-	case hasVisibleFlag(cmd, "as"):
+	case syntax.HasVisibleFlag(cmd, "as"):
 		return ": for an account on the host, pass --as"
-	case hasVisibleFlag(cmd, "actor"):
+	case syntax.HasVisibleFlag(cmd, "actor"):
 		return ": to filter by user, pass --actor"
 	case cmd.Name() == "ssh":
 		return ": for an account on the host, write ACCOUNT@HOST"
@@ -234,6 +236,6 @@ func (t *debugTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	defer t.mu.Unlock()
 
 	elapsed := time.Since(start).Round(time.Millisecond)
-	_, _ = fmt.Fprintln(t.w, oneLine(fmt.Sprintf("debug: %s %s: %s in %s", req.Method, req.URL, result, elapsed)))
+	_, _ = fmt.Fprintln(t.w, output.OneLine(fmt.Sprintf("debug: %s %s: %s in %s", req.Method, req.URL, result, elapsed)))
 	return resp, err
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // contextCommand declares "muster context", which manages the logins stored on this machine. None of its subcommands
@@ -73,7 +75,8 @@ func listContexts(s *session) error {
 	}
 
 	return printStructs(s, rows,
-		columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
+		output.Columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server",
+			"ORGANIZATION", "organization"))
 }
 
 func setContext(s *session, all *contexts, name string) error {

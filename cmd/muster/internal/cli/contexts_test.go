@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // A login is stored readable only by its owner, without the password, and is used until the logout.
@@ -300,7 +302,7 @@ func TestOtherNamesOfStandardOutputAreRecognized(t *testing.T) {
 	}
 
 	defer out.Close() //nolint:errcheck // nothing more is written
-	s := &session{printer: printer{w: out}}
+	s := &session{out: output.Printer{W: out}}
 	for path, want := range map[string]bool{
 		"-":                                 true,
 		out.Name():                          true,

@@ -1,13 +1,17 @@
 package cli
 
-import "github.com/spf13/pflag"
+import (
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+)
 
 func distributionNoun() noun {
 	return noun{
 		Type:     typeNamed("distribution"),
 		word:     "distribution",
 		argument: "DISTRIBUTION",
-		columns: columns("NAME", "name", "LOCKED", "locked", "SETTINGS", "settings", "FILES", "files",
+		columns: output.Columns("NAME", "name", "LOCKED", "locked", "SETTINGS", "settings", "FILES", "files",
 			"DESCRIPTION", "description"),
 		waits:  waitsForAll,
 		fields: []fieldFlag{descriptionField()},
@@ -48,7 +52,7 @@ func distributionCommand() command {
 }
 
 func showFlavors(s *session) error {
-	cols := columns("NAME", "name", "DESCRIPTION", "description", "PARAMETERS", "parameters")
+	cols := output.Columns("NAME", "name", "DESCRIPTION", "description", "PARAMETERS", "parameters")
 	if len(s.args) == 0 {
 		return command{route: "flavors.list", list: true, columns: cols}.call(s)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -91,7 +92,7 @@ func showSync(s *session, op client.Op) error {
 		return err
 	}
 
-	if !s.whole() {
+	if !s.out.IsDocument() {
 		host, err := s.cl.GetHost(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 		if err != nil {
 			return err
@@ -102,7 +103,7 @@ func showSync(s *session, op client.Op) error {
 		}
 	}
 
-	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
+	return s.out.PrintOne(doc, output.Columns("STATUS", "status", "REASON", "reason"))
 }
 
 // listDrift lists the drift of the host in the argument, or without an argument of all selected hosts.
@@ -150,7 +151,7 @@ func (s *session) noteWaiting(host map[string]string) error {
 
 // listHostDrift prints the resources of a host that are not in sync.
 func listHostDrift(s *session, op client.Op) error {
-	if s.whole() {
+	if s.out.IsDocument() {
 		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 		if err != nil {
 			return err
@@ -164,12 +165,12 @@ func listHostDrift(s *session, op client.Op) error {
 		return err
 	}
 
-	if err := s.printDrift(op.Params, status.Resources, s.on("diff")); err != nil || !s.tabular() {
+	if err := s.printDrift(op.Params, status.Resources, s.on("diff")); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
 	if status.Sync == model.SyncPending || status.Sync == model.SyncUnknown {
-		s.note("the host is not known to be in sync: %s", oneLine(status.Reason))
+		s.note("the host is not known to be in sync: %s", output.OneLine(status.Reason))
 	}
 
 	return s.noteWaiting(op.Params)
@@ -189,7 +190,7 @@ func showDrift(s *session) error {
 	}
 
 	id := strings.Trim(s.args[1], "/")
-	if !s.whole() {
+	if !s.out.IsDocument() {
 		status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 		if err != nil {
 			return err
@@ -206,11 +207,12 @@ func showDrift(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
-	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
+	resource := model.SyncResource{ID: id, Message: output.Field(output.Parse(doc), "message")}
+	return s.printDrift(op.Params, []model.SyncResource{resource}, false)
 }
 
 // printDrift prints the resources of a host that are not in sync. A table is followed by the diffs of files if
@@ -220,10 +222,10 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 	rows := [][]string{{"ID", "DIFFERENCE"}}
 	var ids, commands []string
 	for _, r := range resources {
-		rows = append(rows, []string{oneLine(cmp.Or(r.ID, "-")), oneLine(r.Message)})
+		rows = append(rows, []string{output.OneLine(cmp.Or(r.ID, "-")), output.OneLine(r.Message)})
 
 		// Below a table, the IDs are used to fetch diffs, which is pointless for a resource that cannot be checked.
-		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
+		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.out.IsTabular()) {
 			ids = append(ids, r.ID)
 		}
 
@@ -232,25 +234,25 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		}
 	}
 
-	if s.form == formCSV {
-		return s.writeCSV(rows)
+	if s.out.Format == output.CSV {
+		return s.out.PrintTable(rows, 0)
 	}
 
 	// The wide format keeps each message on one line, so that it can be searched for.
-	if s.tabular() && len(resources) == 0 {
+	if s.out.IsTabular() && len(resources) == 0 {
 		s.note("No drift found.")
-	} else if s.tabular() {
-		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
+	} else if s.out.IsTabular() {
+		if err := (output.Printer{W: s.out.W, Format: output.Wide}).PrintTable(rows, 0); err != nil {
 			return err
 		}
 	}
 
-	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.tabular() {
+	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
 	for _, command := range commands {
-		s.note("to apply the desired state: %s", oneLine(command))
+		s.note("to apply the desired state: %s", output.OneLine(command))
 	}
 
 	return nil
@@ -260,14 +262,14 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 func (s *session) printDriftDetails(host map[string]string, ids []string, withDiffs bool) error {
 	for _, id := range ids {
 		text := ""
-		if !s.tabular() {
-			text = oneLine(id) + "\n"
+		if !s.out.IsTabular() {
+			text = output.OneLine(id) + "\n"
 		} else if withDiffs {
 			// Stop asking for diffs after an error that would recur for every file.
 			text, withDiffs = s.fileDiff(host, id)
 		}
 
-		if _, err := io.WriteString(s.w, text); err != nil {
+		if _, err := io.WriteString(s.out.W, text); err != nil {
 			return err
 		}
 	}
@@ -291,19 +293,19 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	diff, err := s.cl.DiffMachineFile(s.ctx, host["org"], host["env"], host["host"], parts[1], parts[3],
 		client.WithReveal(s.on("show-secrets")))
 	if err != nil {
-		s.note("cannot show the diff of %s: %s", oneLine(id), oneLine(err.Error()))
+		s.note("cannot show the diff of %s: %s", output.OneLine(id), output.OneLine(err.Error()))
 		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
 	}
 
 	var b strings.Builder
 	if diff.Note != "" {
-		fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
+		fmt.Fprintf(&b, "\n%s: %s\n", output.OneLine(id), output.OneLine(diff.Note))
 	} else if diff.Diff != "" {
 		b.WriteString("\n")
 	}
 
 	for line := range strings.Lines(diff.Diff) {
-		b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+		b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
 	}
 
 	return b.String(), true
@@ -321,14 +323,14 @@ func (s *session) playbookDiffs(host map[string]string, name string) string {
 	}
 
 	if err != nil {
-		s.note("cannot show the diffs of playbook %s: %s", oneLine(name), oneLine(err.Error()))
+		s.note("cannot show the diffs of playbook %s: %s", output.OneLine(name), output.OneLine(err.Error()))
 	}
 
 	var b strings.Builder
 	for _, file := range status.Diffs {
 		b.WriteString("\n")
 		for line := range strings.Lines(file.Diff) {
-			b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+			b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
 		}
 	}
 

@@ -10,8 +10,12 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
+
+// textWidth is the width of wrapped text, in columns of the terminal.
+const textWidth = 100
 
 // listFleetDrift prints the drift of the selected hosts, grouped as --by specifies. The default table shows each
 // distinct difference with its hosts, followed by waivers.
@@ -24,7 +28,7 @@ func listFleetDrift(s *session) error {
 	by := s.text("by")
 
 	// These formats default to no grouping, which has one row for each drifted resource of each host.
-	if s.form == formCSV || s.form == formWide {
+	if s.out.Format == output.CSV || s.out.Format == output.Wide {
 		by = cmp.Or(by, "none")
 	}
 
@@ -36,17 +40,17 @@ func listFleetDrift(s *session) error {
 	s.noteWarnings(list.Warnings)
 	switch {
 	case by == "none":
-		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
+		cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
 			"name", "PATH", "path", "SINCE", "since", "DIFFERENCE", "message")
-		err = s.printList(documentsOf(list.Items), cols)
-	case s.form != formTable:
-		err = s.printList(documentsOf(list.Items),
-			columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
+		err = s.printList(output.Documents(list.Items), cols)
+	case s.out.Format != output.Table:
+		err = s.printList(output.Documents(list.Items),
+			output.Columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
 	default:
 		err = printDriftGroups(s, op, list.Items)
 	}
 
-	if err == nil && s.tabular() {
+	if err == nil && s.out.IsTabular() {
 		s.note("%d of %d hosts have drifted", list.Hosts, list.All)
 	}
 
@@ -61,7 +65,7 @@ func printDriftGroups(s *session, op client.Op, groups []model.DriftGroup) error
 		return err
 	}
 
-	if _, err := io.WriteString(s.w, driftText(groups, ungrouped.Items)); err != nil {
+	if _, err := io.WriteString(s.out.W, driftText(groups, ungrouped.Items)); err != nil {
 		return err
 	}
 
@@ -108,9 +112,9 @@ func driftText(groups, ungrouped []model.DriftGroup) string {
 			g.Message += " (" + g.ID + ")"
 		}
 
-		fmt.Fprintln(&b, oneLine(g.Message))
+		fmt.Fprintln(&b, output.OneLine(g.Message))
 		for _, message := range slices.Sorted(maps.Keys(hosts[g.ID])) {
-			fmt.Fprintln(&b, "  "+oneLine(message))
+			fmt.Fprintln(&b, "  "+output.OneLine(message))
 			if g.Host == "" {
 				b.WriteString(indentedWords(hosts[g.ID][message]))
 			}
@@ -149,7 +153,7 @@ func indexDrift(
 
 			byMessage[e.Message] = append(byMessage[e.Message], host)
 			if key := (driftKey{id, e.Message}); hasCause && len(causes[key]) < shownCauses {
-				causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
+				causes[key] = append(causes[key], "    "+output.OneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
 			}
 		}
 	}
@@ -168,7 +172,7 @@ func indentedWords(words []string) string {
 			line = indent
 		}
 
-		line += " " + oneLine(word)
+		line += " " + output.OneLine(word)
 	}
 
 	return b.String() + line + "\n"

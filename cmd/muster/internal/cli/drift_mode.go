@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -105,7 +106,7 @@ func (s *session) setDriftRule(level string, show client.Op, patch map[string]an
 	}
 
 	return client.Modify(s.ctx, s.cl, show, update, func(doc json.RawMessage) (any, error) {
-		fields, _ := parse(doc).(map[string]any)
+		fields, _ := output.Parse(doc).(map[string]any)
 		list, item, err := findResource(fields, resource)
 		if err == nil {
 			maps.Copy(item, patch)
@@ -176,10 +177,10 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 			case "repositories":
 				resourceType = model.TypeRepositories
 			case "resources":
-				resourceType = cell(item["collection"])
+				resourceType = output.Cell(item["collection"])
 			}
 
-			name := "/" + cell(item["name"])
+			name := "/" + output.Cell(item["name"])
 			if resource == resourceType+name || resource == list+name {
 				return list, item, nil
 			}
@@ -210,15 +211,16 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 
 	rule := map[string]any{"level": level, "name": doc["name"]}
 	for _, key := range []string{"drift", "driftAttempts", "driftWait"} {
-		if text := cell(doc[key]); text != "" && text != "0" {
+		if text := output.Cell(doc[key]); text != "" && text != "0" {
 			rule[key] = doc[key]
-		} else if s.tabular() {
+		} else if s.out.IsTabular() {
 			rule[key] = "not set"
 		}
 	}
 
-	return s.printOne(model.ToJSON(rule),
-		columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
+	return s.out.PrintOne(model.ToJSON(rule),
+		output.Columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts",
+			"BACKOFF (S)", "driftWait"))
 }
 
 // printEnforcement prints the effective drift modes of a host and its resources. Below a table, it notes whether the
@@ -229,10 +231,10 @@ func (s *session) printEnforcement(host map[string]string) error {
 		return err
 	}
 
-	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts",
+	cols := output.Columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts",
 		"BACKOFF (S)", "driftWait", "NOTE", "note")
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(enforcement), cols)
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(enforcement), cols)
 	}
 
 	// The first row shows the mode of the host itself.
@@ -247,7 +249,7 @@ func (s *session) printEnforcement(host map[string]string) error {
 
 	err = s.printList(rows, cols)
 	if enforcement.Pause != nil {
-		s.note("%s", oneLine(enforcement.Pause.String()))
+		s.note("%s", output.OneLine(enforcement.Pause.String()))
 		if !enforcement.PauseConfirmed && enforcement.Agent != "none" {
 			s.note("warning: the agent has not confirmed the pause, and may still correct drift")
 		}
@@ -256,7 +258,7 @@ func (s *session) printEnforcement(host map[string]string) error {
 	}
 
 	if enforcement.LocalPause != "" {
-		s.note("%s", oneLine(enforcement.LocalPause))
+		s.note("%s", output.OneLine(enforcement.LocalPause))
 	}
 
 	return err

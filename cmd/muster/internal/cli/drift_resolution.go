@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -99,8 +100,8 @@ func waiveFlags(f *pflag.FlagSet) {
 	f.Bool("any", false, "keep the waiver in effect even if the resource changes again")
 }
 
-func waiverColumns() []column {
-	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource",
+func waiverColumns() []output.Column {
+	return output.Columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource",
 		"UNTIL", "until", "BY", "by", "REASON", "reason")
 }
 
@@ -133,16 +134,16 @@ func printWaiver(did string) func(*session, client.Op) error {
 			return err
 		}
 
-		s.noteAnswered(op, did, field(parse(doc), "resource"))
-		return s.printOne(doc, waiverColumns())
+		s.noteAnswered(op, did, output.Field(output.Parse(doc), "resource"))
+		return s.out.PrintOne(doc, waiverColumns())
 	}
 }
 
 func (s *session) noteAnswered(op client.Op, did, resource string) {
 	s.reported = true
-	if s.tabular() {
+	if s.out.IsTabular() {
 		host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
-		s.note("%s", oneLine(capitalize(did)+" "+resource+" of "+host))
+		s.note("%s", output.OneLine(capitalize(did)+" "+resource+" of "+host))
 	}
 }
 
@@ -184,12 +185,12 @@ func printWaivedDrift(s *session) error {
 			continue
 		}
 
-		fmt.Fprintf(&b, "waiver on %s\n", oneLine(w.Environment+"/"+w.Host+" ("+w.Resource+")"))
-		fmt.Fprintf(&b, "  %s\n", oneLine(cmp.Or(w.Drift, "it does not differ now")))
-		fmt.Fprintf(&b, "  %s\n", oneLine(waiverText(&w.Waiver, w.Exceeded)))
+		fmt.Fprintf(&b, "waiver on %s\n", output.OneLine(w.Environment+"/"+w.Host+" ("+w.Resource+")"))
+		fmt.Fprintf(&b, "  %s\n", output.OneLine(cmp.Or(w.Drift, "it does not differ now")))
+		fmt.Fprintf(&b, "  %s\n", output.OneLine(waiverText(&w.Waiver, w.Exceeded)))
 	}
 
-	_, err = io.WriteString(s.w, b.String())
+	_, err = io.WriteString(s.out.W, b.String())
 	return err
 }
 
@@ -228,9 +229,9 @@ func adoptDrift(s *session, op client.Op) error {
 		return err
 	}
 
-	s.noteAnswered(op, "adopted", field(parse(doc), "resource"))
-	if s.whole() {
-		return s.printDocument(doc)
+	s.noteAnswered(op, "adopted", output.Field(output.Parse(doc), "resource"))
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
 	return nil
@@ -257,18 +258,19 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 	// Tables show the proposal, and CSV and -o name only its ID. JSON and YAML print the whole plan, unless --yes is set,
 	// which accepts the proposal right away.
 	switch id := plan.Adoption.Proposal; {
-	case s.tabular():
+	case s.out.IsTabular():
 		writePlanHosts(&b, &plan)
 		if !s.on("yes") {
-			fmt.Fprintf(&b, "\nNothing was done. To accept this proposal:\n  %s\n", oneLine(s.acceptCommand(op, plan.Adoption)))
+			fmt.Fprintf(&b, "\nNothing was done. To accept this proposal:\n  %s\n",
+				output.OneLine(s.acceptCommand(op, plan.Adoption)))
 		}
-	case !s.whole():
-		fmt.Fprintln(&b, oneLine(id))
+	case !s.out.IsDocument():
+		fmt.Fprintln(&b, output.OneLine(id))
 	case !s.on("yes"):
-		return id, s.printDocument(model.ToJSON(plan))
+		return id, s.out.PrintDocument(model.ToJSON(plan))
 	}
 
-	_, err := io.WriteString(s.w, b.String())
+	_, err := io.WriteString(s.out.W, b.String())
 	return plan.Adoption.Proposal, err
 }
 
@@ -290,12 +292,12 @@ func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
 
 // writeAdoption formats the proposal in a plan.
 func writeAdoption(b *strings.Builder, a *model.Adoption) {
-	fmt.Fprintf(b, "proposal %s:\n", oneLine(a.Proposal))
+	fmt.Fprintf(b, "proposal %s:\n", output.OneLine(a.Proposal))
 	for _, edit := range a.Edits {
-		fmt.Fprintf(b, "  %s\n", oneLine(edit))
+		fmt.Fprintf(b, "  %s\n", output.OneLine(edit))
 	}
 
 	for line := range strings.Lines("\n" + a.Diff + "\n") {
-		fmt.Fprintln(b, oneLine(strings.TrimSuffix(line, "\n")))
+		fmt.Fprintln(b, output.OneLine(strings.TrimSuffix(line, "\n")))
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mattn/go-runewidth"
+
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -206,4 +208,13 @@ func TestDriftOfManyHostsNamesTheFirstCauses(t *testing.T) {
 	if !strings.Contains(text, "likely cause on Dev/b: login on b") || strings.Contains(text, "login on d") {
 		t.Error(text)
 	}
+}
+
+// widest returns the width of the longest line.
+func widest(text string) (most int) {
+	for line := range strings.Lines(text) {
+		most = max(most, runewidth.StringWidth(strings.TrimSuffix(line, "\n")))
+	}
+
+	return most
 }

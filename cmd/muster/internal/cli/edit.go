@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -126,9 +127,9 @@ const refusalLines = 6
 // editor writes text to path, opens it in the user's editor, and returns the edited text without its leading comments.
 // lastErr is the error of the previous attempt, if any, and is shown in those comments.
 func (n noun) editor(s *session, path string, text []byte, lastErr error) ([]byte, error) {
-	head := "# " + n.word + " " + oneLine(s.args[0]) + "\n"
+	head := "# " + n.word + " " + output.OneLine(s.args[0]) + "\n"
 	if lastErr != nil {
-		head += "#\n# It was not accepted:\n#   " + oneLine(lastErr.Error()) +
+		head += "#\n# It was not accepted:\n#   " + output.OneLine(lastErr.Error()) +
 			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
 		// An update merges into an application in ComodIT's format.
@@ -199,7 +200,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 		return applicationYAML(doc)
 	}
 
-	o, err := ordered.DecodeObject(withGroupLabels(doc))
+	o, err := ordered.DecodeObject(output.WithGroupLabels(doc))
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
 	}
@@ -214,7 +215,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	}
 
 	var out bytes.Buffer
-	err = printer{&out, "yaml"}.printDocument(b)
+	err = output.Printer{W: &out, Format: "yaml"}.PrintDocument(b)
 	return out.Bytes(), err
 }
 

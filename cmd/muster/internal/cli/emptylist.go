@@ -3,6 +3,8 @@ package cli
 import (
 	"fmt"
 	"strings"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // emptyList describes the items of a list, for the message that replaces an empty table.
@@ -80,7 +82,7 @@ func (s *session) levelArguments(names ...string) string {
 	var b strings.Builder
 	for _, flag := range names {
 		if s.cmd.Flags().Changed(flag) {
-			fmt.Fprintf(&b, " --%s %s", flag, quoteWord(s.peek(flag)))
+			fmt.Fprintf(&b, " --%s %s", flag, syntax.QuoteWord(s.peek(flag)))
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -16,7 +17,7 @@ func envNoun() noun {
 		Type:     typeNamed("environment"),
 		word:     "environment",
 		argument: "ENVIRONMENT",
-		columns:  columns("NAME", "name", "HOSTS", "hosts", "DESCRIPTION", "description"),
+		columns:  output.Columns("NAME", "name", "HOSTS", "hosts", "DESCRIPTION", "description"),
 		waits:    waitsForAll,
 		fields: []fieldFlag{
 			descriptionField(),
@@ -82,8 +83,8 @@ func defaultWaveFlags(f *pflag.FlagSet) {
 	annotate(f, flagOfBody, "", "batch", "max-failures")
 }
 
-func defaultWaveColumns() []column {
-	return columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
+func defaultWaveColumns() []output.Column {
+	return output.Columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
 }
 
 // addDefaultWaves copies the flags of defaultWaveFlags into a document.
@@ -129,8 +130,8 @@ func environmentGates(s *session) error {
 		}
 	}
 
-	return s.printOne(model.ToJSON(env.Gates),
-		columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
+	return s.out.PrintOne(model.ToJSON(env.Gates),
+		output.Columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
 }
 
 // gateFlags adds the flags that set the gates of an environment.

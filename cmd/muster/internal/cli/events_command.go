@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -55,7 +56,7 @@ func listLog(s *session) error {
 		return usagef("--log takes agent, notification or other, not %q", log)
 	}
 
-	cols := columns("TIME", "timestamp", "MESSAGE", "message")
+	cols := output.Columns("TIME", "timestamp", "MESSAGE", "message")
 	return command{route: log + ".list", level: flagLevel, list: true, columns: cols}.call(s)
 }
 
@@ -107,7 +108,7 @@ func printEvents(s *session) error {
 
 // followEvents prints the events after a cursor as they happen. It returns nil when the user interrupts it.
 func (s *session) followEvents(after string) error {
-	if s.form == "yaml" || s.form == formCSV || s.byPath() {
+	if s.out.Format == "yaml" || s.out.Format == output.CSV || s.out.IsJSONPath() {
 		return usagef("--follow prints one line per event: use -o table, json or name")
 	}
 
@@ -148,34 +149,35 @@ func (s *session) printFollowedEvent(e spec.Event) error {
 	}
 
 	line := e.Cursor
-	if s.form == "json" {
+	if s.out.Format == "json" {
 		line = string(doc)
-	} else if s.tabular() {
-		line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
-			readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
+	} else if s.out.IsTabular() {
+		line = output.OneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
+			output.ReadableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
 		if note := noteLine(e.EventNote); note != "" {
 			line += "\n" + note
 		}
 	}
 
-	_, err = fmt.Fprintln(s.w, line)
+	_, err = fmt.Fprintln(s.out.W, line)
 	return err
 }
 
 // printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never
 // truncated.
 func (s *session) printEventList(all []json.RawMessage) error {
-	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind",
+	cols := output.Columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind",
 		"OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
-	if s.form != formTable {
-		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
+	if s.out.Format != output.Table {
+		return s.printList(all, append(cols,
+			output.Columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
 	}
 
 	// Render the table first, so that its columns line up, and then insert the extra line after each row.
-	cols = slices.DeleteFunc(cols, func(c column) bool { return c.Field == "object" })
+	cols = slices.DeleteFunc(cols, func(c output.Column) bool { return c.Field == "object" })
 	var out strings.Builder
-	table := screenBuffer{width: screenWidth(s.w)}
-	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
+	table := output.ScreenBuffer{Width: output.ScreenWidth(s.out.W)}
+	if err := (output.Printer{W: &table, Format: output.Table}).PrintList(all, cols); err != nil {
 		return err
 	}
 
@@ -187,14 +189,14 @@ func (s *session) printEventList(all []json.RawMessage) error {
 		}
 
 		if row >= 0 {
-			path := "  " + oneLine(shortPath(field(parse(all[row]), "path")))
+			path := "  " + output.OneLine(shortPath(output.Field(output.Parse(all[row]), "path")))
 			out.WriteString(cmp.Or(noteLine(model.ParseEventNote(string(all[row]))), path) + "\n")
 		}
 
 		row++
 	}
 
-	_, err := io.WriteString(s.w, out.String())
+	_, err := io.WriteString(s.out.W, out.String())
 	return err
 }
 
@@ -210,12 +212,13 @@ func shortPath(path string) string {
 // noteLine returns the sentence of an event, or "".
 func noteLine(n model.EventNote) string {
 	if h := n.Summary; h != nil {
-		return oneLine(strings.TrimSuffix(fmt.Sprintf("  %s/%s %s: %s", h.Environment, h.Name, h.Status, h.Reason), ": "))
+		line := fmt.Sprintf("  %s/%s %s: %s", h.Environment, h.Name, h.Status, h.Reason)
+		return output.OneLine(strings.TrimSuffix(line, ": "))
 	}
 
 	if n.Message == "" {
 		return ""
 	}
 
-	return oneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
+	return output.OneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
 }

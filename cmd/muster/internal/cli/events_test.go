@@ -46,7 +46,7 @@ func TestEventsCommand(t *testing.T) {
 func TestEventsFollow(t *testing.T) {
 	sh := newShell(t).seed()
 	root := Root("dev", func(k string) string { return sh.env[k] })
-	var out, errs output
+	var out, errs lockedBuffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
 	root.SetArgs([]string{"events", "--follow", "-o", "json"})

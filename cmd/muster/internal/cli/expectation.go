@@ -12,6 +12,8 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -61,7 +63,7 @@ func (s *session) expectDesiredState(op client.Op) {
 	s.expected.mayBeHidden = p["host"] == ""
 	for _, param := range []string{"env", "role", "app", "plat", "dist"} {
 		if p[param] != "" {
-			s.expected.owners = append(s.expected.owners, kindOfParam(param).name+":"+p[param])
+			s.expected.owners = append(s.expected.owners, syntax.KindOfParam(param).Name+":"+p[param])
 		}
 	}
 }
@@ -187,7 +189,7 @@ func (s *session) hostsAheadReason(rollouts []model.Rollout) (string, error) {
 		}
 	}
 
-	return oneLine(strings.Join(reasons, "; ")), err
+	return output.OneLine(strings.Join(reasons, "; ")), err
 }
 
 // waitForSite waits for the rollouts of earlier applies of the expected site, and returns an error unless they succeed.
@@ -251,7 +253,7 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 	}
 
 	if len(hosts.updating) > 0 {
-		s.note("%s", oneLine("not applied yet on "+someHosts(slices.Sorted(maps.Values(hosts.updating)))))
+		s.note("%s", output.OneLine("not applied yet on "+someHosts(slices.Sorted(maps.Values(hosts.updating)))))
 	}
 
 	if len(hosts.observed) > 0 {
@@ -263,11 +265,11 @@ func (s *session) checkSiteApplied(local *sitedir.Tree) error {
 	}
 
 	for _, ro := range unfinished {
-		s.note("%s", oneLine("not all hosts have applied the site: rollout "+ro.ID+": "+progressText(ro)))
+		s.note("%s", output.OneLine("not all hosts have applied the site: rollout "+ro.ID+": "+progressText(ro)))
 	}
 
 	if len(hosts.behind) > 0 {
-		s.note("%s", oneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
+		s.note("%s", output.OneLine("not all hosts are in their desired state: "+someHosts(hosts.behind)))
 	}
 
 	if len(unfinished)+len(hosts.behind)+len(hosts.updating)+len(gaps) > 0 || hosts.isHiddenUpdating {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func exportCommand() command {
@@ -56,7 +57,7 @@ func (s *session) exportSite(dir, org string) error {
 	}
 
 	for _, name := range tree.Masked() {
-		s.note("%s", oneLine("secret omitted: "+name))
+		s.note("%s", output.OneLine("secret omitted: "+name))
 	}
 
 	if s.on("with-secrets") {
@@ -77,7 +78,7 @@ func (s *session) exportSite(dir, org string) error {
 	// Read the site back, because an export omits some hosts and secrets, and those must never be pruned.
 	exported, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
 	if err != nil {
-		s.note("warning: the exported site needs corrections: %s", oneLine(err.Error()))
+		s.note("warning: the exported site needs corrections: %s", output.OneLine(err.Error()))
 		return nil
 	}
 

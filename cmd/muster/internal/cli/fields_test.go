@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -217,7 +218,7 @@ func (p *fieldProbe) tryFields(o *sitedir.Object) {
 		name := o.Type.Title + " " + strings.Join(l.path, ".")
 		last := l.path[len(l.path)-1]
 		for _, value := range l.values {
-			doc, _ := parse(model.ToJSON(original)).(map[string]any)
+			doc, _ := output.Parse(model.ToJSON(original)).(map[string]any)
 			item := at(doc, l.path)
 			if item == nil {
 				p.t.Errorf("%s: its list is empty: add an item to fillLists", name)
@@ -291,7 +292,7 @@ func (p *fieldProbe) updateNotices(o *sitedir.Object, doc map[string]any, path [
 		return true
 	}
 
-	stored, _ := parse(raw).(map[string]any)
+	stored, _ := output.Parse(raw).(map[string]any)
 	return string(model.ToJSON(at(stored, path)[path[len(path)-1]])) == string(model.ToJSON(value))
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // watchedValue records how a flag is used, so that no value is dropped silently.
@@ -99,7 +100,7 @@ func (s *session) checkInput(use string) error {
 		use = hostWord.ReplaceAllString(use, "")
 	}
 
-	for i, word := range argumentsOf(use) {
+	for i, word := range syntax.Arguments(use) {
 		// Only the argument VALUE may be empty, because the empty string is a valid value for a setting.
 		isEmpty := i < len(s.args) && s.args[i] == ""
 		if isEmpty && word != "VALUE" {

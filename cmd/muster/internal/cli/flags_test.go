@@ -18,6 +18,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // flagsThatNeedData returns the flags whose effect does not show on the canned responses of a flagProbe, with the
@@ -141,7 +143,7 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 	covered := map[*cobra.Command]bool{}
 	for _, line := range slices.Compact(slices.Sorted(maps.Values(commandLines(file)))) {
 		args := strings.Fields(strings.TrimPrefix(line, "muster "))
-		args, _ = Normalize(root, args)
+		args, _ = suggest.Normalize(root, args)
 		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root &&
 			(len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
 			covered[cmd] = true
@@ -158,7 +160,7 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 
 		required, _, _ := strings.Cut(cmd.Use, "[")
 		args := strings.Fields(cmd.CommandPath())[1:]
-		for _, word := range argumentsOf(required) {
+		for _, word := range syntax.Arguments(required) {
 			args = append(args, map[string]string{"HOST": "e/h", "LABEL...": "a=b", "HOST...": "e/h", "FILE": file,
 				"DIR": file + ".d"}[word])
 			if args[len(args)-1] == "" {

@@ -11,12 +11,13 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Annotations of flags.
 const (
-	flagSection   = "section" // the heading under which the help lists the flag
 	flagOfVariant = "variant" // the flag only selects a variant, and only if it is true
 	flagOwners    = "owners"  // the flags that select the variants that take this flag
 )
@@ -43,7 +44,7 @@ func globalFlags() *pflag.FlagSet {
 	f.String("server", "", "`URL` of the server, or of several nodes separated by commas ($MUSTER_SERVER)")
 	f.String("context", "", "use the stored login with this `NAME` instead of the current one")
 	f.String("org", "", "`NAME` of the organization (default: from muster.yaml, $MUSTER_ORG or the context)")
-	f.StringP("output", "o", formTable, "`FORMAT`: table, wide, csv, json, yaml, name or jsonpath=EXPRESSION")
+	f.StringP("output", "o", output.Table, "`FORMAT`: table, wide, csv, json, yaml, name or jsonpath=EXPRESSION")
 	f.Bool("quiet", false, "print only results, warnings and errors")
 	f.Bool("debug", false, "print each API request to standard error")
 	annotate(f, namesKind, "org", "org")
@@ -56,7 +57,7 @@ func globalFlags() *pflag.FlagSet {
 		f.Lookup(name).Hidden = true
 	}
 
-	f.VisitAll(func(flag *pflag.Flag) { annotate(f, flagSection, globalSection, flag.Name) })
+	f.VisitAll(func(flag *pflag.Flag) { annotate(f, syntax.FlagSection, globalSection, flag.Name) })
 	return f
 }
 
@@ -125,8 +126,8 @@ func (c command) addScopeFlags(f *pflag.FlagSet) {
 	}
 
 	path := placeholders(c.route)
-	for _, param := range path[:min(max(len(path)-len(argumentsOf(c.use))+c.extra, 0), len(path))] {
-		if param == "org" || f.Lookup(kindOfParam(param).flag) != nil {
+	for _, param := range path[:min(max(len(path)-len(syntax.Arguments(c.use))+c.extra, 0), len(path))] {
+		if param == "org" || f.Lookup(syntax.KindOfParam(param).Flag) != nil {
 			continue
 		}
 
@@ -142,16 +143,16 @@ func (c command) addScopeFlags(f *pflag.FlagSet) {
 
 // pathFlag adds the flag for a path parameter, unless the command has defined it with its own help.
 func pathFlag(f *pflag.FlagSet, param string) {
-	k := kindOfParam(param)
+	k := syntax.KindOfParam(param)
 	switch {
-	case f.Lookup(k.flag) != nil:
+	case f.Lookup(k.Flag) != nil:
 	case param == "host":
-		f.String(k.flag, "", "`NAME` of the host, or ENVIRONMENT/HOST if the name is not unique")
+		f.String(k.Flag, "", "`NAME` of the host, or ENVIRONMENT/HOST if the name is not unique")
 	default:
-		f.String(k.flag, "", "`NAME` of the "+k.name)
+		f.String(k.Flag, "", "`NAME` of the "+k.Name)
 	}
 
-	annotate(f, namesKind, param, k.flag)
+	annotate(f, namesKind, param, k.Flag)
 }
 
 // addWaitFlags adds the flags that control waiting. Every action on many hosts waits for its rollout.
@@ -183,7 +184,7 @@ func (c command) addWriteFlags(f *pflag.FlagSet, route spec.Route) {
 	f.Bool("dry-run", false, "show what would change on each host, without changing anything")
 	if supports(spec.ParamPlan) {
 		f.String("plan", "", "proceed only if the plan still matches the one that --dry-run printed with this `ID`")
-		annotate(f, flagSection, rolloutSection, "plan")
+		annotate(f, syntax.FlagSection, rolloutSection, "plan")
 	}
 
 	if supports(spec.ParamEmergency) {
@@ -200,7 +201,7 @@ func schedulingFlags(f *pflag.FlagSet) {
 	f.String(spec.ParamEmergency, "",
 		"bypass approvals and all other gates for this `REASON`; only administrators can, and it is audited and "+
 			"sends a notification")
-	annotate(f, flagSection, rolloutSection, spec.ParamEmergency)
+	annotate(f, syntax.FlagSection, rolloutSection, spec.ParamEmergency)
 
 	// For a workflow, --at is the time of its run.
 	if f.Lookup(spec.ParamAt) != nil {
@@ -210,7 +211,7 @@ func schedulingFlags(f *pflag.FlagSet) {
 	f.String(spec.ParamAt, "",
 		"schedule the change for this `TIME` in the next 7 days, such as 22:30, 'sat 02:00' or '2026-01-31 02:00'")
 	annotate(f, flagOfWrites, "", spec.ParamAt)
-	annotate(f, flagSection, rolloutSection, spec.ParamAt)
+	annotate(f, syntax.FlagSection, rolloutSection, spec.ParamAt)
 }
 
 // writeParameters returns the query parameters that accompany every modifying request of the command: waves,
@@ -241,7 +242,7 @@ func waveFlags(f *pflag.FlagSet) {
 		"health check: a shell `COMMAND` to run on each host after the change; it is retried for up to 5 minutes")
 	f.String("soak", "",
 		"watch each host for this `DURATION` after its health check, such as 10m, and then check it again")
-	annotate(f, flagSection, rolloutSection, waveFlagNames()...)
+	annotate(f, syntax.FlagSection, rolloutSection, waveFlagNames()...)
 }
 
 // waveFlagNames returns the names of the flags of waveFlags.

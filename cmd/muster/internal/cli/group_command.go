@@ -1,15 +1,13 @@
 package cli
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // groupLevel is flagLevel for the group commands, whose first argument is a group.
@@ -47,59 +45,8 @@ func groupsHelp() string {
 func (s *session) warnOfRoot(member, group string) {
 	if model.GroupPermissions(model.StoredGroupName(group)).IsRoot() {
 		s.note("warning: the group %s lets %s run anything as root on its hosts. For read-only access, use readonly.",
-			oneLine(group), oneLine(member))
+			output.OneLine(group), output.OneLine(member))
 	}
-}
-
-// withGroupLabels returns a JSON document in which ComodIT's name for the deployers is replaced with ours. The API's
-// groups, API keys and organizations keep that name for ComodIT's client.
-func withGroupLabels(doc json.RawMessage) json.RawMessage {
-	if !bytes.Contains(doc, model.ToJSON(model.GroupDeployers)) {
-		return doc
-	}
-
-	value, err := ordered.Decode(doc)
-	if err != nil || !labelGroups(value) {
-		return doc
-	}
-
-	return model.ToJSON(value)
-}
-
-// labelGroups modifies a decoded document for withGroupLabels, and reports whether it has changed anything. It
-// recognizes objects by their fields, so that a host or a setting with the same name stays as it is.
-func labelGroups(value any) (changed bool) {
-	children, _ := value.([]any)
-	if object, ok := value.(*ordered.Object); ok {
-		changed = labelOwnGroups(object)
-		for _, key := range object.Keys() {
-			children = append(children, object.Get(key))
-		}
-	}
-
-	for _, child := range children {
-		changed = labelGroups(child) || changed
-	}
-
-	return changed
-}
-
-func labelOwnGroups(object *ordered.Object) bool {
-	label := model.GroupLabel(model.GroupDeployers)
-	groups, _ := object.Get("groups").([]any)
-	isStoredName := func(name any) bool { return name == model.GroupDeployers }
-	switch {
-	case object.Has("applicationKeys") && isStoredName(object.Get("name")):
-		object.SetValueForKey("name", label)
-	case object.Has("method") && object.Has("creator") && isStoredName(object.Get("group")):
-		object.SetValueForKey("group", label)
-	case object.Has("environments") && slices.ContainsFunc(groups, isStoredName):
-		groups[slices.IndexFunc(groups, isStoredName)] = label
-	default:
-		return false
-	}
-
-	return true
 }
 
 // groupCommand declares "muster group", which adds, removes and lists the members of permission groups. The API
@@ -215,7 +162,7 @@ func listGroupsCommand() command {
 		aliases: []string{"show"},
 		in:      []string{"env", "host"},
 		run: func(s *session) error {
-			cols := columns("NAME", "name", "USERS", "users", "KEYS", "applicationKeys")
+			cols := output.Columns("NAME", "name", "USERS", "users", "KEYS", "applicationKeys")
 			if len(s.args) > 0 {
 				return command{route: "groups.show", level: groupLevel, columns: cols}.call(s)
 			}
@@ -238,7 +185,7 @@ func listGroupsCommand() command {
 				short: "list the users who are invited to groups instead",
 				route: "invitations.list",
 				list:  true,
-				columns: columns("ID", "uuid", "USER", "username", "GROUP", "group", "ENVIRONMENT", "environment",
+				columns: output.Columns("ID", "uuid", "USER", "username", "GROUP", "group", "ENVIRONMENT", "environment",
 					"HOST", "host", "ACCEPTED", "accepted", "FULL NAME", "fullname", "BY", "by"),
 			},
 		},

@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // helpWidth is the column at which the help of flags is wrapped.
@@ -109,7 +111,7 @@ func writeCommands(b *strings.Builder, heading string, commands []*cobra.Command
 func writeFlags(b *strings.Builder, heading string, all *pflag.FlagSet) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	all.VisitAll(func(f *pflag.Flag) {
-		if f.Name != "help" && cmp.Or(strings.Join(f.Annotations[flagSection], ""), ownSection) == heading {
+		if f.Name != "help" && cmp.Or(strings.Join(f.Annotations[syntax.FlagSection], ""), ownSection) == heading {
 			flags.AddFlag(f)
 		}
 	})

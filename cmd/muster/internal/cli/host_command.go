@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -18,8 +20,9 @@ func hostNoun() noun {
 		Type:     typeNamed("host"),
 		word:     "host",
 		argument: "HOST",
-		columns:  columns("NAME", "name", "APPLICATIONS", "applications", "DESCRIPTION", "description", "REASON", "reason"),
-		waits:    waitsForAll,
+		columns: output.Columns("NAME", "name", "APPLICATIONS", "applications", "DESCRIPTION", "description",
+			"REASON", "reason"),
+		waits: waitsForAll,
 		fields: []fieldFlag{
 			descriptionField(),
 			driftField(),
@@ -133,9 +136,9 @@ restore only the resources that have drifted, use muster drift reapply.`,
 // createHost creates a host. People also try this command to add a server, so it says how to do that.
 func createHost(s *session) error {
 	err := hostNoun().createObject(s)
-	if err == nil && s.tabular() && len(s.given("platform", "file")) == 0 {
+	if err == nil && s.out.IsTabular() && len(s.given("platform", "file")) == 0 {
 		s.note("To enroll an existing server as this host: muster token create --host %s%s",
-			quoteWord(s.args[0]), s.levelArguments("env"))
+			syntax.QuoteWord(s.args[0]), s.levelArguments("env"))
 	}
 
 	return err
@@ -172,7 +175,7 @@ func cloneHost(s *session) error {
 
 	if len(s.args) > 0 {
 		op.Name = "hosts.update"
-		op.Params["host"] = field(parse(doc), "name")
+		op.Params["host"] = output.Field(output.Parse(doc), "name")
 		op.Body = map[string]string{"name": s.args[0]}
 		if err := s.cl.Direct().Call(s.ctx, op, &doc); err != nil {
 			return fmt.Errorf("the copy was created as %s, but cannot be renamed: %w", op.Params["host"], err)
@@ -191,7 +194,7 @@ func assignVariant(flag string) command {
 		flags: func(f *pflag.FlagSet) {
 			f.String(flag, "", "assign the "+flag+" with this `NAME`; an empty value removes it")
 			mayBeEmpty(f, flag)
-			annotate(f, namesKind, kindOfWord(flag).param, flag)
+			annotate(f, namesKind, syntax.KindOfWord(flag).Param, flag)
 		},
 		run: func(s *session) error {
 			if s.text(flag) == "" {
@@ -202,7 +205,7 @@ func assignVariant(flag string) command {
 			s.verb = "set"
 			return command{
 				route:   "host." + flag + ".set",
-				columns: columns("HOST", "host", "NAME", flag, "SETTINGS", "settings"),
+				columns: output.Columns("HOST", "host", "NAME", flag, "SETTINGS", "settings"),
 				request: func(s *session, op *client.Op) error {
 					op.Body = map[string]string{flag: s.text(flag)}
 					return nil
@@ -245,24 +248,24 @@ func showHost(s *session, op client.Op) error {
 
 	// Tables and CSV have a STATUS column. The host's document lacks that value, so withStatus fetches it from the list of
 	// hosts. JSON and YAML print the document unchanged.
-	if !s.whole() && s.form != "name" {
+	if !s.out.IsDocument() && s.out.Format != "name" {
 		var err error
-		if doc, err = s.withStatus(op.Params["org"], field(parse(doc), "uuid"), doc); err != nil {
+		if doc, err = s.withStatus(op.Params["org"], output.Field(output.Parse(doc), "uuid"), doc); err != nil {
 			return err
 		}
 	}
 
-	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, columns("STATUS", "status")...)
+	cols := slices.Insert(slices.Clone(hostNoun().columns), 1, output.Columns("STATUS", "status")...)
 
 	// Show these columns only if the host has a value for them.
-	optionalColumns := columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels")
+	optionalColumns := output.Columns("OBSERVED", "observed", "ROLES", "roles", "DRIFT MODE", "drift", "LABELS", "labels")
 	for _, optional := range optionalColumns {
-		if field(parse(doc), optional.Field) != "" {
+		if output.Field(output.Parse(doc), optional.Field) != "" {
 			cols = append(cols, optional)
 		}
 	}
 
-	if err := s.printOne(doc, cols); err != nil || !s.tabular() {
+	if err := s.out.PrintOne(doc, cols); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
@@ -272,7 +275,7 @@ func showHost(s *session, op client.Op) error {
 	}
 
 	for _, line := range hostRevisionLines(&host) {
-		s.note("%s", oneLine(line))
+		s.note("%s", output.OneLine(line))
 	}
 
 	return s.noteHostProblems(&host, op.Params)

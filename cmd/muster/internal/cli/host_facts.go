@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -70,8 +71,8 @@ func printFactReview(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
 	var review model.FactReview
@@ -90,14 +91,14 @@ func printFactReview(s *session, op client.Op) error {
 	}
 
 	var out strings.Builder
-	fmt.Fprintf(&out, "Review %s: %s\n", review.ID, oneLine(state))
-	fmt.Fprintf(&out, "New secrets: %s\n", oneLine(cmp.Or(strings.Join(review.Secrets, ", "), "none")))
-	fmt.Fprintf(&out, "New roles: %s\n", oneLine(cmp.Or(strings.Join(review.Roles, ", "), "none")))
+	fmt.Fprintf(&out, "Review %s: %s\n", review.ID, output.OneLine(state))
+	fmt.Fprintf(&out, "New secrets: %s\n", output.OneLine(cmp.Or(strings.Join(review.Secrets, ", "), "none")))
+	fmt.Fprintf(&out, "New roles: %s\n", output.OneLine(cmp.Or(strings.Join(review.Roles, ", "), "none")))
 	for _, claim := range review.Claims {
-		fmt.Fprintf(&out, "  %s: %q -> %q\n", oneLine(claim.Name), claim.Accepted, claim.Reported)
+		fmt.Fprintf(&out, "  %s: %q -> %q\n", output.OneLine(claim.Name), claim.Accepted, claim.Reported)
 	}
 
-	_, err := io.WriteString(s.w, out.String())
+	_, err := io.WriteString(s.out.W, out.String())
 	s.note("If the machine is what it claims to be, run: muster host facts %s --approve %s",
 		model.ShellWord(op.Params["env"]+"/"+op.Params["host"]), review.ID)
 	return err

@@ -48,5 +48,5 @@ func printSensor(s *session, op client.Op) error {
 		return err
 	}
 
-	return s.printDocument(doc.Status[s.args[2]])
+	return s.out.PrintDocument(doc.Status[s.args[2]])
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
@@ -57,16 +56,6 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 	}
 
 	return labels, nil
-}
-
-// labelsCell formats labels as the commands take them.
-func labelsCell(labels map[string]any) string {
-	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		pairs = append(pairs, key+"="+cell(labels[key]))
-	}
-
-	return strings.Join(pairs, ",")
 }
 
 func labelAction(s *session, a *model.HostAction) error {

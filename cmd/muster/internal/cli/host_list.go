@@ -6,11 +6,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 func hostListCommand() command {
 	return command{
-		use:     "list " + selectorArgument,
+		use:     "list " + syntax.SelectorArgument,
 		short:   "List all hosts, or the hosts that a selector matches",
 		run:     listHosts,
 		secrets: true,
@@ -45,7 +47,8 @@ For details, see docs/integrations/api.md.`,
 				list:    true,
 				flags:   periodFlags,
 				request: periodRequest,
-				columns: columns("HOST", "host", "ENVIRONMENT", "environment", "DELETED", "deleted", "BY", "actor", "ID", "uuid"),
+				columns: output.Columns("HOST", "host", "ENVIRONMENT", "environment", "DELETED", "deleted", "BY", "actor",
+					"ID", "uuid"),
 			},
 		},
 	}
@@ -55,17 +58,17 @@ For details, see docs/integrations/api.md.`,
 // It also serves the inventory formats for Ansible and Prometheus.
 func listHosts(s *session) error {
 	hasFlag := s.cmd.Flags().Changed
-	forTool := s.form == formAnsible || s.form == formPrometheus
+	forTool := s.out.Format == formAnsible || s.out.Format == formPrometheus
 	switch {
-	case hasFlag("port") && s.form != formPrometheus:
+	case hasFlag("port") && s.out.Format != formPrometheus:
 		return usagef("--port needs -o prometheus")
 	case forTool && (hasFlag("sort") || hasFlag("limit")):
-		return usagef("-o %s prints all hosts that the selector matches: omit --sort and --limit", s.form)
+		return usagef("-o %s prints all hosts that the selector matches: omit --sort and --limit", s.out.Format)
 	}
 
 	// For all hosts of an environment, JSON and YAML show the full documents, which only this route returns.
 	isNarrowed := len(s.args) > 0 || hasFlag("selector") || hasFlag("sort") || hasFlag("limit")
-	if s.whole() && hasFlag("env") && !isNarrowed {
+	if s.out.IsDocument() && hasFlag("env") && !isNarrowed {
 		return command{route: "hosts.list", list: true, columns: hostNoun().columns}.call(s)
 	}
 
@@ -79,19 +82,20 @@ func listHosts(s *session) error {
 		return err
 	}
 
-	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS",
+	cols := output.Columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS",
 		"address", "APPLICATIONS", "applications")
-	if s.form != formTable {
+	if s.out.Format != output.Table {
 		cols = append(cols,
-			columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
-				"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
+			output.Columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state",
+				"REBOOT", "updates.reboot", "LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE",
+				"lastChange.description")...)
 	}
 
-	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
+	if err := s.printList(output.Documents(list.Items), append(cols, output.Columns("REASON", "reason")...)); err != nil {
 		return err
 	}
 
-	if s.tabular() {
+	if s.out.IsTabular() {
 		s.note("%d of %d hosts match", list.Total, list.All)
 	}
 
@@ -105,7 +109,7 @@ const (
 )
 
 func (s *session) printHostsForTool(selector string) error {
-	op, err := s.fleetOperation("fleet."+s.form, selector)
+	op, err := s.fleetOperation("fleet."+s.out.Format, selector)
 	if err != nil {
 		return err
 	}
@@ -115,5 +119,5 @@ func (s *session) printHostsForTool(selector string) error {
 		return err
 	}
 
-	return s.printDocument(doc)
+	return s.out.PrintDocument(doc)
 }

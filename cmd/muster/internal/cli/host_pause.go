@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // confirmTimeout is how long a connected agent has to confirm a pause. It allows for a new leader, which must first
@@ -21,7 +22,7 @@ func pauseHost(s *session, op client.Op) error {
 	}
 
 	s.paused = append(s.paused, op.Params)
-	return s.printOne(pause, columns("UNTIL", "until", "BY", "by", "REASON", "reason"))
+	return s.out.PrintOne(pause, output.Columns("UNTIL", "until", "BY", "by", "REASON", "reason"))
 }
 
 // waitForPauses waits until the agents of the hosts that the command has paused know about it. Until then they may

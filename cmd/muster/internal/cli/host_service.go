@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func hostServiceCommand() command {
@@ -40,7 +41,7 @@ func hostServiceCommand() command {
 				short:   "Choose which of an application's services run on a host",
 				route:   "host.applications.update",
 				waits:   waitsForHost,
-				columns: columns("APPLICATION", "application", "SERVICES", "services"),
+				columns: output.Columns("APPLICATION", "application", "SERVICES", "services"),
 				flags: func(f *pflag.FlagSet) {
 					fileFlag("YAML or JSON `FILE` with content such as services: [{name: nginx, enabled: true}]; - reads " +
 						"standard input")(f)

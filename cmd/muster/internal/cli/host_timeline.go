@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -76,18 +77,18 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 		}
 
 		printed[e.Time+line] = true
-		if !s.tabular() {
+		if !s.out.IsTabular() {
 			docs = append(docs, model.ToJSON(e))
-		} else if _, err := fmt.Fprintln(s.w, line); err != nil {
+		} else if _, err := fmt.Fprintln(s.out.W, line); err != nil {
 			return err
 		}
 	}
 
-	if s.tabular() || (len(docs) == 0 && s.on("follow")) {
+	if s.out.IsTabular() || (len(docs) == 0 && s.on("follow")) {
 		return nil
 	}
 
-	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor",
+	return s.printList(docs, output.Columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor",
 		"MESSAGE", "message", "ROLLOUT", "rollout"))
 }
 
@@ -113,9 +114,9 @@ func timelineLine(e spec.TimelineEntry) string {
 		text += ", rollout " + e.Rollout
 	}
 
-	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, duration, text)
+	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", output.ReadableTime(e.Time), e.Kind, e.Result, duration, text)
 	for i := range lines {
-		lines[i] = oneLine(lines[i])
+		lines[i] = output.OneLine(lines[i])
 	}
 
 	return strings.Join(lines, "\n    ")

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -23,10 +24,11 @@ func (g listGap) String() string {
 	}
 
 	if g.Host == "" {
-		return oneLine(hiddenHost + " lacks " + list)
+		return output.OneLine(hiddenHost + " lacks " + list)
 	}
 
-	return oneLine(strings.TrimSuffix(fmt.Sprintf("%s/%s lacks %s: %s", g.Environment, g.Host, list, g.Reason), ": "))
+	line := fmt.Sprintf("%s/%s lacks %s: %s", g.Environment, g.Host, list, g.Reason)
+	return output.OneLine(strings.TrimSuffix(line, ": "))
 }
 
 // listGaps returns the hosts that lack a host list, if concerns is true for them or for a member of that list.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -17,7 +19,7 @@ import (
 // bare name plus --env.
 func (c command) takeHosts(s *session) error {
 	flags := s.cmd.Flags()
-	position := hostPosition(c.use)
+	position := syntax.HostPosition(c.use)
 	switch {
 	case !c.takesHost():
 		return s.splitHostFlag()
@@ -35,7 +37,7 @@ func (c command) takeHosts(s *session) error {
 	switch {
 	case strings.HasSuffix(c.use, "HOST... LABEL..."):
 		hosts = s.args[:firstLabel(s.args)]
-	case argumentsOf(c.use)[position] == "HOST...":
+	case syntax.Arguments(c.use)[position] == "HOST...":
 		hosts = s.args[position:]
 	}
 
@@ -184,7 +186,7 @@ func (s *session) suggestHost(err error) error {
 	}
 
 	if selector := s.selectorMeantBy(name); selector != "" && s.cmd.Flags().Lookup("selector") != nil {
-		return fmt.Errorf("%w: for several hosts, pass -l %s instead", err, quoteWord(selector))
+		return fmt.Errorf("%w: for several hosts, pass -l %s instead", err, syntax.QuoteWord(selector))
 	}
 
 	return err
@@ -217,26 +219,26 @@ func (s *session) selectorMeantBy(word string) string {
 // printList prints objects in the selected format. With -o name, it prints a host as
 // ENVIRONMENT/HOST unless --env names its environment, because the bare name may not be unique. In place of an empty
 // table, it prints a note.
-func (s *session) printList(items []json.RawMessage, cols []column) error {
-	if len(items) == 0 && s.tabular() {
+func (s *session) printList(items []json.RawMessage, cols []output.Column) error {
+	if len(items) == 0 && s.out.IsTabular() {
 		s.noteEmptyList()
 		return nil
 	}
 
 	listsHosts := len(cols) >= 2 && cols[1].Field == "environment" && (cols[0].Field == "host" || cols[0].Field == "name")
-	if s.form != "name" || !listsHosts {
-		return s.printer.printList(items, cols)
+	if s.out.Format != "name" || !listsHosts {
+		return s.out.PrintList(items, cols)
 	}
 
 	current := s.peek("env")
 	for _, item := range items {
-		doc := parse(item)
-		name := field(doc, cols[0].Field)
-		if env := field(doc, "environment"); env != current {
+		doc := output.Parse(item)
+		name := output.Field(doc, cols[0].Field)
+		if env := output.Field(doc, "environment"); env != current {
 			name = env + "/" + name
 		}
 
-		if _, err := fmt.Fprintln(s.w, name); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, name); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -133,7 +134,7 @@ func initSite(s *session) error {
 	}
 
 	s.note("%s",
-		oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
+		output.OneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
 			name, org, filepath.Join(dir, sitedir.SiteFile), dir)))
 	return nil
 }

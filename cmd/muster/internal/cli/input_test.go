@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -168,7 +169,7 @@ func TestTimesArePrintedWithTheirZone(t *testing.T) {
 		t.Error(got)
 	}
 
-	printed := readableTime("2026-03-02T15:04:05.000+0900")
+	printed := output.ReadableTime("2026-03-02T15:04:05.000+0900")
 	if at, err := parseTime(printed, model.Pause{}.Until); printed != "2026-03-02 06:04:05 UTC" ||
 		err != nil || at.Hour() != 6 {
 		t.Errorf("%s is read as %v, %v", printed, at, err)

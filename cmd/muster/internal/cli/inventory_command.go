@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -60,7 +61,7 @@ func inventoryCommand() command {
 				when:  "versions",
 				short: "list the versions of the document instead",
 				list:  true,
-				columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS",
+				columns: output.Columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS",
 					"durationMs", "EXIT", "exitStatus", "BYTES", "size"),
 			})),
 			forDocument("host.inventory.documents.diff.show", command{
@@ -121,7 +122,7 @@ package. "before" means that the package was already in the host's first report.
 
 func factsHelp() string {
 	return "List the value of one fact on all hosts. Agents keep these facts up to date:\n\n  " +
-		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
+		strings.Join(output.Wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
 		`
 
 Each network interface also has ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Each mount has
@@ -213,12 +214,13 @@ func listDocuments(s *session) error {
 		return err
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command",
 		"VERSION", "version", "CHANGED", "changed")
 	if s.text("path") != "" {
-		cols = append(cols, columns("VALUE", "value")...)
+		cols = append(cols, output.Columns("VALUE", "value")...)
 	} else {
-		cols = append(cols, columns("CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "ERROR", "error")...)
+		cols = append(cols, output.Columns("CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus",
+			"ERROR", "error")...)
 	}
 
 	return command{list: true, columns: cols}.print(s, op)
@@ -230,15 +232,15 @@ func showDocument(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(d)
-	} else if !s.tabular() {
+	if s.out.IsDocument() {
+		return s.out.PrintValue(d)
+	} else if !s.out.IsTabular() {
 		return printMembers(s, d.Value)
 	}
 
 	s.note("%s, %s, exit status %d", describeVersion(d), time.Duration(d.DurationMS)*time.Millisecond, d.ExitStatus)
 	if d.Error != "" {
-		s.note("the last execution failed: %s", oneLine(d.Error))
+		s.note("the last execution failed: %s", output.OneLine(d.Error))
 	}
 
 	lines, err := valueLines(d.Value)
@@ -246,14 +248,14 @@ func showDocument(s *session, op client.Op) error {
 		return err
 	}
 
-	_, err = fmt.Fprintln(s.w, strings.Join(lines, "\n"))
+	_, err = fmt.Fprintln(s.out.W, strings.Join(lines, "\n"))
 	return err
 }
 
 // printMembers prints a row for each member of an object or element of a list.
 func printMembers(s *session, value json.RawMessage) error {
 	var rows []map[string]any
-	switch v := parse(value).(type) {
+	switch v := output.Parse(value).(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
 			rows = append(rows, map[string]any{"name": name, "value": v[name]})
@@ -266,12 +268,12 @@ func printMembers(s *session, value json.RawMessage) error {
 		rows = append(rows, map[string]any{"value": v})
 	}
 
-	return printStructs(s, rows, columns("NAME", "name", "VALUE", "value"))
+	return printStructs(s, rows, output.Columns("NAME", "name", "VALUE", "value"))
 }
 
 func describeVersion(d spec.Document) string {
-	return oneLine(fmt.Sprintf("%s of %s/%s, version %d of %s",
-		d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
+	return output.OneLine(fmt.Sprintf("%s of %s/%s, version %d of %s",
+		d.Command, d.Environment, d.Host, d.Version, output.ReadableTime(d.Changed.Format(time.RFC3339))))
 }
 
 // valueLines returns a document as human-readable lines: strings and lists of lines as they were printed, other values
@@ -281,7 +283,7 @@ func valueLines(value json.RawMessage) (lines []string, err error) {
 	if value != nil && json.Unmarshal(value, &lines) != nil {
 		if json.Unmarshal(value, &text) != nil {
 			var b strings.Builder
-			err = printer{w: &b, form: "yaml"}.printDocument(value)
+			err = output.Printer{W: &b, Format: "yaml"}.PrintDocument(value)
 			text = b.String()
 		}
 
@@ -289,7 +291,7 @@ func valueLines(value json.RawMessage) (lines []string, err error) {
 	}
 
 	for i := range lines {
-		lines[i] = oneLine(lines[i])
+		lines[i] = output.OneLine(lines[i])
 	}
 
 	return lines, err
@@ -316,11 +318,11 @@ func diffDocuments(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(diff)
+	if s.out.IsDocument() {
+		return s.out.PrintValue(diff)
 	}
 
-	if s.tabular() {
+	if s.out.IsTabular() {
 		s.note("from %s\nto   %s", describeVersion(diff.From), describeVersion(diff.To))
 		if len(diff.Differences) == 0 {
 			s.note("no differences")
@@ -332,7 +334,7 @@ func diffDocuments(s *session, op client.Op) error {
 		s.note("%d more differences are not shown", diff.More)
 	}
 
-	return s.printList(diff.Differences, columns("PATH", "path", "KIND", "kind", "FROM", "from", "TO", "to"))
+	return s.printList(diff.Differences, output.Columns("PATH", "path", "KIND", "kind", "FROM", "from", "TO", "to"))
 }
 
 func listFact(s *session) error {
@@ -348,7 +350,7 @@ func listFact(s *session) error {
 	op.Query.Set("command", model.DocumentFacts)
 	return command{
 		list:    true,
-		columns: columns("HOST", "host", "ENVIRONMENT", "environment", "VALUE", "value"),
+		columns: output.Columns("HOST", "host", "ENVIRONMENT", "environment", "VALUE", "value"),
 	}.print(s, op)
 }
 
@@ -371,9 +373,9 @@ func listPackages(s *session) error {
 		return listUpdates(s, op)
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
 		"SINCE", "since", "INSTALLED", "installed")
-	if !s.tabular() {
+	if !s.out.IsTabular() {
 		return command{list: true, columns: cols}.print(s, op)
 	}
 
@@ -389,7 +391,7 @@ func listPackages(s *session) error {
 	for _, row := range rows {
 		for _, date := range []string{"since", "installed"} {
 			if row[date] == row["firstReport"] {
-				row[date] = "before " + readableTime(row[date])
+				row[date] = "before " + output.ReadableTime(row[date])
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -78,7 +79,7 @@ func runsCommand() command {
 
 func showInventoryRuns(s *session) error {
 	if len(s.args) == 0 {
-		cols := columns(
+		cols := output.Columns(
 			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered",
 			"FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")
 		return command{route: "inventory.runs.list", list: true, columns: cols}.call(s)
@@ -125,7 +126,7 @@ func startInventoryRun(s *session) (err error) {
 		return err
 	}
 
-	if s.tabular() {
+	if s.out.IsTabular() {
 		s.note("run %s: asking %s for %s", run.ID, hostCount(run.Hosts), run.Command)
 	}
 
@@ -177,7 +178,7 @@ func (s *session) previewInventoryRun(request spec.RunRequest) error {
 	}
 
 	s.note("Nothing was done. These hosts, if they have an agent, would be asked for %s:", request.Command)
-	err = printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
+	err = printStructs(s, hosts.Items, output.Columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
 
 	var withoutAgent []string
 	for _, host := range hosts.Items {
@@ -210,7 +211,7 @@ func (s *session) followInventoryRun(org, id string) error {
 	defer cancel()
 
 	status := s.statusLine()
-	withValues := !s.on("summary") && s.form != "name"
+	withValues := !s.on("summary") && s.out.Format != "name"
 	var last spec.RunProgress
 	var answers []spec.RunAnswer
 	err = s.cl.FollowRun(ctx, org, id, withValues, func(p spec.RunProgress) (bool, error) {
@@ -259,7 +260,7 @@ func (s *session) handleRunResponses(
 			r.Value = s.valueOfAnswer(org, r)
 		}
 
-		if !s.tabular() {
+		if !s.out.IsTabular() {
 			collected = append(collected, r)
 		} else if err := s.printRunAnswer(r); err != nil {
 			return nil, err
@@ -278,7 +279,7 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 
 	doc, err := s.cl.GetDocument(s.ctx, org, a.Environment, a.Host, a.Command, client.WithVersion(a.Version))
 	if err != nil {
-		s.note("the response of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
+		s.note("the response of %s is not shown: %s", output.OneLine(a.Host), output.OneLine(err.Error()))
 	}
 
 	return doc.Value
@@ -301,11 +302,11 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 		return err
 	}
 
-	if more := len(lines) - previewLines; more > 1 && !s.on("full") && s.form != formWide {
+	if more := len(lines) - previewLines; more > 1 && !s.on("full") && s.out.Format != output.Wide {
 		lines = append(lines[:previewLines], fmt.Sprintf("… %d more lines; --full shows them", more))
 	}
 
-	_, err = io.WriteString(s.w, strings.Join(append([]string{oneLine(head)}, lines...), "\n    ")+"\n")
+	_, err = io.WriteString(s.out.W, strings.Join(append([]string{output.OneLine(head)}, lines...), "\n    ")+"\n")
 	return err
 }
 
@@ -323,9 +324,9 @@ func (s *session) finishInventoryRun(progress spec.RunProgress, answers []spec.R
 		answers = append(answers, missing)
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
 		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
-	if s.tabular() {
+	if s.out.IsTabular() {
 		s.note("%d of %s answered, %d failed", progress.Answered, hostCount(progress.Hosts), progress.Failed)
 	} else if err := printStructs(s, answers, cols); err != nil {
 		return err
@@ -358,7 +359,7 @@ func waitingNames(p spec.RunProgress, offline bool) string {
 	var names []string
 	for _, h := range p.Waiting {
 		if h.Offline == offline {
-			names = append(names, oneLine(h.Environment+"/"+h.Host))
+			names = append(names, output.OneLine(h.Environment+"/"+h.Host))
 		}
 	}
 

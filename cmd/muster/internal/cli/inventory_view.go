@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -129,10 +130,10 @@ func loadDesigns(s *session, op client.Op) (err error) {
 		return usageError(fmt.Errorf("read the directory %s: %w", s.args[0], err))
 	}
 
-	if err = listViews(s, op); err == nil && s.tabular() {
+	if err = listViews(s, op); err == nil && s.out.IsTabular() {
 		s.reported = true
 		s.note("loaded into organization %s; compute one with muster inventory view query DESIGN/VIEW",
-			oneLine(op.Params["org"]))
+			output.OneLine(op.Params["org"]))
 	}
 
 	return err
@@ -158,7 +159,7 @@ func listViews(s *session, op client.Op) error {
 		}
 	}
 
-	return printStructs(s, rows, columns("VIEW", "name", "REDUCES", "reduces"))
+	return printStructs(s, rows, output.Columns("VIEW", "name", "REDUCES", "reduces"))
 }
 
 // queryView computes the view DESIGN/VIEW over the selected hosts and prints its rows. The HOST column is omitted if
@@ -181,10 +182,10 @@ func queryView(s *session) error {
 	}
 
 	for _, w := range result.Warnings {
-		s.note("warning: %s", oneLine(w))
+		s.note("warning: %s", output.OneLine(w))
 	}
 
-	cols := columns("HOST", "id", "KEY", "key", "VALUE", "value")
+	cols := output.Columns("HOST", "id", "KEY", "key", "VALUE", "value")
 	if len(result.Rows) > 0 && result.Rows[0].ID == "" {
 		cols = cols[1:]
 	}

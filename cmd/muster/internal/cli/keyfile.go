@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -56,7 +57,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 		}
 
 		return pass, nil
-	case !isTerminal(s.cmd.InOrStdin()):
+	case !output.IsTerminal(s.cmd.InOrStdin()):
 		return "", usagef("a passphrase is needed: pass --passphrase-file or --passphrase-fd, or run the command in a " +
 			"terminal to type it")
 	}

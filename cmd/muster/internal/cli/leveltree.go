@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -19,14 +20,14 @@ type treeRow struct {
 
 // printTree calls a route that returns objects nested by organization, environment and host. For tables and CSV, rows
 // flattens the tree into one line per object. Other formats print the response itself.
-func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, cols []column) error {
+func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, cols []output.Column) error {
 	var whole json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
 
-	if !s.tabular() && s.form != formCSV {
-		return s.printOne(whole, columns("ORGANIZATION", "organization"))
+	if !s.out.IsTabular() && s.out.Format != output.CSV {
+		return s.out.PrintOne(whole, output.Columns("ORGANIZATION", "organization"))
 	}
 
 	var tree T
@@ -57,7 +58,7 @@ func groupTree(s *session, op client.Op) error {
 		}
 
 		return rows
-	}, columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS",
+	}, output.Columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS",
 		"object.users", "KEYS", "object.applicationKeys"))
 }
 
@@ -87,8 +88,9 @@ func (s *session) readLevelSettings(op client.Op) (levelSettings, error) {
 	return tree, err
 }
 
-func levelColumns() []column {
-	return columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST", "host", "OF", "of")
+func levelColumns() []output.Column {
+	return output.Columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST", "host",
+		"OF", "of")
 }
 
 // settingTree prints the settings of all levels.
@@ -98,11 +100,11 @@ func settingTree(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(model.ToJSON(tree))
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(model.ToJSON(tree))
 	}
 
-	return printStructs(s, settingRows(tree), append(levelColumns(), columns("LINK", "object.link")...))
+	return printStructs(s, settingRows(tree), append(levelColumns(), output.Columns("LINK", "object.link")...))
 }
 
 // secretTree prints the secrets of all levels.

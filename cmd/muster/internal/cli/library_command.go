@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/library"
 )
@@ -116,7 +117,7 @@ func listLibrary(s *session) error {
 		})
 	}
 
-	return printStructs(s, rows, columns("NAME", "name", "TESTED", "tested", "EXPECTED", "expected",
+	return printStructs(s, rows, output.Columns("NAME", "name", "TESTED", "tested", "EXPECTED", "expected",
 		"COPIES", "copies", "DESCRIPTION", "description"))
 }
 
@@ -151,8 +152,8 @@ func describeCopy(c spec.Purchased) string {
 }
 
 func showLibrary(s *session, op client.Op) error {
-	if !s.tabular() {
-		return command{columns: columns("NAME", "name")}.print(s, op)
+	if !s.out.IsTabular() {
+		return command{columns: output.Columns("NAME", "name")}.print(s, op)
 	}
 
 	var app spec.Published
@@ -160,7 +161,7 @@ func showLibrary(s *session, op client.Op) error {
 		return err
 	}
 
-	_, err := io.WriteString(s.w, app.Source)
+	_, err := io.WriteString(s.out.W, app.Source)
 	return err
 }
 
@@ -172,12 +173,12 @@ func (s *session) writeCopy(op client.Op, format string) error {
 		return err
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(doc), columns("NAME", "name"))
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(doc), output.Columns("NAME", "name"))
 	}
 
 	s.reported = true
-	s.note(format, oneLine(doc.Name))
+	s.note(format, output.OneLine(doc.Name))
 	return nil
 }
 
@@ -197,7 +198,7 @@ func updateFromLibrary(s *session, op client.Op) error {
 	}
 
 	// CanPull means that the library has a newer version.
-	if !s.tabular() || (!old.CanPull && !old.Edited) {
+	if !s.out.IsTabular() || (!old.CanPull && !old.Edited) {
 		return s.writeCopy(op, "Application %s already matches the library")
 	}
 
@@ -217,7 +218,7 @@ func updateFromLibrary(s *session, op client.Op) error {
 	}
 
 	for line := range strings.Lines(library.Diff(have, want)) {
-		if _, err := fmt.Fprintln(s.w, oneLine(strings.TrimSuffix(line, "\n"))); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -244,12 +245,12 @@ func (s *session) confirmInBrowser(ctx context.Context, server, jwt, username st
 // askOnTerminal asks for a secret in the middle of a command. Standard input may carry the command's data, such as an
 // SSH connection, so it is used only if it is a terminal. Without any terminal, the error tells the user to run remedy.
 func (s *session) askOnTerminal(ctx context.Context, prompt, remedy string) (string, error) {
-	if isTerminal(s.cmd.InOrStdin()) {
+	if output.IsTerminal(s.cmd.InOrStdin()) {
 		return askSecret(ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), prompt)
 	}
 
 	// A prompt is only useful where someone sees the command's messages.
-	if !isTerminal(s.cmd.ErrOrStderr()) {
+	if !output.IsTerminal(s.cmd.ErrOrStderr()) {
 		return "", errStaleLogin(remedy)
 	}
 

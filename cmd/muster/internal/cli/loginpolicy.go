@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -46,7 +47,7 @@ func loginPolicyCommand(route string) command {
 			f.String("emergency-account", "", "`USER` who can always log in with a password and a one-time code")
 		},
 		run: func(s *session) error {
-			cols := columns("LOGIN", "login", "EMERGENCY ACCOUNT", "emergencyAccount")
+			cols := output.Columns("LOGIN", "login", "EMERGENCY ACCOUNT", "emergencyAccount")
 			if len(s.args) == 0 {
 				return command{route: route + ".show", columns: cols}.call(s)
 			}
@@ -82,7 +83,7 @@ user opens it in a browser, or pastes it into muster account mfa enroll.`,
 
 			s.reported = true
 			s.note("send this link to %s; it works once, until %s", s.args[0], link.Expires)
-			_, err := fmt.Fprintf(s.w, "%s/account/enroll#token=%s\n", strings.TrimSuffix(s.cl.URL(), "/api"), link.Token)
+			_, err := fmt.Fprintf(s.out.W, "%s/account/enroll#token=%s\n", strings.TrimSuffix(s.cl.URL(), "/api"), link.Token)
 			return err
 		},
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 func logsCommand() command {
@@ -53,7 +54,7 @@ func printJournal(s *session, op client.Op) error {
 	}
 
 	for _, unit := range s.list("unit") {
-		arguments = append(arguments, quoteWord("--unit="+unit))
+		arguments = append(arguments, syntax.QuoteWord("--unit="+unit))
 	}
 
 	if s.on("follow") {

@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-func machineColumns() []column {
-	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname",
+func machineColumns() []output.Column {
+	return output.Columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname",
 		"WAITS", "waiting", "REASON", "reason", "ERROR", "error")
 }
 
@@ -147,15 +148,16 @@ func machineListCommand() command {
 				return err
 			}
 
-			return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "PLATFORM", "platform",
-				"DISTRIBUTION", "distribution", "POWER", "power", "STATUS", "status", "ADDRESS", "address"))
+			return printStructs(s, hosts.Items,
+				output.Columns("HOST", "name", "ENVIRONMENT", "environment", "PLATFORM", "platform",
+					"DISTRIBUTION", "distribution", "POWER", "power", "STATUS", "status", "ADDRESS", "address"))
 		},
 		variants: []command{{
 			when:  "operations",
 			short: "list the operations that are creating, starting, stopping or destroying machines instead",
 			route: "machines.list",
 			list:  true,
-			columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step",
+			columns: output.Columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step",
 				"ATTEMPTS", "attempts", "FAILED", "failed", "ERROR", "error"),
 		}},
 	}
@@ -324,7 +326,7 @@ func (m machine) String() string {
 		}
 	}
 
-	return oneLine(text)
+	return output.OneLine(text)
 }
 
 func (s *session) machine(ctx context.Context, host map[string]string) (m machine, err error) {
@@ -393,7 +395,7 @@ func destroyMachine(s *session, op client.Op) error {
 	return s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
 		outcome, err := s.waitForDestruction(ctx, op.Params, before.machine.UUID)
 		if err == nil {
-			s.note("%s: %s", op.Params["host"], oneLine(outcome))
+			s.note("%s: %s", op.Params["host"], output.OneLine(outcome))
 		}
 
 		return err

@@ -74,12 +74,12 @@ func printConsole(s *session, op client.Op) error {
 			continue
 		case err != nil:
 			return err
-		case s.whole() && (first || out.Text != ""):
-			err = s.printDocument(model.ToJSON(out))
+		case s.out.IsDocument() && (first || out.Text != ""):
+			err = s.out.PrintDocument(model.ToJSON(out))
 		case out.Text == "" && !s.on("follow"):
 			s.note("no output was recorded: pass --follow to wait for output")
 		default:
-			_, err = io.WriteString(s.w, out.Text)
+			_, err = io.WriteString(s.out.W, out.Text)
 		}
 
 		if err != nil {
@@ -102,8 +102,8 @@ func printVNCAddress(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
 	var at struct{ Hostname, Port string }
@@ -115,6 +115,6 @@ func printVNCAddress(s *session, op client.Op) error {
 		return errors.New("the machine has no console")
 	}
 
-	_, err := fmt.Fprintln(s.w, net.JoinHostPort(at.Hostname, at.Port))
+	_, err := fmt.Fprintln(s.out.W, net.JoinHostPort(at.Hostname, at.Port))
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -62,10 +63,10 @@ func stepNews(old, e model.MachineEntry) string {
 func stepLine(step, text string) string {
 	lines := strings.Split(text, "\n")
 	for n, line := range lines {
-		lines[n] = strings.TrimSpace(oneLine(line))
+		lines[n] = strings.TrimSpace(output.OneLine(line))
 	}
 
-	return fmt.Sprintf("  %-10s  %s", oneLine(step), strings.Join(lines, "\n"+strings.Repeat(" ", 14)))
+	return fmt.Sprintf("  %-10s  %s", output.OneLine(step), strings.Join(lines, "\n"+strings.Repeat(" ", 14)))
 }
 
 // follow prints the steps of a host's machine until the host is ready.
@@ -114,7 +115,7 @@ func provisionAndFollow(s *session, op client.Op) error {
 
 	if refusal, ok := errors.AsType[*model.Error](err); ok && len(refusal.Messages) > 1 {
 		for _, problem := range refusal.Messages {
-			s.note("- %s", oneLine(problem))
+			s.note("- %s", output.OneLine(problem))
 		}
 
 		return model.Errorf(refusal.Code, "host %s has these %d problems; nothing was created",

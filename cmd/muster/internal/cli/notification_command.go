@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -14,7 +15,7 @@ func notificationNoun() noun {
 		Type:     typeNamed("notification"),
 		word:     "notification",
 		argument: "NAME",
-		columns:  columns("NAME", "name", "CHANNEL", "channel", "EVENTS", "notifiableViews", "OWNER", "owner"),
+		columns:  output.Columns("NAME", "name", "CHANNEL", "channel", "EVENTS", "notifiableViews", "OWNER", "owner"),
 		fields: []fieldFlag{
 			descriptionField(),
 			{name: "paused", field: "paused", help: "send no messages", boolean: true},
@@ -156,7 +157,7 @@ func notificationCommand() command {
 				flags:   limitFlag,
 				request: requestNewest,
 				list:    true,
-				columns: columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS",
+				columns: output.Columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS",
 					"status", "ERROR", "error", "NEXT", "next"),
 			},
 			{
@@ -167,22 +168,4 @@ func notificationCommand() command {
 			},
 		},
 	}
-}
-
-// subscribedEvents returns the names of the active events in a decoded list of model.NotifiableView. It returns false
-// for any other list.
-func subscribedEvents(views []any) (names []string, ok bool) {
-	for _, view := range views {
-		fields, _ := view.(map[string]any)
-		actionType, isView := fields["actionType"].(string)
-		if !isView || fields["active"] == nil {
-			return nil, false
-		}
-
-		if event, _ := model.FindNoticeEvent(actionType); fields["active"] == true {
-			names = append(names, event.Name)
-		}
-	}
-
-	return names, true
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -23,7 +26,7 @@ type noun struct {
 	model.Type
 	word     string // what people call one object, such as "API key"
 	argument string // the placeholder of its name in usage lines
-	columns  []column
+	columns  []output.Column
 	waits    waiting // of edit and delete
 
 	fields []fieldFlag
@@ -118,12 +121,12 @@ func (n noun) createFrom() command {
 // printCopy prints the object that create --from has made.
 func (n noun) printCopy(s *session, doc json.RawMessage) error {
 	s.reported = true
-	if s.tabular() {
-		s.note("%s", oneLine(fmt.Sprintf("Created %s %s from %s",
-			n.word, field(parse(doc), n.NameField), s.text("from"))))
+	if s.out.IsTabular() {
+		s.note("%s", output.OneLine(fmt.Sprintf("Created %s %s from %s",
+			n.word, output.Field(output.Parse(doc), n.NameField), s.text("from"))))
 	}
 
-	return s.printOne(doc, n.columns)
+	return s.out.PrintOne(doc, n.columns)
 }
 
 func (n noun) edit() command {
@@ -185,8 +188,8 @@ func (n noun) addFlags(f *pflag.FlagSet, isCreate bool) {
 		}
 
 		mayBeEmpty(f, flag.name)
-		if k := kindWhere(func(k kind) bool { return k.flag == flag.name }); k.name != "" {
-			annotate(f, namesKind, k.param, flag.name)
+		if k := syntax.KindWhere(func(k syntax.Kind) bool { return k.Flag == flag.name }); k.Name != "" {
+			annotate(f, namesKind, k.Param, flag.name)
 		}
 	}
 
@@ -420,4 +423,16 @@ func decodeDocument(path string, text []byte) (*ordered.Object, error) {
 	}
 
 	return doc, nil
+}
+
+// nameFieldOf returns the field with an object's name. route is the prefix of the names of the object's routes.
+func nameFieldOf(route string) string {
+	for _, t := range model.Types() {
+		if t.Route == route {
+			return t.NameField
+		}
+	}
+
+	others := map[string]string{"settings": "key", "machines": "id", "enrolltokens": "id", "invitations": "uuid"}
+	return cmp.Or(others[route], "name")
 }

@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -266,7 +267,7 @@ func TestExitCodeOfErrors(t *testing.T) {
 
 // Names cannot contain control sequences for the terminal.
 func TestCellsHaveNoControlCharacters(t *testing.T) {
-	if got := oneLine("a\x1b[31mb\n\tc\u009bd"); strings.ContainsAny(got, "\x1b\n\t\u009b") {
+	if got := output.OneLine("a\x1b[31mb\n\tc\u009bd"); strings.ContainsAny(got, "\x1b\n\t\u009b") {
 		t.Errorf("cell %q", got)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func orgNoun() noun {
@@ -11,7 +12,7 @@ func orgNoun() noun {
 		Type:     typeNamed("organization"),
 		word:     "organization",
 		argument: "ORGANIZATION",
-		columns: columns("NAME", "name", "ENVIRONMENTS", "environments", "DESCRIPTION", "description",
+		columns: output.Columns("NAME", "name", "ENVIRONMENTS", "environments", "DESCRIPTION", "description",
 			"SUSPENDED", "suspended.reason"),
 		waits: waitsForAll,
 		fields: []fieldFlag{
@@ -85,8 +86,8 @@ func orgCommand() command {
 	}
 }
 
-func orgKeyColumns() []column {
-	return columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating",
+func orgKeyColumns() []output.Column {
+	return output.Columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating",
 		"GENERATION", "generation", "AGENTS WITH OLD KEYS", "agentsWithOldKeys")
 }
 
@@ -114,13 +115,13 @@ run muster agent reenroll for those hosts.`,
 			short:   "replace only the secret key that boot media and ComodIT's agents use",
 			verb:    "reset",
 			route:   "access.set",
-			columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"),
+			columns: output.Columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"),
 		}},
 	}
 }
 
 func quotaCommand() command {
-	cols := columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "OF", "quota.hosts",
+	cols := output.Columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "OF", "quota.hosts",
 		"APPLICATIONS", "used.applications", "OF", "quota.applications", "BYTES", "used.bytes", "OF", "quota.bytes",
 		"CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight", "DEFAULT", "default",
 		"SUSPENDED", "suspended.reason")
@@ -193,12 +194,12 @@ func noteSuspension(done string) func(*session, client.Op) error {
 			return err
 		}
 
-		if s.whole() && len(doc) > 0 {
-			return s.printDocument(doc)
+		if s.out.IsDocument() && len(doc) > 0 {
+			return s.out.PrintDocument(doc)
 		}
 
 		s.reported = true
-		s.note("%s", oneLine(done+" organization "+op.Params["name"]))
+		s.note("%s", output.OneLine(done+" organization "+op.Params["name"]))
 		return nil
 	}
 }

@@ -19,14 +19,14 @@ func (s *session) writeOutput(path string, write func(f *os.File) error) error {
 		return writeFile(path, write)
 	}
 
-	err := writeWhole(s.w, write)
-	s.w = s.cmd.ErrOrStderr()
+	err := writeWhole(s.out.W, write)
+	s.out.W = s.cmd.ErrOrStderr()
 	return err
 }
 
 // isOutput reports whether path is the standard output: - or another name for it, such as /dev/stdout.
 func (s *session) isOutput(path string) bool {
-	out, ok := s.w.(*os.File)
+	out, ok := s.out.W.(*os.File)
 	if path == "-" || !ok {
 		return path == "-"
 	}

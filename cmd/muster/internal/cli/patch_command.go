@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 )
@@ -172,7 +173,7 @@ func (s *session) unrefreshedError(hosts []model.RolloutHost) error {
 
 // listUpdates prints the pending updates, and names the hosts whose list may be incomplete.
 func listUpdates(s *session, op client.Op) error {
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
 		"OFFERED", "offered", "SECURITY", "security", "HELD", "held",
 		"UNFINISHED", "unfinished", "SUCCESSOR", "successor")
 	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
@@ -196,8 +197,8 @@ func listUpdates(s *session, op client.Op) error {
 // withPatching extends the list of a rollout's hosts with columns for package versions, reboots and health checks, if
 // any host has them. CSV gets all versions of a host in one cell, and a table gets the number of upgraded packages.
 func (s *session) withPatching(
-	items []json.RawMessage, cols []column,
-) ([]json.RawMessage, []column, error) {
+	items []json.RawMessage, cols []output.Column,
+) ([]json.RawMessage, []output.Column, error) {
 	flat := make([]json.RawMessage, len(items))
 	patched := false
 	checked := false
@@ -219,16 +220,16 @@ func (s *session) withPatching(
 	}
 
 	switch {
-	case patched && s.form == "csv":
+	case patched && s.out.Format == "csv":
 		items = flat
-		cols = append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
-	case patched && s.tabular():
+		cols = append(cols, output.Columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
+	case patched && s.out.IsTabular():
 		items = flat
-		cols = append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
+		cols = append(cols, output.Columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
 	}
 
 	if checked {
-		cols = append(cols, columns("CHECK", "check")...)
+		cols = append(cols, output.Columns("CHECK", "check")...)
 	}
 
 	return items, cols, nil

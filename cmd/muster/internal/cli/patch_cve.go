@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -110,7 +111,7 @@ func (s *session) checkCVEPatch(outcome error) error {
 	var names []string
 	for _, host := range remaining {
 		names = append(names, host.Environment+"/"+host.Host)
-		s.note("  %s/%s  %s", host.Environment, host.Host, oneLine(strings.Join(reasons[host], "; ")))
+		s.note("  %s/%s  %s", host.Environment, host.Host, output.OneLine(strings.Join(reasons[host], "; ")))
 	}
 
 	if outcome != nil {

@@ -8,12 +8,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // normalizeTime converts a time that the user typed to a form that the API accepts. "yesterday" and "today" become
 // local midnight, and days such as 7d become hours. Text that it does not recognize is returned unchanged.
 func normalizeTime(text string, now time.Time) string {
-	if at, err := time.Parse(readableLayout, text); err == nil { // as tables print it
+	if at, err := time.Parse(output.ReadableLayout, text); err == nil { // as tables print it
 		return at.Format(time.RFC3339)
 	}
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -29,7 +30,7 @@ func (s *session) printPlan(err error) error {
 	// A script must not take a dry run for a success if the real request would fail.
 	switch plan := dryRun.Plan; {
 	case plan.Selected != nil && len(plan.Refused) > 0:
-		return failedf("this would fail on %s: %s", someHosts(plan.Refused[0].Hosts), oneLine(plan.Refused[0].Reason))
+		return failedf("this would fail on %s: %s", someHosts(plan.Refused[0].Hosts), output.OneLine(plan.Refused[0].Reason))
 	case len(plan.Missed) > 0:
 		return wouldSkipError(plan.Missed[0].Hosts, plan.Missed[0].Reason)
 	}
@@ -40,33 +41,33 @@ func (s *session) printPlan(err error) error {
 // wouldSkipError ends a dry run whose real request would skip hosts that need the change.
 func wouldSkipError(hosts []string, reason string) error {
 	return failedf("this would skip %s: %s; fix that, or exclude such hosts from the selection", someHosts(hosts),
-		oneLine(reason))
+		output.OneLine(reason))
 }
 
 // printDryRun prints a plan in the session's output format.
 func (s *session) printDryRun(dryRun *client.PlanError) error {
-	if s.whole() {
-		return s.printDocument(dryRun.Raw)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(dryRun.Raw)
 	}
 
 	var b strings.Builder
 	switch {
 	// For an action with a selector, -o name lists all selected hosts. For other requests, it lists the hosts that would
 	// change.
-	case s.form == "name" && dryRun.Plan.Selected != nil:
+	case s.out.Format == "name" && dryRun.Plan.Selected != nil:
 		for _, name := range dryRun.Plan.Selected {
-			fmt.Fprintln(&b, oneLine(name))
+			fmt.Fprintln(&b, output.OneLine(name))
 		}
-	case s.form == "name":
+	case s.out.Format == "name":
 		for _, h := range dryRun.Plan.Hosts {
-			fmt.Fprintf(&b, "%s/%s\n", oneLine(h.Environment), oneLine(h.Host))
+			fmt.Fprintf(&b, "%s/%s\n", output.OneLine(h.Environment), output.OneLine(h.Host))
 		}
 	default:
 		writePlan(&b, &dryRun.Plan)
 		writePlanID(&b, &dryRun.Plan)
 	}
 
-	_, err := io.WriteString(s.w, b.String())
+	_, err := io.WriteString(s.out.W, b.String())
 	return err
 }
 
@@ -78,7 +79,7 @@ const nothingDone = "Nothing was done.\n"
 func writePlan(b *strings.Builder, p *model.Plan) {
 	b.WriteString(nothingDone)
 	if p.Untried != "" {
-		fmt.Fprintf(b, "%s.\n", oneLine(p.Untried))
+		fmt.Fprintf(b, "%s.\n", output.OneLine(p.Untried))
 		return
 	}
 
@@ -119,14 +120,14 @@ func planIDText(p *model.Plan) string {
 		return "This plan has no id, because rendering all its hosts takes too long: change fewer hosts at a time."
 	}
 
-	return "To do exactly this or nothing: --plan " + oneLine(p.ID)
+	return "To do exactly this or nothing: --plan " + output.OneLine(p.ID)
 }
 
 // someHosts names the first hosts of a list.
 func someHosts(hosts []string) string {
 	const named = 5
 	if len(hosts) <= named {
-		return oneLine(strings.Join(hosts, ", "))
+		return output.OneLine(strings.Join(hosts, ", "))
 	}
 
 	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
@@ -141,7 +142,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 
 	if p.Selected != nil {
-		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
+		fmt.Fprintf(b, "%s; selected: %s\n", output.OneLine(p.Description), someHosts(p.Selected))
 	}
 
 	writePlanCounts(b, p)
@@ -150,11 +151,11 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 
 	for _, why := range p.Gates {
-		fmt.Fprintf(b, "gate: %s\n", oneLine(why))
+		fmt.Fprintf(b, "gate: %s\n", output.OneLine(why))
 	}
 
 	for _, m := range p.Machines {
-		fmt.Fprintf(b, "%s: %s\n", oneLine(m.Host), oneLine(m.Effect))
+		fmt.Fprintf(b, "%s: %s\n", output.OneLine(m.Host), output.OneLine(m.Effect))
 	}
 
 	writeNewSecrets(b, p.NewSecrets)
@@ -162,7 +163,8 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	for _, h := range p.Hosts {
 		// h.Machine lists the files of the host's platform and distribution that would be rendered to create its machine.
 		if len(h.Machine) > 0 {
-			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
+			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", output.OneLine(h.Environment),
+				output.OneLine(h.Host))
 		}
 
 		// These files are long and nearly the same for all machines, so only the first machine's are printed.
@@ -184,15 +186,15 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	writeForeign(b, p.Hosts)
 	writePlanOperations(b, p.Operations)
 	for _, g := range p.Skipped {
-		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
+		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), output.OneLine(g.Reason))
 	}
 
 	for _, g := range p.Missed {
-		fmt.Fprintf(b, "\n%s: would be skipped without the change: %s\n", someHosts(g.Hosts), oneLine(g.Reason))
+		fmt.Fprintf(b, "\n%s: would be skipped without the change: %s\n", someHosts(g.Hosts), output.OneLine(g.Reason))
 	}
 
 	for _, g := range p.Refused {
-		fmt.Fprintf(b, "\n%s: would fail: %s\n", someHosts(g.Hosts), oneLine(g.Reason))
+		fmt.Fprintf(b, "\n%s: would fail: %s\n", someHosts(g.Hosts), output.OneLine(g.Reason))
 	}
 
 	if p.LeftOut > 0 {
@@ -242,7 +244,7 @@ func writeForeign(b *strings.Builder, hosts []model.PlanHost) {
 	}
 
 	for _, line := range lines {
-		fmt.Fprintf(b, "  %s on %s\n", oneLine(line), someHosts(slices.Compact(hostsOfLine[line])))
+		fmt.Fprintf(b, "  %s on %s\n", output.OneLine(line), someHosts(slices.Compact(hostsOfLine[line])))
 	}
 }
 
@@ -290,14 +292,14 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 
 	// All groups have the same steps, so the first one represents them.
 	for i, change := range groups[0].Changes {
-		title := oneLine(change.Description)
+		title := output.OneLine(change.Description)
 		if len(names) > 1 {
 			title += fmt.Sprintf(" (the same on %d hosts)", len(names))
 		}
 
 		fmt.Fprintf(b, "\n%s: %s\n", someHosts(names), title)
 		if change.Risk != "" {
-			fmt.Fprintf(b, "  %s\n", oneLine(change.Risk))
+			fmt.Fprintf(b, "  %s\n", output.OneLine(change.Risk))
 		}
 
 		for j, task := range change.Tasks {
@@ -326,9 +328,9 @@ func writeHostWarnings(b *strings.Builder, names []string, hosts []model.PlanHos
 
 	for _, same := range groupsBy(warned, func(g model.PlanGroup) string { return g.Reason }) {
 		if len(names) == 1 {
-			fmt.Fprintf(b, "  warning: %s\n", oneLine(same[0].Reason))
+			fmt.Fprintf(b, "  warning: %s\n", output.OneLine(same[0].Reason))
 		} else {
-			fmt.Fprintf(b, "  warning: %s: %s\n", someHosts(hostsOfGroups(same)), oneLine(same[0].Reason))
+			fmt.Fprintf(b, "  warning: %s: %s\n", someHosts(hostsOfGroups(same)), output.OneLine(same[0].Reason))
 		}
 	}
 }
@@ -352,7 +354,7 @@ func writeTaskVariants(b *strings.Builder, groups []model.PlanGroup, change, tas
 func changeWarnings(g model.PlanGroup) (lines string) {
 	for _, ch := range g.Changes {
 		for _, warning := range ch.Warnings {
-			lines += oneLine(warning) + "\n"
+			lines += output.OneLine(warning) + "\n"
 		}
 	}
 
@@ -360,7 +362,7 @@ func changeWarnings(g model.PlanGroup) (lines string) {
 }
 
 func taskTitle(t *model.PlanTask) string {
-	return fmt.Sprintf("  %d. %s\n", t.OrderNum+1, oneLine(withApplication(t.Description, t.Application)))
+	return fmt.Sprintf("  %d. %s\n", t.OrderNum+1, output.OneLine(withApplication(t.Description, t.Application)))
 }
 
 // withApplication returns the description of a task followed by its application, if it has one.
@@ -388,23 +390,23 @@ func plannedEffectText(t *model.PlanTask) string {
 func taskDetails(t *model.PlanTask) string {
 	b := new(strings.Builder)
 	if t.Error != "" {
-		fmt.Fprintf(b, "     would fail: %s\n", oneLine(t.Error))
+		fmt.Fprintf(b, "     would fail: %s\n", output.OneLine(t.Error))
 	}
 
 	if effect := plannedEffectText(t); effect != "" {
-		fmt.Fprintf(b, "     %s\n", oneLine(effect))
+		fmt.Fprintf(b, "     %s\n", output.OneLine(effect))
 	}
 
 	if t.Drift != "" {
-		fmt.Fprintf(b, "     on the machine: %s\n", oneLine(t.Drift))
+		fmt.Fprintf(b, "     on the machine: %s\n", output.OneLine(t.Drift))
 	}
 
 	if t.Note != "" {
-		fmt.Fprintf(b, "     %s\n", oneLine(t.Note))
+		fmt.Fprintf(b, "     %s\n", output.OneLine(t.Note))
 	}
 
 	for line := range strings.Lines(t.Diff) {
-		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+		fmt.Fprintf(b, "     %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
 	}
 
 	return b.String()
@@ -419,10 +421,10 @@ func writeNewSecrets(b *strings.Builder, secrets []model.PlanSecret) {
 		case 1:
 			receivers += "s"
 		case 2:
-			receivers = oneLine(hosts[0] + " and " + hosts[1] + " receive")
+			receivers = output.OneLine(hosts[0] + " and " + hosts[1] + " receive")
 		}
 
-		fmt.Fprintf(b, "New secrets: %s %s\n", receivers, oneLine(secret.Name))
+		fmt.Fprintf(b, "New secrets: %s %s\n", receivers, output.OneLine(secret.Name))
 	}
 }
 
@@ -443,7 +445,7 @@ func withoutCommonEnvironment(hosts []string) []string {
 
 // wavesText describes the waves of a plan or a rollout.
 func wavesText(waves model.Waves, byEnvironment bool) string {
-	text := "waves: " + oneLine(waves.String())
+	text := "waves: " + output.OneLine(waves.String())
 	if byEnvironment {
 		text += ", except in environments that have their own"
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -56,7 +57,7 @@ func planDirectory(s *session) error {
 	}
 
 	s.noteMissing(c.missing)
-	if s.form == formMarkdown {
+	if s.out.Format == formMarkdown {
 		err = s.printMarkdown(c)
 	} else {
 		err = s.printDifferences(c.all)
@@ -67,17 +68,17 @@ func planDirectory(s *session) error {
 	}
 
 	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
-	if !differs && s.tabular() {
+	if !differs && s.out.IsTabular() {
 		s.note("The site and the server have no differences.")
 	}
 
 	plan, refusal := s.trySite(c)
 	if refusal != nil {
-		s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))
+		s.note("warning: muster apply would be refused: %s", output.OneLine(refusal.Error()))
 	}
 
-	if plan != nil && s.tabular() {
-		if _, err := io.WriteString(s.w, sitePlanText(c, plan)); err != nil {
+	if plan != nil && s.out.IsTabular() {
+		if _, err := io.WriteString(s.out.W, sitePlanText(c, plan)); err != nil {
 			return err
 		}
 	}
@@ -96,7 +97,7 @@ func planDirectory(s *session) error {
 // trySite returns what applying a site would do on hosts, or the reason why it would be refused. Both are nil if
 // nothing differs, or if the dry run fails for another reason, such as a lack of permission.
 func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
-	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.form == formMarkdown {
+	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.out.Format == formMarkdown {
 		return nil, c.site.Refusal
 	}
 
@@ -131,7 +132,7 @@ func sitePlanText(c comparison, plan *model.Plan) string {
 		return b.String()
 	}
 
-	flags := "--plan " + oneLine(plan.ID)
+	flags := "--plan " + output.OneLine(plan.ID)
 	if slices.ContainsFunc(c.all, func(d sitedir.Difference) bool { return d.Action == sitedir.Delete }) {
 		flags = "--prune " + flags
 	}
@@ -158,7 +159,7 @@ func (s *session) printMarkdown(c comparison) error {
 		refusal = s.writeMarkdownPlan(&b, c)
 	}
 
-	if _, err := io.WriteString(s.w, b.String()); err != nil {
+	if _, err := io.WriteString(s.out.W, b.String()); err != nil {
 		return err
 	}
 
@@ -173,7 +174,8 @@ func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal e
 	var hosts strings.Builder
 	switch {
 	case model.CodeOf(err) == model.Forbidden:
-		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " + oneLine(err.Error()) + "\n")
+		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " +
+			output.OneLine(err.Error()) + "\n")
 	case err != nil:
 		refusal = err
 	case firstFailure(p) != "":
@@ -181,7 +183,7 @@ func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal e
 	}
 
 	if refusal != nil {
-		hosts.WriteString("muster apply would be refused: " + oneLine(refusal.Error()) + "\n")
+		hosts.WriteString("muster apply would be refused: " + output.OneLine(refusal.Error()) + "\n")
 	}
 
 	if p != nil {

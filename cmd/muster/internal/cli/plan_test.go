@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -226,7 +227,7 @@ func TestDryRunFailsIfItsActionWouldFailOnAHost(t *testing.T) {
 	}
 	for _, form := range []string{"", "json", "name"} {
 		var out strings.Builder
-		s := &session{printer: printer{w: &out, form: form}}
+		s := &session{out: output.Printer{W: &out, Format: form}}
 		err := s.printPlan(&client.PlanError{Plan: plan, Raw: model.ToJSON(plan)})
 		if err == nil || !strings.Contains(err.Error(), "would fail on Dev/web2") || !strings.Contains(out.String(), "web1") {
 			t.Errorf("-o %q: got the error %v after the output %q", form, err, out.String())

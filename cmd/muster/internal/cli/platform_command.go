@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -19,7 +20,7 @@ func platformNoun() noun {
 		Type:     typeNamed("platform"),
 		word:     "platform",
 		argument: "PLATFORM",
-		columns: columns("NAME", "name", "DRIVER", "driver", "SETTINGS", "settings", "FILES", "files",
+		columns: output.Columns("NAME", "name", "DRIVER", "driver", "SETTINGS", "settings", "FILES", "files",
 			"DESCRIPTION", "description"),
 		waits:  waitsForAll,
 		fields: []fieldFlag{descriptionField()},
@@ -77,13 +78,13 @@ Machines report their own serial number, vendor and product, and Muster can't ve
 				short:   "List the images that are available on a platform",
 				route:   "platforms.images.show",
 				list:    true,
-				columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays"),
+				columns: output.Columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays"),
 				variants: []command{{
 					when:    "parameters",
 					short:   "list the parameters for creating an image instead",
 					route:   "platforms.driver.image_parameters.show",
 					list:    true,
-					columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value"),
+					columns: output.Columns("KEY", "key", "NAME", "name", "DEFAULT", "value"),
 				}},
 			},
 			{
@@ -115,7 +116,7 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 	for _, o := range objects {
 		if o.Kind == "machine" {
 			machines[o.MachineID] = o.Name
-		} else if s.form == formTable {
+		} else if s.out.Format == output.Table {
 			o.ID = ""
 
 			// Name a volume after the machine that it belongs to.
@@ -136,9 +137,9 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 
 	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {
 		err := s.printList(rows,
-			columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
+			output.Columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
 				"PRODUCT", "boot.product", "FIRMWARE", "boot.firmware", "SEEN", "boot.seen"))
-		if s.tabular() {
+		if s.out.IsTabular() {
 			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting "+
 				"mac_address=%s", s.args[0], objects[i].ID)
 		}
@@ -147,7 +148,7 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 	}
 
 	return s.printList(rows,
-		columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
+		output.Columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
 }
 
 func withoutMiddle(name string) string {
@@ -174,8 +175,8 @@ func printDHCP(s *session, op client.Op) error {
 		return err
 	}
 
-	if !s.tabular() {
-		return s.printOne(answer, platformNoun().columns)
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(answer, platformNoun().columns)
 	}
 
 	var doc model.DHCPConfig
@@ -188,7 +189,7 @@ func printDHCP(s *session, op client.Op) error {
 		parts = append(parts, fmt.Sprintf("# %s: %s\n%s", server.Name, server.Place, server.Lines))
 	}
 
-	_, err := fmt.Fprint(s.w, strings.Join(parts, "\n"))
+	_, err := fmt.Fprint(s.out.W, strings.Join(parts, "\n"))
 	if len(doc.Nodes) > 1 {
 		s.note("this configuration points to %s; you can also use %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
 	}
@@ -205,7 +206,7 @@ func cleanPlatform(s *session, op client.Op) error {
 	}
 
 	orphans := slices.DeleteFunc(all, func(o model.PlatformObject) bool { return o.Status != model.OwnedOrphan })
-	if len(orphans) == 0 && s.tabular() {
+	if len(orphans) == 0 && s.out.IsTabular() {
 		s.note("platform %s has no orphans", s.args[0])
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -81,8 +82,8 @@ func (s *session) callTrackChange(op client.Op) error {
 	}
 
 	s.release = &release{org: op.Params["org"], rollout: change.Rollout}
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(change), columns("ROLLOUT", "rollout", "TITLE", "title"))
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(change), output.Columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}
 
 	s.revisions.known.Title = change.Title
@@ -122,12 +123,12 @@ func showPromotionDiff(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(model.ToJSON(diff))
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(model.ToJSON(diff))
 	}
 
 	if len(diff.Objects)+diff.MoreObjects == 0 {
-		s.note("%s", oneLine("a promotion would change nothing in "+s.args[0]))
+		s.note("%s", output.OneLine("a promotion would change nothing in "+s.args[0]))
 	}
 
 	return s.printRevisionObjects(diff.Objects, diff.MoreObjects)
@@ -149,7 +150,7 @@ func listTracks(s *session) error {
 		return err
 	}
 
-	if len(tracks) == 0 && s.tabular() {
+	if len(tracks) == 0 && s.out.IsTabular() {
 		s.note("every environment receives changes directly: to promote them instead, " +
 			"run muster env edit Prod --promote-from Staging")
 		return nil
@@ -159,20 +160,20 @@ func listTracks(s *session) error {
 	items := make([]json.RawMessage, len(tracks))
 	for i, track := range tracks {
 		items[i] = model.ToJSON(track)
-		if s.tabular() {
+		if s.out.IsTabular() {
 			items[i] = trackRow(track)
 			s.writeUnfinished(&waiting, params["org"], track)
 			writeWaiting(&waiting, track)
 		}
 	}
 
-	err = s.printList(items, columns("ENVIRONMENT", "environment", "FROM", "promoteFrom", "REVISION", "revision.number",
-		"COMMIT", "commit", "HOTFIXES", "hotfixes", "WAITING", "waiting"))
+	err = s.printList(items, output.Columns("ENVIRONMENT", "environment", "FROM", "promoteFrom",
+		"REVISION", "revision.number", "COMMIT", "commit", "HOTFIXES", "hotfixes", "WAITING", "waiting"))
 	if err != nil {
 		return err
 	}
 
-	_, err = io.WriteString(s.w, waiting.String())
+	_, err = io.WriteString(s.out.W, waiting.String())
 	return err
 }
 
@@ -217,8 +218,8 @@ func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Tr
 		return
 	}
 
-	fmt.Fprintf(b, "\n%s\n", oneLine("Unfinished in "+track.Environment+": "+ro.Description))
-	fmt.Fprintf(b, "  %s\n", oneLine("rollout "+id+": "+progressText(ro)))
+	fmt.Fprintf(b, "\n%s\n", output.OneLine("Unfinished in "+track.Environment+": "+ro.Description))
+	fmt.Fprintf(b, "  %s\n", output.OneLine("rollout "+id+": "+progressText(ro)))
 	if track.Rollout == "" || len(ro.Revisions) == 0 {
 		return
 	}
@@ -226,7 +227,7 @@ func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Tr
 	// A hotfix must start from the commit of the open rollout, which the table does not show.
 	rev, err := s.cl.GetRevision(s.ctx, org, strconv.Itoa(slices.Max(ro.Revisions)))
 	if err == nil && rev.Commit != "" {
-		fmt.Fprintf(b, "  %s\n", oneLine("commit "+abbreviated(rev.Revision).Commit))
+		fmt.Fprintf(b, "  %s\n", output.OneLine("commit "+abbreviated(rev.Revision).Commit))
 	}
 }
 
@@ -235,7 +236,7 @@ func writeWaiting(b *strings.Builder, track model.Track) {
 		return
 	}
 
-	fmt.Fprintf(b, "\n%s\n", oneLine("Waiting for promotion to "+track.Environment+":"))
+	fmt.Fprintf(b, "\n%s\n", output.OneLine("Waiting for promotion to "+track.Environment+":"))
 	if track.MoreWaiting > 0 {
 		fmt.Fprintf(b, "  %d more\n", track.MoreWaiting)
 	}
@@ -247,6 +248,6 @@ func writeWaiting(b *strings.Builder, track model.Track) {
 			line += " (not released in " + track.PromoteFrom + " yet)"
 		}
 
-		fmt.Fprintf(b, "  %s\n", oneLine(line))
+		fmt.Fprintf(b, "  %s\n", output.OneLine(line))
 	}
 }

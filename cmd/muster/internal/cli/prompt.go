@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/term"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // errCanceled means that the user canceled a question with Ctrl-C or SIGTERM.
@@ -85,7 +87,7 @@ func (s *session) confirm(word, text string) error {
 
 	// Reading from a pipe could block a job forever, or consume the rest of a script.
 	in := s.cmd.InOrStdin()
-	if _, isFile := in.(*os.File); isFile && !isTerminal(in) {
+	if _, isFile := in.(*os.File); isFile && !output.IsTerminal(in) {
 		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text)
 		return fmt.Errorf("%w: pass --yes", errNoTerminal)
 	}

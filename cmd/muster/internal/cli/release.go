@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -50,20 +51,20 @@ func (s *session) releaseHosts(ctx context.Context) (map[string][]model.RolloutH
 // noteRelease prints how far the command's revision has come in each environment. It prints nothing in an organization
 // without promoteFrom, where the rollout's own result says the same.
 func (s *session) noteRelease() {
-	if s.release == nil || !s.tabular() {
+	if s.release == nil || !s.out.IsTabular() {
 		return
 	}
 
 	// The wait has already decided the exit status, so a failure here costs only these lines.
 	outcomes, err := s.releaseOutcomes(s.ctx)
 	if err != nil {
-		s.note("%s", oneLine("warning: cannot list the result in each environment: "+err.Error()))
+		s.note("%s", output.OneLine("warning: cannot list the result in each environment: "+err.Error()))
 	}
 
 	names := slices.Concat(slices.Sorted(maps.Keys(outcomes)), s.release.awaiting)
 	width := 0
 	for _, name := range names {
-		width = max(width, len(oneLine(name)))
+		width = max(width, len(output.OneLine(name)))
 	}
 
 	for i, name := range names {
@@ -72,7 +73,7 @@ func (s *session) noteRelease() {
 			text = outcomes[name]
 		}
 
-		s.note("%-*s  %s", width, oneLine(name), oneLine(text))
+		s.note("%-*s  %s", width, output.OneLine(name), output.OneLine(text))
 	}
 }
 

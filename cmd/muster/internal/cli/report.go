@@ -11,6 +11,7 @@ import (
 	"github.com/mattn/go-runewidth"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -64,7 +65,7 @@ func (s *session) newReport() *report {
 // note prints a line in place of the status line.
 func (r *report) note(format string, args ...any) {
 	r.line.clear()
-	r.s.note("%s", oneLine(fmt.Sprintf(format, args...)))
+	r.s.note("%s", output.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // update takes the result of a poll.
@@ -200,7 +201,7 @@ func (r *report) uncheckedError() error {
 	}
 
 	return unfinishedf("the result is unknown, because you may not see the hosts of this change: "+
-		"ask someone who may to run muster rollout show %s, or pass --detach next time", oneLine(r.unchecked))
+		"ask someone who may to run muster rollout show %s, or pass --detach next time", output.OneLine(r.unchecked))
 }
 
 // nameFunc returns the function that names the report's hosts. It omits the environment if they all have the same.

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -27,7 +28,7 @@ func reportCommand() command {
 					f.String("env", "", "include only hosts that were in this `ENVIRONMENT`")
 				},
 				request: periodRequest,
-				columns: columns("HOST", "host", "ENVIRONMENT", "environment", "TIME", "time", "STATUS", "status",
+				columns: output.Columns("HOST", "host", "ENVIRONMENT", "environment", "TIME", "time", "STATUS", "status",
 					"PACKAGE", "package", "BEFORE", "before", "AFTER", "after", "BY", "actor", "NOTE", "note"),
 				long: `List each package that patching upgraded on a host during a period, with the time, the user and the
 versions. Rows with the status "missing" are security updates that a host still lacked at the end of
@@ -94,10 +95,10 @@ func listUsage(s *session) error {
 		return err
 	}
 
-	cols := columns("DAY", "day", "ORGANIZATION", "organization", "HOST-HOURS", "hostHours", "PEAK HOSTS",
+	cols := output.Columns("DAY", "day", "ORGANIZATION", "organization", "HOST-HOURS", "hostHours", "PEAK HOSTS",
 		"peakHosts", "CHANGES", "changes", "BYTES", "bytes", "DELETED", "deleted")
-	if s.form == formCSV {
-		cols = append(cols, column{Title: "UUID", Field: "uuid"})
+	if s.out.Format == output.CSV {
+		cols = append(cols, output.Column{Title: "UUID", Field: "uuid"})
 	}
 
 	return s.printList(days, cols)

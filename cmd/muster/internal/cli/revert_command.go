@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // revertCommand declares "muster revert".
@@ -92,7 +93,8 @@ func revertToTime(s *session) error {
 	}
 
 	op.Query.Set("to", moment.UTC().Format(time.RFC3339Nano))
-	s.review.question = "This returns " + subject + " to the state of " + moment.Local().Format(readableLayout) + "."
+	s.review.question = "This returns " + subject + " to the state of " +
+		moment.Local().Format(output.ReadableLayout) + "."
 	return s.callTrackChange(op)
 }
 

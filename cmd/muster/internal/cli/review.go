@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -131,7 +132,7 @@ func (s *session) confirmPlan(plan, question, planID string) (string, error) {
 		return "", nil
 	}
 
-	err := s.confirm("yes", strings.TrimPrefix(plan+"\n", "\n")+oneLine(question))
+	err := s.confirm("yes", strings.TrimPrefix(plan+"\n", "\n")+output.OneLine(question))
 	if errors.Is(err, errNoTerminal) && planID != "" && s.cmd.Flags().Lookup("plan") != nil {
 		err = fmt.Errorf("%w, or --plan %s to do exactly what is shown", err, planID)
 	}
@@ -142,7 +143,7 @@ func (s *session) confirmPlan(plan, question, planID string) (string, error) {
 
 // showPlan prints a plan that needs no answer to standard error.
 func (s *session) showPlan(plan string) {
-	if plan != "" && s.tabular() && s.peek("quiet") != "true" {
+	if plan != "" && s.out.IsTabular() && s.peek("quiet") != "true" {
 		_, _ = io.WriteString(s.cmd.ErrOrStderr(), plan+"\n") // an error cannot be reported
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -106,7 +107,7 @@ func listRevisions(s *session, op client.Op) error {
 
 	items := make([]json.RawMessage, len(revisions))
 	for i, rev := range revisions {
-		if s.tabular() {
+		if s.out.IsTabular() {
 			rev = abbreviated(rev)
 		}
 
@@ -116,8 +117,8 @@ func listRevisions(s *session, op client.Op) error {
 	return s.printList(items, revisionColumns())
 }
 
-func revisionColumns() []column {
-	return columns("NUMBER", "number", "TIME", "created", "USER", "actor", "STATE", "state", "COMMIT", "commit",
+func revisionColumns() []output.Column {
+	return output.Columns("NUMBER", "number", "TIME", "created", "USER", "actor", "STATE", "state", "COMMIT", "commit",
 		"TITLE", "title")
 }
 
@@ -139,12 +140,12 @@ func showRevision(s *session, op client.Op) error {
 		return err
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(rev), revisionColumns())
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(rev), revisionColumns())
 	}
 
 	for _, line := range revisionLines(rev) {
-		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(line)); err != nil {
 			return err
 		}
 	}
@@ -240,11 +241,11 @@ func showRevisionDiff(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(model.ToJSON(diff))
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(model.ToJSON(diff))
 	}
 
-	if len(diff.Objects) == 0 && s.tabular() {
+	if len(diff.Objects) == 0 && s.out.IsTabular() {
 		s.note("revision %d has no diff: see muster revision show %[1]d", diff.Number)
 	}
 
@@ -253,8 +254,8 @@ func showRevisionDiff(s *session, op client.Op) error {
 
 // printRevisionObjects prints changed objects with their diffs. more is the number of objects that are not listed.
 func (s *session) printRevisionObjects(objects []model.RevisionObject, more int) error {
-	if !s.tabular() {
-		return printStructs(s, objects, columns("NAME", "name", "ACTION", "action", "NOTE", "note", "DIFF", "diff"))
+	if !s.out.IsTabular() {
+		return printStructs(s, objects, output.Columns("NAME", "name", "ACTION", "action", "NOTE", "note", "DIFF", "diff"))
 	}
 
 	var b strings.Builder
@@ -266,7 +267,7 @@ func (s *session) printRevisionObjects(objects []model.RevisionObject, more int)
 		fmt.Fprintf(&b, "and %d more\n", more)
 	}
 
-	_, err := io.WriteString(s.w, b.String())
+	_, err := io.WriteString(s.out.W, b.String())
 	return err
 }
 
@@ -276,11 +277,11 @@ func writeRevisionObject(b *strings.Builder, object model.RevisionObject) {
 		heading += " (" + object.Note + ")"
 	}
 
-	fmt.Fprintln(b, oneLine(heading))
+	fmt.Fprintln(b, output.OneLine(heading))
 	for line := range strings.Lines(strings.TrimPrefix(object.Diff, "--- before\n+++ after\n")) {
 		// Someone else wrote the text, so it must not control the terminal. Tabs are harmless.
 		line = strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\t", "    ")
-		fmt.Fprintln(b, "  "+oneLine(line))
+		fmt.Fprintln(b, "  "+output.OneLine(line))
 	}
 }
 
@@ -371,7 +372,7 @@ func (c *createdRevisions) take() (numbers []int, awaiting []string) {
 func (s *session) noteRevisions(rollout string) {
 	const maxListed = 5
 	numbers, awaiting := s.revisions.take()
-	if !s.tabular() {
+	if !s.out.IsTabular() {
 		return
 	}
 
@@ -379,7 +380,7 @@ func (s *session) noteRevisions(rollout string) {
 	case len(numbers) == 0:
 	case len(numbers) == 1 && revisionHeading(numbers[0], s.revisions.known) == "Revision "+rollout:
 	case len(numbers) == 1:
-		s.note("%s", oneLine(revisionHeading(numbers[0], s.revisions.known)))
+		s.note("%s", output.OneLine(revisionHeading(numbers[0], s.revisions.known)))
 	case len(numbers) <= maxListed:
 		s.note("Revisions %s", joinNumbers(numbers))
 	default:
@@ -393,7 +394,7 @@ func (s *session) noteRevisions(rollout string) {
 	}
 
 	for _, env := range awaiting {
-		s.note("%s", oneLine(env+" is waiting for promotion: muster promote "+model.ShellWord(env)))
+		s.note("%s", output.OneLine(env+" is waiting for promotion: muster promote "+model.ShellWord(env)))
 	}
 }
 

@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"strconv"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func roleNoun() noun {
@@ -10,7 +12,7 @@ func roleNoun() noun {
 		Type:     typeNamed("role"),
 		word:     "role",
 		argument: "ROLE",
-		columns: columns("NAME", "name", "APPLICATIONS", "applications", "AFTER", "after",
+		columns: output.Columns("NAME", "name", "APPLICATIONS", "applications", "AFTER", "after",
 			"DESCRIPTION", "description", "SELECTOR", "q"),
 		waits: waitsForAll,
 		fields: []fieldFlag{

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -84,7 +85,7 @@ func cancelChangeVariant() command {
 			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
-			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
+			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), output.Columns("DONE", "done")...)}
 			return s.callForChange(cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
 		},
 	}
@@ -105,7 +106,9 @@ ID or --change, it deletes the host's newest failed change.`,
 	}
 }
 
-func changeColumns() []column { return columns("NUMBER", "orderNum", "DESCRIPTION", "description") }
+func changeColumns() []output.Column {
+	return output.Columns("NUMBER", "orderNum", "DESCRIPTION", "description")
+}
 
 // rolloutIDLength is the length of a rollout's ID, which may happen to consist of digits.
 const rolloutIDLength = 12
@@ -216,11 +219,11 @@ func listChanges(s *session) error {
 	op.Query.Set("show_processed", fmt.Sprint(all))
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	items = slices.DeleteFunc(items, func(doc json.RawMessage) bool {
-		created, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
+		created, err := time.Parse(spec.TimeFormat, output.Field(output.Parse(doc), "created"))
 		return err == nil && created.Before(since)
 	})
 
-	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
+	for i := 0; i < len(items) && (s.out.IsTabular() || s.out.Format == output.CSV) && err == nil; i++ {
 		var change model.ChangeView
 		if err = json.Unmarshal(items[i], &change); err != nil {
 			return fmt.Errorf("reading a change: %w", err)
@@ -233,7 +236,7 @@ func listChanges(s *session) error {
 			state = "ERROR"
 		}
 
-		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
+		doc, _ := output.Parse(items[i]).(map[string]any) // it was decoded just now
 		doc["state"] = state
 		doc["tasks"] = len(change.Tasks)
 		items[i], err = json.Marshal(doc)
@@ -243,10 +246,11 @@ func listChanges(s *session) error {
 		return err
 	}
 
-	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
+	cols := output.Columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
 		"DESCRIPTION", "description", "CAUSE", "cause")
-	if !all || slices.ContainsFunc(items, func(doc json.RawMessage) bool { return field(parse(doc), "waiting") != "" }) {
-		cols = append(cols, columns("WAITS", "waiting")...)
+	isWaiting := func(doc json.RawMessage) bool { return output.Field(output.Parse(doc), "waiting") != "" }
+	if !all || slices.ContainsFunc(items, isWaiting) {
+		cols = append(cols, output.Columns("WAITS", "waiting")...)
 	}
 
 	return s.printList(items, cols)
@@ -259,18 +263,18 @@ func showChange(s *session, op client.Op) error {
 		return err
 	}
 
-	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause",
+	cols := output.Columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause",
 		"DESCRIPTION", "description")
-	if retry := columns("NEXT RETRY", "retryAt"); field(parse(whole), retry[0].Field) != "" {
+	if retry := output.Columns("NEXT RETRY", "retryAt"); output.Field(output.Parse(whole), retry[0].Field) != "" {
 		cols = append(cols, retry...)
 	}
 
-	err := s.printOne(whole, cols)
-	if err != nil || !s.tabular() {
+	err := s.out.PrintOne(whole, cols)
+	if err != nil || !s.out.IsTabular() {
 		return err
 	}
 
-	_, _ = fmt.Fprintln(s.w)
+	_, _ = fmt.Fprintln(s.out.W)
 	var doc struct {
 		Tasks []json.RawMessage `json:"tasks"`
 	}
@@ -280,7 +284,7 @@ func showChange(s *session, op client.Op) error {
 
 	// A task has either an error or a reason for waiting, so the two share the REASON column.
 	for i := range doc.Tasks {
-		task, _ := parse(doc.Tasks[i]).(map[string]any)
+		task, _ := output.Parse(doc.Tasks[i]).(map[string]any)
 		if why, ok := task["waiting"]; ok {
 			task["error"] = why
 			if doc.Tasks[i], err = json.Marshal(task); err != nil {
@@ -290,7 +294,7 @@ func showChange(s *session, op client.Op) error {
 	}
 
 	return s.printList(doc.Tasks,
-		columns("TASK", "orderNum", "STATUS", "status", "APPLICATION", "application", "DESCRIPTION", "description",
+		output.Columns("TASK", "orderNum", "STATUS", "status", "APPLICATION", "application", "DESCRIPTION", "description",
 			"REASON", "error"))
 }
 
@@ -348,7 +352,7 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 	noteOnce := func(text string) {
 		if !printed[text] {
 			printed[text] = true
-			s.note("%s", oneLine(text))
+			s.note("%s", output.OneLine(text))
 		}
 	}
 
@@ -412,7 +416,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 		if task.OrderNum == 0 && strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
 			for line := range strings.SplitSeq(task.Error, "\n") {
-				s.note("change %d: %s", change.OrderNum, oneLine(line))
+				s.note("change %d: %s", change.OrderNum, output.OneLine(line))
 			}
 
 			return len(change.Tasks)
@@ -425,7 +429,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 		failed++
 		if failed <= maxShown {
-			s.note("%s", oneLine(taskText(change, task)+": "+task.Error))
+			s.note("%s", output.OneLine(taskText(change, task)+": "+task.Error))
 		}
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -138,14 +139,14 @@ func listRollouts(s *session) error {
 			Summary string `json:"revisionSummary,omitempty"`
 		}{Rollout: ro, Failed: ro.Counts.Failed}
 
-		if !s.whole() {
+		if !s.out.IsDocument() {
 			item.Summary = rolloutRevisionsText(ro)
 		}
 
 		items[i] = model.ToJSON(item)
 	}
 
-	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
+	return s.printList(items, output.Columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
 		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
 }
 
@@ -206,7 +207,7 @@ func rolloutName(ro model.Rollout) string {
 		return strconv.Itoa(ro.Revisions[0])
 	}
 
-	return oneLine(ro.ID)
+	return output.OneLine(ro.ID)
 }
 
 // rolloutID is the inverse of rolloutName. For the number of a revision, it returns the rollout that delivers it now.
@@ -258,21 +259,21 @@ func (s *session) callRollout(op client.Op) error {
 		return s.followContinuedRun(op.Params["org"], ro)
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(ro),
-			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(ro),
+			output.Columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
 
 	heading := fmt.Sprintf("Rollout %s (%s): ", rolloutName(ro), ro.Description)
 	switch {
 	case op.Name == "rollouts.cancel":
 		// The rollout stays open until the leader has canceled each of its hosts.
-		s.note("%s", oneLine(heading+"canceled"))
+		s.note("%s", output.OneLine(heading+"canceled"))
 		s.noteAfterCancel(op.Params["org"], ro)
 	case s.isWaiting:
 		s.isDescribedByRollout = true
 	default:
-		s.note("%s", oneLine(heading+progressText(ro)))
+		s.note("%s", output.OneLine(heading+progressText(ro)))
 		if ro.State == model.RolloutRunning {
 			s.note("To follow the hosts: muster rollout show %s --follow", rolloutName(ro))
 		}
@@ -304,10 +305,11 @@ func (s *session) noteAfterCancel(org string, ro model.Rollout) {
 	}
 
 	for _, line := range revisionHostLines(fmt.Sprintf("Hosts that keep the canceled revision %d", number), rev.Have) {
-		s.note("%s", oneLine(line))
+		s.note("%s", output.OneLine(line))
 	}
 
-	s.note("  to return them to the released state: muster revert %d --org %s", number, oneLine(model.ShellWord(org)))
+	s.note("  to return them to the released state: muster revert %d --org %s", number,
+		output.OneLine(model.ShellWord(org)))
 	switch {
 	case rev.Kind == model.RevisionPromotion:
 		s.note("  its revisions are waiting again: correct them in the source environment, or the next promotion is refused")
@@ -364,7 +366,7 @@ func (s *session) notePausedRollouts(restored spec.Restored) {
 	}
 
 	for _, ro := range restored.Paused {
-		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
+		s.note("%s", output.OneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
 			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
 	}
 }
@@ -393,13 +395,13 @@ func showRollout(s *session) error {
 		return err
 	}
 
-	cols := columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
-	if err := s.printOne(model.ToJSON(progress), cols); err != nil {
+	cols := output.Columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
+	if err := s.out.PrintOne(model.ToJSON(progress), cols); err != nil {
 		return err
 	}
 
 	// The wait has already printed the progress and the failures.
-	if !s.tabular() || s.isWaiting {
+	if !s.out.IsTabular() || s.isWaiting {
 		return outcome
 	}
 
@@ -412,7 +414,7 @@ func showRollout(s *session) error {
 	}
 
 	for _, line := range rolloutDetails(progress, failed) {
-		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(line)); err != nil {
 			return err
 		}
 	}
@@ -453,7 +455,7 @@ func listRolloutHosts(s *session) error {
 		return err
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
 		"wave", "REASON", "reason", "FAILED", "failure.summary", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -80,14 +81,14 @@ func showRolloutOutput(s *session) error {
 		return follower.printFull(out)
 	}
 
-	if !s.tabular() {
+	if !s.out.IsTabular() {
 		return follower.printDocument(out)
 	}
 
 	if len(out.Groups) == 0 {
 		s.note("rollout %s has not run a command on these hosts", id)
 	} else if out.Command != "" {
-		s.note("rollout %s: %s", id, oneLine(out.Command))
+		s.note("rollout %s: %s", id, output.OneLine(out.Command))
 	}
 
 	follower.allNames = true
@@ -168,12 +169,12 @@ func (f *outputFollower) printFull(out model.RolloutOutput) error {
 		}
 	}
 
-	if !f.s.tabular() {
+	if !f.s.out.IsTabular() {
 		return f.printDocument(out)
 	}
 
 	for _, g := range out.Groups {
-		if _, err := io.WriteString(f.s.w, g.Output); err != nil {
+		if _, err := io.WriteString(f.s.out.W, g.Output); err != nil {
 			return err
 		}
 
@@ -194,7 +195,7 @@ func (f *outputFollower) printFull(out model.RolloutOutput) error {
 func (f *outputFollower) noteTruncation(g model.OutputGroup) {
 	if g.Truncated {
 		f.s.note("for the full output, run: muster rollout output %s --host %s --full",
-			f.id, oneLine(model.ShellWord(g.Hosts[0])))
+			f.id, output.OneLine(model.ShellWord(g.Hosts[0])))
 	}
 }
 
@@ -296,7 +297,7 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 // line. It remembers the streamed text, so that printRest does not repeat it.
 func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
 	var live model.LiveOutput
-	if f.stream && f.s.tabular() {
+	if f.stream && f.s.out.IsTabular() {
 		// After an error, the final results still include these lines.
 		live, _ = f.s.cl.GetLiveOutput(ctx, f.org, f.id, client.WithAfter(f.cursor))
 	}
@@ -334,14 +335,14 @@ func (f *outputFollower) printLines(prefix, text string) error {
 		b.WriteString(prefix + strings.TrimSuffix(line, "\n") + "\n")
 	}
 
-	_, err := io.WriteString(f.s.w, b.String())
+	_, err := io.WriteString(f.s.out.W, b.String())
 	return err
 }
 
 // printResults prints the results of finished hosts, skipping hosts whose result was already printed. It returns the
 // first error. For formats other than tables it does nothing, because finish prints the whole output.
 func (f *outputFollower) printResults(groups []model.OutputGroup) (firstErr error) {
-	if !f.s.tabular() {
+	if !f.s.out.IsTabular() {
 		return nil
 	}
 
@@ -379,7 +380,7 @@ func (f *outputFollower) printRest(g model.OutputGroup) error {
 		rest, continues := notStreamed(f.streamed[host], g.Output)
 		delete(f.streamed, host)
 		if !continues {
-			f.s.note("%s: lines were skipped; this is its stored output", oneLine(host))
+			f.s.note("%s: lines were skipped; this is its stored output", output.OneLine(host))
 		}
 
 		if err := f.printLines(host+": ", rest); err != nil {
@@ -416,7 +417,7 @@ func notStreamed(streamed, stored string) (string, bool) {
 // heading names the hosts of a group and their result. Only hosts that have succeeded may be abbreviated.
 func (f *outputFollower) heading(g model.OutputGroup) string {
 	hosts := strings.Join(g.Hosts, ", ")
-	if g.State == model.RolloutSucceeded && !f.allNames && f.s.form != formWide {
+	if g.State == model.RolloutSucceeded && !f.allNames && f.s.out.Format != output.Wide {
 		hosts = someHosts(g.Hosts)
 	}
 
@@ -425,13 +426,13 @@ func (f *outputFollower) heading(g model.OutputGroup) string {
 		result = g.Step + " " + result
 	}
 
-	return oneLine(strings.TrimSuffix(hosts+": "+result+": "+g.Reason, ": "))
+	return output.OneLine(strings.TrimSuffix(hosts+": "+result+": "+g.Reason, ": "))
 }
 
 func (f *outputFollower) printGroup(g model.OutputGroup) error {
 	head := f.heading(g)
 	if first, again := f.shown[g.ID]; again && g.Output != "" {
-		head = head + ", with the output of " + oneLine(first)
+		head = head + ", with the output of " + output.OneLine(first)
 		g.Output = ""
 	} else {
 		f.shown[g.ID] = g.Hosts[0]
@@ -448,8 +449,8 @@ func (f *outputFollower) printGroup(g model.OutputGroup) error {
 
 // printDocument prints the output for programs: the document, or a row for each host.
 func (f *outputFollower) printDocument(out model.RolloutOutput) error {
-	if f.s.whole() {
-		return f.s.printDocument(model.ToJSON(out))
+	if f.s.out.IsDocument() {
+		return f.s.out.PrintDocument(model.ToJSON(out))
 	}
 
 	type hostOutput struct {
@@ -467,7 +468,7 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 	}
 
 	return printStructs(f.s, rows,
-		columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
+		output.Columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
 }
 
 // finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
@@ -478,7 +479,7 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 		return err
 	}
 
-	if !f.s.tabular() {
+	if !f.s.out.IsTabular() {
 		out, err := f.fetch(ctx, 0)
 		if err != nil {
 			return err

@@ -20,6 +20,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 // section is a heading in "muster --help", with its commands.
@@ -132,22 +135,22 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) int {
 
 	var own *statusError
 	if err != nil && !(errors.As(err, &own) && own.printed) {
-		_, _ = fmt.Fprintln(root.ErrOrStderr(), "muster: "+oneLine(err.Error()))
+		_, _ = fmt.Fprintln(root.ErrOrStderr(), "muster: "+output.OneLine(err.Error()))
 	}
 
 	return exitStatus(err)
 }
 
 func run(ctx context.Context, root *cobra.Command, args []string) error {
-	args, err := Normalize(root, args)
+	args, err := suggest.Normalize(root, args)
 	if err != nil {
-		return err
+		return usageError(err)
 	}
 
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		return withCommandAdvice(root, args[commandStart(root, args):], err)
+		return withCommandAdvice(root, args, err)
 	}
 
 	return refuseHelpOfProgram(cmd)
@@ -175,9 +178,9 @@ func refuseUnknownTopics(root *cobra.Command) {
 	}
 
 	help.Args = func(_ *cobra.Command, args []string) error {
-		if _, rest := findCommand(root, args); len(rest) > 0 {
+		if _, rest := suggest.FindCommand(root, args); len(rest) > 0 {
 			return usagef("there is no command or topic %q: %s", strings.Join(args, " "),
-				cmp.Or(adviceForCommand(root, args), "muster --help lists them"))
+				cmp.Or(suggest.ForCommand(root, args), "muster --help lists them"))
 		}
 
 		return nil

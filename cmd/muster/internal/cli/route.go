@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -66,8 +67,8 @@ func (s *session) fill(op *client.Op, args []string) error {
 
 // queryParameterOf returns the name of the query parameter that a flag sets.
 func queryParameterOf(flag string) string {
-	if k := kindOfParam(flag); k.flag == flag {
-		return k.name
+	if k := syntax.KindOfParam(flag); k.Flag == flag {
+		return k.Name
 	}
 
 	return strings.ReplaceAll(flag, "-", "_")
@@ -107,10 +108,10 @@ func (s *session) named(param string, params map[string]string) (err error) {
 	case "env":
 		params[param], err = s.environment(params["host"])
 	default:
-		k := kindOfParam(param)
-		params[param] = s.text(k.flag)
+		k := syntax.KindOfParam(param)
+		params[param] = s.text(k.Flag)
 		if params[param] == "" {
-			err = usagef("%s needs a %s: pass --%s", s.cmd.CommandPath(), k.name, k.flag)
+			err = usagef("%s needs a %s: pass --%s", s.cmd.CommandPath(), k.Name, k.Flag)
 		}
 	}
 

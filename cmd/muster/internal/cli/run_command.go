@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -99,7 +101,7 @@ func runHostCommand(s *session) error {
 	follower := s.newOutputFollower(op.Params["org"], started.ID)
 	follower.stream = s.on("stream") || started.Hosts == 1
 	follower.waitsForOffline = s.on("wait-offline")
-	if started.Hosts > 1 && s.tabular() {
+	if started.Hosts > 1 && s.out.IsTabular() {
 		s.note("Rollout %s to %s", started.ID, hostCount(started.Hosts))
 	}
 
@@ -164,10 +166,10 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 
 // missingDashError returns the error for arguments without "--", which could be hosts or a program.
 func missingDashError(s *session) error {
-	target := quoteWord(s.args[0])
+	target := syntax.QuoteWord(s.args[0])
 	program := s.args[1:]
 	if selector := s.peek("selector"); selector != "" {
-		target = "-l " + quoteWord(selector)
+		target = "-l " + syntax.QuoteWord(selector)
 		program = s.args
 	} else if len(program) > 0 && strings.ContainsAny(s.args[0], "*?:=") {
 		target = "-l " + target
@@ -180,7 +182,7 @@ func missingDashError(s *session) error {
 
 	line := strings.Join(program, " ")
 	if strings.ContainsAny(line, "|;&<>$") {
-		line = "sh -c " + quoteWord(line)
+		line = "sh -c " + syntax.QuoteWord(line)
 	}
 
 	return usagef("write -- before the program: did you mean muster run %s -- %s?", target, line)
@@ -253,6 +255,6 @@ func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
 	if err == nil {
 		f.s.note("%s", done)
 	} else if ctx.Err() == nil {
-		f.s.note("not canceled: %s", oneLine(err.Error()))
+		f.s.note("not canceled: %s", output.OneLine(err.Error()))
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func searchCommand() command {
@@ -30,8 +31,8 @@ func searchObjects(s *session) error {
 		return err
 	}
 
-	if err := s.printList(documentsOf(found.Items),
-		columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
+	if err := s.printList(output.Documents(found.Items),
+		output.Columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
 		return err
 	}
 

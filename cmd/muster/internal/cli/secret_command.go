@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -38,7 +40,7 @@ func secretCommand() command {
 						short:   "list the shared secrets of all levels instead, and where they are shared",
 						route:   "shares.list",
 						list:    true,
-						columns: columns("SETTING", "setting", "WITH", "with"),
+						columns: output.Columns("SETTING", "setting", "WITH", "with"),
 					},
 				},
 			},
@@ -163,7 +165,7 @@ func listSecrets(s *session, op client.Op) error {
 	}
 
 	secrets := slices.DeleteFunc(settings, func(doc json.RawMessage) bool { return !isSecret(doc) })
-	return s.printList(secrets, columns("KEY", "key", "VALUE", "value"))
+	return s.printList(secrets, output.Columns("KEY", "key", "VALUE", "value"))
 }
 
 // checkIsSecret returns an error unless the setting that op refers to is a secret.
@@ -213,7 +215,7 @@ func secretLevel(s *session) (segments []string, err error) {
 
 	flag := objects[0]
 	name := s.text(flag)
-	kind := kindWhere(func(k kind) bool { return k.flag == flag }).name
+	kind := syntax.KindWhere(func(k syntax.Kind) bool { return k.Flag == flag }).Name
 	switch {
 	case host != "" && (kind == "platform" || kind == "distribution"):
 		return append(segments, kind), nil
@@ -232,12 +234,12 @@ func sendShare(format string) func(*session, client.Op) error {
 		}
 
 		share, _ := op.Body.(model.Share)
-		if !s.tabular() {
-			return s.printOne(model.ToJSON(share), nil)
+		if !s.out.IsTabular() {
+			return s.out.PrintOne(model.ToJSON(share), nil)
 		}
 
 		s.reported = true
-		s.note("%s", oneLine(fmt.Sprintf(format, share.Setting, share.With)))
+		s.note("%s", output.OneLine(fmt.Sprintf(format, share.Setting, share.With)))
 		return nil
 	}
 }
@@ -323,11 +325,11 @@ func sealSetting(s *session) error {
 		return usageError(err)
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(model.Setting{Key: s.args[0], Sealed: text}), nil)
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(model.Setting{Key: s.args[0], Sealed: text}), nil)
 	}
 
-	s.note("%s", oneLine("sealed for "+path+" of organization "+op.Params["org"]))
-	_, err = fmt.Fprintln(s.w, "!sealed", text)
+	s.note("%s", output.OneLine("sealed for "+path+" of organization "+op.Params["org"]))
+	_, err = fmt.Fprintln(s.out.W, "!sealed", text)
 	return err
 }

@@ -12,12 +12,10 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/selector"
 )
-
-// selectorArgument is the argument of commands that take a selector without --selector.
-const selectorArgument = "[SELECTOR...]"
 
 // fleetPage is how many items one request asks for.
 const fleetPage = 10_000
@@ -175,7 +173,7 @@ func (s *session) noteWarnings(warnings []string) {
 
 		// A request and its dry run have the same warnings.
 		if _, isRepeated := s.warnings.LoadOrStore(warning, true); !isRepeated {
-			s.note("warning: %s", oneLine(warning))
+			s.note("warning: %s", output.OneLine(warning))
 		}
 	}
 }
@@ -211,14 +209,14 @@ func (s *session) confirmedSelector(action string) (string, error) {
 	}
 
 	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, looseSelectorReason(list), list.Total, list.All)
-	return model.Term("id", ids...), s.confirm("yes", selectionLines(list)+oneLine(question))
+	return model.Term("id", ids...), s.confirm("yes", selectionLines(list)+output.OneLine(question))
 }
 
 // selectionLines lists the selected hosts with their addresses.
 func selectionLines(list spec.HostList) string {
 	var b strings.Builder
 	for _, h := range list.Items {
-		fmt.Fprintf(&b, "  %s\n", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
+		fmt.Fprintf(&b, "  %s\n", output.OneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
 
 	return b.String()

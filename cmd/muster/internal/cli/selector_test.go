@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 func TestNegatedTermsAreNotFlags(t *testing.T) {
@@ -12,7 +14,7 @@ func TestNegatedTermsAreNotFlags(t *testing.T) {
 	want := []string{
 		"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-l", "-app:web", "-ltier=web", " -db*",
 	}
-	if got, _ := Normalize(root, args); !slices.Equal(got, want) {
+	if got, _ := suggest.Normalize(root, args); !slices.Equal(got, want) {
 		t.Errorf("the arguments are %q", got)
 	}
 }
@@ -27,7 +29,7 @@ func TestFlagsOfOtherToolsAreRewritten(t *testing.T) {
 		"setting list --role web":        "setting list --role web",
 		"describe host/web1":             "host describe web1",
 	} {
-		if got, err := Normalize(root, strings.Fields(line)); strings.Join(got, " ") != want {
+		if got, err := suggest.Normalize(root, strings.Fields(line)); strings.Join(got, " ") != want {
 			t.Errorf("%s becomes %q: %v", line, got, err)
 		}
 	}
@@ -36,15 +38,6 @@ func TestFlagsOfOtherToolsAreRewritten(t *testing.T) {
 func TestEnvironmentNarrowsAllAlternatives(t *testing.T) {
 	if got := bothSelectors("a or b", "env:x"); got != "(a or b) env:x" {
 		t.Errorf("the selector is %s", got)
-	}
-}
-
-func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
-	var out strings.Builder
-	items := documentsOf([]map[string]any{{"a": "x,\"y\"\nz", "b": -1}, {"a": "=cmd();=1;a", "b": "e\x1b[2J"}})
-	err := printer{&out, formCSV}.printList(items, columns("A", "a", "B", "b"))
-	if want := "A,B\n\"x,\"\"y\"\"\nz\",-1\n'=cmd();'=1;a,e [2J\n"; err != nil || out.String() != want {
-		t.Errorf("%q, %v", out.String(), err)
 	}
 }
 

@@ -10,16 +10,16 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 )
 
 // session holds the state of one invocation of a client command. It is unrelated to login sessions and SSH sessions.
 type session struct {
-	printer
+	out     output.Printer
 	ctx     context.Context
 	cl      *client.Client // nil for commands without the API
 	cmd     *cobra.Command
@@ -62,7 +62,7 @@ func newSession(cmd *cobra.Command, args []string, env func(string) string) *ses
 		s.ctx = context.Background()
 	}
 
-	s.printer = printer{cmd.OutOrStdout(), s.peek("output")}
+	s.out = output.Printer{W: cmd.OutOrStdout(), Format: s.peek("output")}
 	if s.peek("debug") == "true" {
 		s.http = debugClient(cmd.ErrOrStderr())
 	}
@@ -148,8 +148,7 @@ func readSecret(path string) (string, error) {
 	return secret, nil
 }
 
-// isTerminal reports whether w is a terminal.
-func isTerminal(w any) bool {
-	f, ok := w.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
+// printStructs is printList for values that are not encoded yet.
+func printStructs[T any](s *session, list []T, cols []output.Column) error {
+	return s.printList(output.Documents(list), cols)
 }

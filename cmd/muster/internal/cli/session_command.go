@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // sessionCommand declares "muster session", which lists, replays and ends the SSH sessions that pass through
@@ -35,7 +36,7 @@ func sessionCommand() command {
 				example: "  muster session list --open\n  muster session list Prod/web1",
 				long: `List the SSH sessions of the last 90 days, newest first. You see your own sessions, and all sessions
 on the hosts that you administer. Sessions on deleted hosts are included.`,
-				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
+				columns: output.Columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
 					"USER", "user", "STARTED", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("open", false, "list only sessions that are still open")
@@ -55,7 +56,7 @@ on the hosts that you administer. Sessions on deleted hosts are included.`,
 				use:     "request HOST",
 				short:   "Request an hour of SSH access to a host that requires approval",
 				route:   "host.ssh.request",
-				columns: columns("UNTIL", "until"),
+				columns: output.Columns("UNTIL", "until"),
 				long: `Request SSH access to a host whose environment requires approval for sessions. Access lasts for one
 hour from the approval, and open sessions end when the hour is over.`,
 			},
@@ -103,7 +104,7 @@ const longestPause = 2 * time.Second
 // pauses limited to longestPause. With --cast, it prints the recording unchanged.
 func play(s *session, op client.Op) error {
 	if s.on("cast") {
-		return s.cl.Stream(s.ctx, op, nil, 0, s.w)
+		return s.cl.Stream(s.ctx, op, nil, 0, s.out.W)
 	}
 
 	speed, err := s.cmd.Flags().GetFloat64("speed")
@@ -118,12 +119,12 @@ func play(s *session, op client.Op) error {
 		return err
 	}
 
-	paced := isTerminal(s.w)
+	paced := output.IsTerminal(s.out.W)
 	if paced {
-		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // reset the colors and show the cursor
+		defer fmt.Fprint(s.out.W, "\x1b[m\x1b[?25h\n") // reset the colors and show the cursor
 	}
 
-	return playCast(&cast, s.w, func(pause time.Duration) error {
+	return playCast(&cast, s.out.W, func(pause time.Duration) error {
 		if paced {
 			select {
 			case <-time.After(min(time.Duration(float64(pause)/speed), longestPause)):

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -53,7 +54,7 @@ and keys, use muster secret.`,
 						level:   settingLevel,
 						flags:   settingLevelFlags,
 						list:    true,
-						columns: columns("KEY", "key", "VALUE", "value", "FROM", "from"),
+						columns: output.Columns("KEY", "key", "VALUE", "value", "FROM", "from"),
 					},
 					{when: "all", short: "list the settings of all levels", route: "tree.settings.list", send: settingTree},
 				},
@@ -89,8 +90,8 @@ and keys, use muster secret.`,
 	}
 }
 
-func settingColumns() []column {
-	return columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts",
+func settingColumns() []output.Column {
+	return output.Columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts",
 		"PROBLEM", "problem")
 }
 
@@ -101,8 +102,8 @@ func showSetting(s *session, op client.Op) error {
 		return s.explainMissing(op, err)
 	}
 
-	err := s.printOne(doc, settingColumns())
-	if s.tabular() && isSecret(doc) && s.peek("show-secrets") != "true" {
+	err := s.out.PrintOne(doc, settingColumns())
+	if s.out.IsTabular() && isSecret(doc) && s.peek("show-secrets") != "true" {
 		s.note("The value is masked. To see it, pass --show-secrets.")
 	}
 
@@ -130,7 +131,7 @@ func (s *session) explainMissing(op client.Op, err error) error {
 	}
 
 	source := e.Candidates[max(0, slices.IndexFunc(e.Candidates, func(c model.Candidate) bool { return c.Counts }))]
-	value := runewidth.Truncate(field(parse(model.ToJSON(source)), "value"), maxShownValue, "…")
+	value := runewidth.Truncate(output.Field(output.Parse(model.ToJSON(source)), "value"), maxShownValue, "…")
 	line := "muster setting explain " + model.ShellWord(key)
 	for _, flag := range s.given("env", "role", "host", "app", "platform", "distribution") {
 		line += " --" + flag + " " + model.ShellWord(s.peek(flag))
@@ -370,7 +371,7 @@ func sendSetting(s *session, op client.Op) error {
 		s.expectDesiredState(op) // make the wait check the hosts, where this value may have failed before
 	}
 
-	if !s.tabular() {
+	if !s.out.IsTabular() {
 		return nil
 	}
 
@@ -381,7 +382,7 @@ func sendSetting(s *session, op client.Op) error {
 		change = after
 	}
 
-	s.note("%s", oneLine("Set "+s.args[0]+" on "+settingOwner(op)+": "+change))
+	s.note("%s", output.OneLine("Set "+s.args[0]+" on "+settingOwner(op)+": "+change))
 
 	// The setting is new. If nothing uses it, its key may be misspelled.
 	if before == noSetting {
@@ -408,12 +409,12 @@ func settingOwner(op client.Op) string {
 // deleteSetting deletes a setting, and for tables prints the value that it had.
 func deleteSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)
-	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.tabular() {
+	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
 	s.reported = true
-	s.note("%s", oneLine("Deleted "+s.args[0]+" from "+settingOwner(op)+": "+before+" -> "+noSetting))
+	s.note("%s", output.OneLine("Deleted "+s.args[0]+" from "+settingOwner(op)+": "+before+" -> "+noSetting))
 	return nil
 }
 
@@ -438,7 +439,7 @@ func (s *session) warnUnused(bulk client.Op) {
 	}
 
 	s.note("%s",
-		oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
+		output.OneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
 }
 
 // warnOverridden prints a warning if the key that a request has set on the organization or an environment is also set
@@ -473,7 +474,7 @@ func (s *session) warnOverridden(bulk client.Op) {
 	}
 
 	if len(levels) > 0 {
-		s.note("%s", oneLine(fmt.Sprintf("warning: %s is also set on %s, which takes precedence: see %s list --all",
+		s.note("%s", output.OneLine(fmt.Sprintf("warning: %s is also set on %s, which takes precedence: see %s list --all",
 			s.args[0], someHosts(slices.Compact(levels)), s.cmd.Parent().CommandPath())))
 	}
 }
@@ -496,7 +497,7 @@ func (s *session) showOp(bulk client.Op) client.Op {
 
 // shownSetting returns the value of the setting as text, masked if it is secret.
 func (s *session) shownSetting(bulk client.Op) string {
-	if !s.tabular() && !s.isWaiting {
+	if !s.out.IsTabular() && !s.isWaiting {
 		return ""
 	}
 
@@ -519,7 +520,7 @@ func (s *session) shownSetting(bulk client.Op) string {
 		return "!ref " + reference.Value[model.ReferenceField]
 	}
 
-	return runewidth.Truncate(field(parse(doc), "value"), maxShownValue, "…")
+	return runewidth.Truncate(output.Field(output.Parse(doc), "value"), maxShownValue, "…")
 }
 
 // explain implements "muster setting explain". It prints a setting's effective value. A table is followed by the
@@ -530,9 +531,9 @@ func explain(s *session, op client.Op) error {
 		return err
 	}
 
-	if err := s.printOne(response,
-		columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
-		!s.tabular() {
+	if err := s.out.PrintOne(response,
+		output.Columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
+		!s.out.IsTabular() {
 		return err
 	}
 
@@ -542,7 +543,7 @@ func explain(s *session, op client.Op) error {
 	}
 
 	if doc.Problem != "" {
-		s.note("%s", oneLine("warning: "+doc.Problem))
+		s.note("%s", output.OneLine("warning: "+doc.Problem))
 	}
 
 	var rows []json.RawMessage
@@ -559,8 +560,8 @@ func explain(s *session, op client.Op) error {
 		rows = append(rows, model.ToJSON(candidate))
 	}
 
-	_, _ = fmt.Fprintln(s.w)
-	return s.printList(rows, columns("VALUE", "value", "KIND", "kind", "SOURCE", "from", "RESULT", "why"))
+	_, _ = fmt.Fprintln(s.out.W)
+	return s.printList(rows, output.Columns("VALUE", "value", "KIND", "kind", "SOURCE", "from", "RESULT", "why"))
 }
 
 // sourceOf shortens the path of a setting to its owner within the organization, such as "roles/web".

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // sshCommand declares "muster ssh", which reaches a host's machine through its agent instead of an open port.
@@ -75,7 +76,7 @@ func runSSH(s *session) error {
 			return err
 		}
 
-		_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
+		_, err = fmt.Fprintln(s.out.W, "*", key) // ssh has asked for this host only
 		return err
 	}
 
@@ -137,23 +138,12 @@ func (s *session) relaySSH(account string, params map[string]string) error {
 		return usagef("--stdio needs the account: specify ACCOUNT@HOST")
 	}
 
-	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
+	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.out.W)
 	if reason != "" {
 		return errors.New("the session has ended: " + reason)
 	}
 
 	return err
-}
-
-var shellWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,+@-]+$`)
-
-// quoteWord quotes a word for a shell, and for OpenSSH's configuration.
-func quoteWord(word string) string {
-	if shellWord.MatchString(word) {
-		return word
-	}
-
-	return "'" + strings.ReplaceAll(word, "'", `'"'"'`) + "'"
 }
 
 // sshOptions returns the options with which OpenSSH connects through this program, with the flags that it was given.
@@ -163,7 +153,7 @@ func (s *session) sshOptions() ([]string, error) {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
 
-	line := quoteWord(self) + " ssh"
+	line := syntax.QuoteWord(self) + " ssh"
 	for _, flag := range s.given("server", "context", "user", "password-file", "api-key-file", "org", "env") {
 		value := s.text(flag)
 		if strings.HasSuffix(flag, "-file") {
@@ -172,7 +162,7 @@ func (s *session) sshOptions() ([]string, error) {
 			}
 		}
 
-		line += " " + quoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
+		line += " " + syntax.QuoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
 	}
 
 	return []string{ // %n is the name as it was typed; %h is in lower case
@@ -187,7 +177,7 @@ func (s *session) printSSHConfig() error {
 		return err
 	}
 
-	_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
+	_, err = fmt.Fprintf(s.out.W, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
 	return err
 }
 
@@ -214,7 +204,7 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 
 	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
 	cmd.Stdin = s.cmd.InOrStdin()
-	cmd.Stdout = s.w
+	cmd.Stdout = s.out.W
 	cmd.Stderr = s.cmd.ErrOrStderr()
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
 	err = cmd.Run()

@@ -9,6 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -20,7 +22,7 @@ A selector limits the hosts that are counted, and --env also limits the other se
 
 func statusCommand() command {
 	return command{
-		use:     "status " + selectorArgument,
+		use:     "status " + syntax.SelectorArgument,
 		short:   "Show what needs attention: hosts, rollouts, approvals and the cluster",
 		long:    statusHelp,
 		example: "  muster status\n  muster status app:web --by package.openssl\n  muster status --since 24h -o csv",
@@ -34,7 +36,7 @@ func statusCommand() command {
 			use:     "status",
 			route:   "fleet.history",
 			list:    true,
-			columns: append(columns("TIME", "time"), statusColumns()...),
+			columns: append(output.Columns("TIME", "time"), statusColumns()...),
 			flags: func(f *pflag.FlagSet) {
 				f.String("since", "", "list the counts for each quarter of an hour since this `TIME`, like 24h or 7d")
 			},
@@ -43,7 +45,7 @@ func statusCommand() command {
 }
 
 func showStatus(s *session) error {
-	if s.text("by") != "" || (!s.tabular() && !s.whole()) {
+	if s.text("by") != "" || (!s.out.IsTabular() && !s.out.IsDocument()) {
 		return countHosts(s, cmp.Or(s.text("by"), "state"))
 	}
 
@@ -52,18 +54,18 @@ func showStatus(s *session) error {
 	summary, err := s.readOverview()
 	if err != nil {
 		for _, problem := range problems {
-			s.note("Cluster: %s", oneLine(problem))
+			s.note("Cluster: %s", output.OneLine(problem))
 		}
 
 		return err
 	}
 
 	summary.ClusterProblems = problems
-	if s.whole() {
-		return s.printValue(summary)
+	if s.out.IsDocument() {
+		return s.out.PrintValue(summary)
 	}
 
-	_, err = io.WriteString(s.w, summary.text())
+	_, err = io.WriteString(s.out.W, summary.text())
 	return err
 }
 
@@ -85,17 +87,17 @@ func countHosts(s *session, key string) error {
 		return err
 	}
 
-	cols := columns(strings.ToUpper(key), "value", "HOSTS", "count")
-	if s.form != formTable {
+	cols := output.Columns(strings.ToUpper(key), "value", "HOSTS", "count")
+	if s.out.Format != output.Table {
 		cols = append(cols, statusColumns()...)
 	}
 
-	return s.printList(documentsOf(list.Groups), append(cols, columns("SUCH AS", "hosts")...))
+	return s.printList(output.Documents(list.Groups), append(cols, output.Columns("SUCH AS", "hosts")...))
 }
 
-func statusColumns() (cols []column) {
+func statusColumns() (cols []output.Column) {
 	for _, status := range model.HostStatuses() {
-		cols = append(cols, column{Title: strings.ToUpper(string(status)), Field: "states." + string(status)})
+		cols = append(cols, output.Column{Title: strings.ToUpper(string(status)), Field: "states." + string(status)})
 	}
 
 	return cols

@@ -7,6 +7,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -122,7 +123,7 @@ func (o *statusOverview) text() string {
 	if len(o.ClusterProblems) > 0 {
 		b.WriteString("Cluster problems\n")
 		for _, problem := range o.ClusterProblems {
-			b.WriteString("  " + oneLine(problem) + "\n")
+			b.WriteString("  " + output.OneLine(problem) + "\n")
 		}
 
 		b.WriteString("    Next: muster cluster status\n\n")
@@ -143,7 +144,7 @@ func (o *statusOverview) writeSection(b *strings.Builder, heading string, entrie
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	for _, entry := range shown {
-		_, _ = fmt.Fprintf(w, "  %s\t%s\t%s\n", oneLine(entry.subject), entry.state, oneLine(entry.details))
+		_, _ = fmt.Fprintf(w, "  %s\t%s\t%s\n", output.OneLine(entry.subject), entry.state, output.OneLine(entry.details))
 	}
 
 	_ = w.Flush() // writing to a strings.Builder never fails
@@ -153,12 +154,12 @@ func (o *statusOverview) writeSection(b *strings.Builder, heading string, entrie
 	for i, entry := range shown {
 		b.WriteString(strings.TrimRight(lines[i], " ") + "\n")
 		if entry.next != "" {
-			b.WriteString("    Next: muster " + oneLine(entry.next+o.scope) + "\n")
+			b.WriteString("    Next: muster " + output.OneLine(entry.next+o.scope) + "\n")
 		}
 	}
 
 	if more := len(entries) - len(shown); more > 0 {
-		fmt.Fprintf(b, "  and %d more: muster %s\n", more, oneLine(listAll+o.scope))
+		fmt.Fprintf(b, "  and %d more: muster %s\n", more, output.OneLine(listAll+o.scope))
 	}
 
 	b.WriteString("\n")
@@ -227,7 +228,7 @@ func rolloutEntry(ro model.Rollout) statusEntry {
 func approvalEntry(request model.StoredRequest) statusEntry {
 	return statusEntry{
 		subject: request.ID,
-		state:   oneLine("by " + request.Actor),
+		state:   output.OneLine("by " + request.Actor),
 		details: request.Description,
 		next:    "approval show " + request.ID,
 	}
@@ -242,7 +243,7 @@ func promotionEntry(track model.Track) statusEntry {
 
 	entry := statusEntry{
 		subject: track.Environment,
-		state:   oneLine("from " + track.PromoteFrom),
+		state:   output.OneLine("from " + track.PromoteFrom),
 		details: fmt.Sprintf("revision %d: %s", newest.Number, title),
 		next:    "promote " + model.ShellWord(track.Environment),
 	}

@@ -3,11 +3,11 @@ package cli
 import (
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"github.com/mattn/go-runewidth"
-	"golang.org/x/term"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // statusLine shows progress on a terminal, in one line that is overwritten.
@@ -17,26 +17,17 @@ type statusLine struct {
 }
 
 func newStatusLine(w io.Writer) statusLine {
-	if !isTerminal(w) {
+	if !output.IsTerminal(w) {
 		return statusLine{w: w}
 	}
 
-	return statusLine{
-		w: w,
-		width: func() int {
-			if n, _, err := term.GetSize(int(w.(*os.File).Fd())); err == nil && n > 0 {
-				return n
-			}
-
-			return 80
-		},
-	}
+	return statusLine{w: w, width: func() int { return output.ScreenWidth(w) }}
 }
 
 func (l statusLine) set(text string) {
 	if l.width != nil { // some terminals start a new line after the last column
 		// errors are ignored for progress
-		_, _ = fmt.Fprint(l.w, "\r\x1b[K"+runewidth.Truncate(oneLine(text), l.width()-1, ""))
+		_, _ = fmt.Fprint(l.w, "\r\x1b[K"+runewidth.Truncate(output.OneLine(text), l.width()-1, ""))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -75,7 +76,7 @@ func (s *session) readTokens() (tokens []map[string]any, err error) {
 		op := client.Op{Name: "enrolltokens.list", Params: map[string]string{"org": org, "env": env}}
 		own, err := client.List[map[string]any](s.ctx, s.cl.Direct(), op)
 		if model.CodeOf(err) == model.Forbidden && len(envs) > 1 {
-			s.note("warning: you don't have permission to list the tokens of %s", oneLine(env))
+			s.note("warning: you don't have permission to list the tokens of %s", output.OneLine(env))
 		} else if err != nil {
 			return nil, err
 		}
@@ -95,7 +96,7 @@ func listTokens(s *session) error {
 		return err
 	}
 
-	return printStructs(s, tokens, columns("ID", "id", "ENVIRONMENT", "environment", "USES", "uses", "USED", "used",
+	return printStructs(s, tokens, output.Columns("ID", "id", "ENVIRONMENT", "environment", "USES", "uses", "USED", "used",
 		"EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications", "HOST", "host", "TAKE OVER", "takeOver",
 		"OWNER", "owner"))
 }
@@ -113,7 +114,7 @@ func deleteToken(s *session) error {
 			return model.Errorf(model.NotFound, "there is no enrollment token %q: see muster token list", s.args[0])
 		}
 
-		if err := s.cmd.Flags().Set("env", cell(tokens[i]["environment"])); err != nil {
+		if err := s.cmd.Flags().Set("env", output.Cell(tokens[i]["environment"])); err != nil {
 			return err
 		}
 	}
@@ -186,7 +187,7 @@ func tokenOnlyFlag(f *pflag.FlagSet) {
 // server returns no command or the user asks for it, only the token is printed. Explanations go to standard error, so
 // that the output can be captured.
 func printInstallLine(s *session, op client.Op) error {
-	if s.on("token-only") || s.whole() {
+	if s.on("token-only") || s.out.IsDocument() {
 		return printToken(s, op)
 	}
 
@@ -207,10 +208,10 @@ func printInstallLine(s *session, op client.Op) error {
 
 	if t.Line != "" {
 		text = t.Line
-		s.note("# Paste this line on %s until %s. Keep it secret.", machines, readableTime(t.Expires))
+		s.note("# Paste this line on %s until %s. Keep it secret.", machines, output.ReadableTime(t.Expires))
 	}
 
-	_, err := fmt.Fprintln(s.w, text)
+	_, err := fmt.Fprintln(s.out.W, text)
 	return err
 }
 
@@ -221,10 +222,10 @@ func printToken(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
-	_, err := fmt.Fprintln(s.w, field(parse(doc), "token"))
+	_, err := fmt.Fprintln(s.out.W, output.Field(output.Parse(doc), "token"))
 	return err
 }

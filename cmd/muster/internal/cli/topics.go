@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // printFirstSteps prints a few commands to start with, depending on whether the user is logged in.
@@ -22,7 +24,7 @@ func printFirstSteps(w io.Writer, env func(string) string) error {
   muster org list                                        list your organizations
   muster host list                                       list the hosts
   muster whoami                                          show your user, server and organization
-`, oneLine(at.User), oneLine(at.Server))
+`, output.OneLine(at.User), output.OneLine(at.Server))
 	} else if env("MUSTER_USER")+env("MUSTER_API_KEY")+env("MUSTER_API_KEY_FILE") != "" {
 		text = `Muster keeps hosts in their desired state. Your credentials are in environment variables. Try one of:
 

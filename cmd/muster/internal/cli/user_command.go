@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 func userNoun() noun {
@@ -13,7 +14,7 @@ func userNoun() noun {
 		Type:     typeNamed("user"),
 		word:     "user",
 		argument: "NAME",
-		columns: columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "DISABLED",
+		columns: output.Columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "DISABLED",
 			"disabled"),
 		fields: []fieldFlag{
 			{name: "fullname", field: "fullname", help: "the user's full `NAME`"},
@@ -146,7 +147,7 @@ func (s *session) newPassword() (string, error) {
 	}
 
 	const hint = "put it in a file, and pass --new-password-file"
-	if !isTerminal(s.cmd.InOrStdin()) {
+	if !output.IsTerminal(s.cmd.InOrStdin()) {
 		return "", usagef("the new password is missing: %s", hint)
 	}
 
@@ -167,11 +168,11 @@ func (s *session) newPassword() (string, error) {
 	return password, nil
 }
 
-func sessionColumns() []column {
-	return columns("ID", "uuid", "KIND", "kind", "LOGIN", "method", "MFA", "mfa", "FROM", "address", "STARTED",
+func sessionColumns() []output.Column {
+	return output.Columns("ID", "uuid", "KIND", "kind", "LOGIN", "method", "MFA", "mfa", "FROM", "address", "STARTED",
 		"created", "ENDS", "expires", "WHAT", "description")
 }
 
-func identityColumns() []column {
-	return columns("ID", "uuid", "ISSUER", "issuer", "SUBJECT", "subject", "SINCE", "created")
+func identityColumns() []output.Column {
+	return output.Columns("ID", "uuid", "ISSUER", "issuer", "SUBJECT", "subject", "SINCE", "created")
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -55,8 +56,8 @@ func offboard(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printOne(model.ToJSON(report), nil)
+	if s.out.IsDocument() {
+		return s.out.PrintOne(model.ToJSON(report), nil)
 	}
 
 	if err := printStructs(s, report.Items, offboardingColumns()); err != nil || len(report.Keys) == 0 {
@@ -65,11 +66,11 @@ func offboard(s *session, op client.Op) error {
 
 	s.note("\nThese API keys have new secrets, which are shown only now:")
 	return printStructs(s, report.Keys,
-		columns("KEY", "name", "TOKEN", "token", "ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"))
+		output.Columns("KEY", "name", "TOKEN", "token", "ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"))
 }
 
-func offboardingColumns() []column {
-	return columns("KIND", "kind", "NAME", "name", "RESULT", "result")
+func offboardingColumns() []output.Column {
+	return output.Columns("KIND", "kind", "NAME", "name", "RESULT", "result")
 }
 
 // writeOffboarding formats the reports in the plan of a dry run.
@@ -79,11 +80,11 @@ func writeOffboarding(b *strings.Builder, reports []model.Offboarding) {
 			continue
 		}
 
-		fmt.Fprintf(b, "\nWhat %s has in %s, and what would happen to it:\n", oneLine(report.Username),
-			oneLine(report.Organization))
+		fmt.Fprintf(b, "\nWhat %s has in %s, and what would happen to it:\n", output.OneLine(report.Username),
+			output.OneLine(report.Organization))
 		table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 		for _, item := range report.Items {
-			_, _ = fmt.Fprintf(table, "  %s\t%s\t%s\n", item.Kind, oneLine(item.Name), oneLine(item.Result))
+			_, _ = fmt.Fprintf(table, "  %s\t%s\t%s\n", item.Kind, output.OneLine(item.Name), output.OneLine(item.Result))
 		}
 
 		_ = table.Flush() // a Builder never fails

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -50,7 +51,7 @@ func validateSite(s *session) error {
 			return usageError(err)
 		}
 
-		_, err = s.w.Write(schema)
+		_, err = s.out.W.Write(schema)
 		return err
 	}
 
@@ -80,7 +81,7 @@ func validateSite(s *session) error {
 		summary += ", but see the warnings above"
 	}
 
-	s.note("%s", oneLine(summary))
+	s.note("%s", output.OneLine(summary))
 	return nil
 }
 
@@ -111,7 +112,7 @@ func (s *session) listMistakes(mistakes []string) error {
 	}
 
 	for _, text := range mistakes {
-		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), oneLine(text)) // also with --quiet
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), output.OneLine(text)) // also with --quiet
 	}
 
 	return usagef("the site has %d mistakes, which are listed above; nothing was done", len(mistakes))

@@ -10,11 +10,11 @@ func versionCommand() command {
 		access:  offline,
 		run: func(s *session) error {
 			version := s.cmd.Root().Version
-			if s.whole() {
-				return s.printValue(map[string]string{"version": version})
+			if s.out.IsDocument() {
+				return s.out.PrintValue(map[string]string{"version": version})
 			}
 
-			_, err := fmt.Fprintln(s.w, "muster", version)
+			_, err := fmt.Fprintln(s.out.W, "muster", version)
 			return err
 		},
 	}

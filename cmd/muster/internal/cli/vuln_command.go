@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/vuln"
 )
@@ -83,9 +84,9 @@ func listVulnerabilities(s *session) error {
 
 	s.noteWarnings(doc.Warnings)
 	switch {
-	case s.whole():
-		return s.printDocument(model.ToJSON(doc))
-	case len(doc.Items) == 0 && s.tabular():
+	case s.out.IsDocument():
+		return s.out.PrintDocument(model.ToJSON(doc))
+	case len(doc.Items) == 0 && s.out.IsTabular():
 		s.noteEmptyList()
 	default:
 		if err := s.printVulnerablePackages(doc.Items); err != nil {
@@ -98,7 +99,7 @@ func listVulnerabilities(s *session) error {
 	}
 
 	for _, u := range doc.Uncovered {
-		s.note("Not covered: %s (%s) on %s", oneLine(u.Package), oneLine(u.Origin), hostCount(u.Hosts))
+		s.note("Not covered: %s (%s) on %s", output.OneLine(u.Package), output.OneLine(u.Origin), hostCount(u.Hosts))
 	}
 
 	s.noteCoverage(doc.Coverage, hostCount(doc.Hosts-len(doc.Unknown))+" checked")
@@ -110,7 +111,7 @@ func (s *session) printVulnerablePackages(items []spec.VulnerablePackage) error 
 	rows := make([]map[string]any, len(items))
 	for i, item := range items {
 		cves := strings.Join(item.CVEs, " ")
-		if more := len(item.CVEs) - shownCVEs; more > 0 && s.tabular() {
+		if more := len(item.CVEs) - shownCVEs; more > 0 && s.out.IsTabular() {
 			cves = fmt.Sprintf("%s and %d more", strings.Join(item.CVEs[:shownCVEs], " "), more)
 		}
 
@@ -127,12 +128,14 @@ func (s *session) printVulnerablePackages(items []spec.VulnerablePackage) error 
 		}
 	}
 
-	common := columns("SEVERITY", "severity", "HOSTS", "hosts", "REMEDY", "remedy")
+	common := output.Columns("SEVERITY", "severity", "HOSTS", "hosts", "REMEDY", "remedy")
 	if len(s.args) > 0 {
-		return printStructs(s, rows, slices.Concat(columns("CVE", "cves"), common, columns("SUMMARY", "summary")))
+		return printStructs(s, rows, slices.Concat(output.Columns("CVE", "cves"), common,
+			output.Columns("SUMMARY", "summary")))
 	}
 
-	return printStructs(s, rows, slices.Concat(columns("PACKAGE", "package"), common, columns("CVES", "cves")))
+	return printStructs(s, rows, slices.Concat(output.Columns("PACKAGE", "package"), common,
+		output.Columns("CVES", "cves")))
 }
 
 // readVulnerability returns what a CVE or advisory means for the hosts that match a selector.
@@ -152,22 +155,22 @@ func showVulnerability(s *session) error {
 	}
 
 	s.noteWarnings(doc.Warnings)
-	if s.whole() {
-		return s.printDocument(model.ToJSON(doc))
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(model.ToJSON(doc))
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "INSTALLED", "installed",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "INSTALLED", "installed",
 		"FIXED IN", "fixed", "STATE", "status")
 	findings := doc.Findings
-	if s.form == formCSV {
+	if s.out.Format == output.CSV {
 		// Whoever reads the file doesn't see the notes, and must not take a missing host for a safe one.
-		cols = append(cols, column{Title: "SEVERITY", Field: "severity"})
+		cols = append(cols, output.Column{Title: "SEVERITY", Field: "severity"})
 		for _, h := range doc.Unknown {
 			findings = append(findings, spec.Finding{HostName: h.HostName, Status: "unknown: " + h.Reason})
 		}
 	}
 
-	if len(findings) > 0 || !s.tabular() {
+	if len(findings) > 0 || !s.out.IsTabular() {
 		if err := printStructs(s, findings, cols); err != nil {
 			return err
 		}
@@ -221,7 +224,7 @@ func unknownText(hosts []spec.UnknownHost) string {
 
 	var parts []string
 	for _, reason := range reasons[:min(len(reasons), maxReasons)] {
-		parts = append(parts, someHosts(names[reason])+": "+oneLine(reason))
+		parts = append(parts, someHosts(names[reason])+": "+output.OneLine(reason))
 	}
 
 	if len(reasons) > maxReasons {

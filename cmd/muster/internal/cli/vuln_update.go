@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/internal/vuln"
 )
 
@@ -143,7 +144,7 @@ func saveAdvisories(s *session) error {
 			spec.AdvisoryTable{Release: string(snapshot.Release), Rows: snapshot.Rows, Downloaded: snapshot.Downloaded})
 	}
 
-	return printStructs(s, tables, columns("RELEASE", "release", "ROWS", "rows", "DOWNLOADED", "downloaded"))
+	return printStructs(s, tables, output.Columns("RELEASE", "release", "ROWS", "rows", "DOWNLOADED", "downloaded"))
 }
 
 func updateAdvisories(s *session) error {
@@ -234,5 +235,6 @@ func (s *session) uploadAdvisories(snapshots []vuln.Snapshot) error {
 	}
 
 	return printStructs(s, tables,
-		columns("RELEASE", "release", "HOSTS", "hosts", "ROWS", "rows", "DOWNLOADED", "downloaded", "CHANGED", "changed"))
+		output.Columns("RELEASE", "release", "HOSTS", "hosts", "ROWS", "rows", "DOWNLOADED", "downloaded",
+			"CHANGED", "changed"))
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -143,7 +144,7 @@ func (s *session) rolloutError(end model.RolloutProgress, hosts []model.RolloutH
 	case end.Failed > 0:
 		return hostsFailedError(end.Failed, hosts)
 	case (end.State == model.RolloutFailed || end.State == model.RolloutReplaced) && end.Reason != "":
-		return failedf("%s", oneLine(end.Reason))
+		return failedf("%s", output.OneLine(end.Reason))
 	case end.State == model.RolloutReverted:
 		return failedf("rollout %s was reverted", name)
 	case end.Hidden == model.RolloutFailed:
@@ -177,7 +178,7 @@ func hostsFailedError(failed int, hosts []model.RolloutHost) error {
 		text += fmt.Sprintf(" (and %s for other reasons)", hostCount(others))
 	}
 
-	return failedf("%s", oneLine(text))
+	return failedf("%s", output.OneLine(text))
 }
 
 // sleep waits for a duration, and returns false if ctx ends first.
@@ -217,7 +218,7 @@ func hostsWithReason(failures []model.RolloutFailure) string {
 		hosts = append(hosts, failure.Environment+"/"+failure.Host)
 	}
 
-	return someHosts(hosts) + ": " + oneLine(failures[0].Error)
+	return someHosts(hosts) + ": " + output.OneLine(failures[0].Error)
 }
 
 // blockedGrace is how long a rollout must stay blocked before a wait ends. Agents disconnect for a moment when they
@@ -261,13 +262,13 @@ func blockedError(p model.RolloutProgress) error {
 		text = "not applied yet on " + hiddenHost
 	}
 
-	return unfinishedf("%s; rollout %s continues later: see muster rollout show %[2]s", oneLine(text),
+	return unfinishedf("%s; rollout %s continues later: see muster rollout show %[2]s", output.OneLine(text),
 		rolloutName(p.Rollout))
 }
 
 // noteUnfollowed says how to follow the rollouts that the command has started without waiting for them.
 func (s *session) noteUnfollowed() {
-	if s.rollout == nil || s.namedRollout || !s.tabular() {
+	if s.rollout == nil || s.namedRollout || !s.out.IsTabular() {
 		return
 	}
 
@@ -279,6 +280,6 @@ func (s *session) noteUnfollowed() {
 	}
 
 	for _, id := range ids {
-		s.note("To follow the hosts: muster rollout show %s --follow", oneLine(id))
+		s.note("To follow the hosts: muster rollout show %s --follow", output.OneLine(id))
 	}
 }

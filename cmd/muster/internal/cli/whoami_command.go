@@ -1,6 +1,9 @@
 package cli
 
-import "github.com/muster-hq/muster/fsm/model"
+import (
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/fsm/model"
+)
 
 func whoamiCommand() command {
 	return command{
@@ -19,5 +22,6 @@ func whoami(s *session) error {
 
 	org, _ := s.organization() // the user may have none, or several
 	doc := map[string]any{"user": account.Username, "server": serverOf(s.cl.URL()), "organization": org}
-	return s.printOne(model.ToJSON(doc), columns("USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
+	return s.out.PrintOne(model.ToJSON(doc),
+		output.Columns("USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
 }

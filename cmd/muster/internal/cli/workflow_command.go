@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -44,7 +45,7 @@ func workflowNoun() noun {
 		Type:     model.WorkflowType(),
 		word:     "workflow",
 		argument: "WORKFLOW",
-		columns: columns("NAME", "name", "DESCRIPTION", "description", "HOSTS", "hosts", "SCHEDULE", "schedule",
+		columns: output.Columns("NAME", "name", "DESCRIPTION", "description", "HOSTS", "hosts", "SCHEDULE", "schedule",
 			"PAUSED", "paused", "OWNER", "owner", "LAST RUN", "lastRun.state"),
 		fields: []fieldFlag{
 			descriptionField(),
@@ -243,7 +244,7 @@ func (s *session) getWorkflow(name string) (model.Workflow, error) {
 // withNextRuns returns a function that saves a workflow, and then shows how the server has understood its schedule.
 func withNextRuns(save func(s *session) error) func(s *session) error {
 	return func(s *session) error {
-		if err := save(s); err != nil || !s.tabular() || len(s.args) == 0 {
+		if err := save(s); err != nil || !s.out.IsTabular() || len(s.args) == 0 {
 			return err
 		}
 
@@ -276,10 +277,10 @@ func writeSection(s *session, title string, lines []string) error {
 
 	text := "\n" + title + ":\n"
 	for _, line := range lines {
-		text += "  " + oneLine(line) + "\n"
+		text += "  " + output.OneLine(line) + "\n"
 	}
 
-	_, err := fmt.Fprint(s.w, text)
+	_, err := fmt.Fprint(s.out.W, text)
 	return err
 }
 
@@ -289,7 +290,7 @@ func listWorkflows(s *session, op client.Op) error {
 		return err
 	}
 
-	if s.whole() {
+	if s.out.IsDocument() {
 		return s.printList(items, nil)
 	}
 
@@ -312,8 +313,8 @@ func listWorkflows(s *session, op client.Op) error {
 		items[i] = model.ToJSON(row)
 	}
 
-	return s.printList(items, columns("NAME", "name", "HOSTS", "hosts", "NEXT RUN", "next", "LAST RUN", "lastRun.state",
-		"OWNER", "owner", "SCHEDULE", "schedule"))
+	return s.printList(items, output.Columns("NAME", "name", "HOSTS", "hosts", "NEXT RUN", "next",
+		"LAST RUN", "lastRun.state", "OWNER", "owner", "SCHEDULE", "schedule"))
 }
 
 func showWorkflow(s *session, op client.Op) error {
@@ -322,7 +323,7 @@ func showWorkflow(s *session, op client.Op) error {
 		return err
 	}
 
-	if err := s.printOne(doc, workflowNoun().columns); err != nil || !s.tabular() {
+	if err := s.out.PrintOne(doc, workflowNoun().columns); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
@@ -363,7 +364,7 @@ func describeFields(v any) string {
 		options, hasOptions := fields.Get(key).(*ordered.Object)
 		switch {
 		case !hasOptions:
-			parts = append(parts, key+": "+cell(fields.Get(key)))
+			parts = append(parts, key+": "+output.Cell(fields.Get(key)))
 		case len(options.Keys()) == 0:
 			parts = append(parts, key)
 		default:

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -26,7 +27,7 @@ type runStep struct {
 
 func (s runStep) String() string {
 	text := strings.TrimSuffix(s.Where+": "+s.Title, ": ") + ": " + string(s.State)
-	return oneLine(strings.TrimSuffix(text+": "+cmp.Or(s.Error, s.Reason), ": "))
+	return output.OneLine(strings.TrimSuffix(text+": "+cmp.Or(s.Error, s.Reason), ": "))
 }
 
 // stepsOfRun returns a flat list of the steps of all hosts and of the stages of a run.
@@ -130,7 +131,7 @@ func (f *runFollower) printProgress(ctx context.Context, run model.WorkflowRun) 
 	running := ""
 	waitReason := ""
 	if run.Reason != "" || run.State == model.RolloutPaused {
-		waitReason = oneLine(f.summary(run))
+		waitReason = output.OneLine(f.summary(run))
 	}
 
 	for _, step := range stepsOfRun(run) {
@@ -179,23 +180,23 @@ func (f *runFollower) noteWaitReason(reason string) {
 
 // noteOutput prints what the failed command of a step has printed, if the user may see it.
 func (f *runFollower) noteOutput(ctx context.Context, step runStep) {
-	output := f.s.newOutputFollower(f.org, step.rollout)
-	output.host = step.host
-	out, _ := output.fetch(ctx, 0) // the error of the step is already printed
+	follower := f.s.newOutputFollower(f.org, step.rollout)
+	follower.host = step.host
+	out, _ := follower.fetch(ctx, 0) // the error of the step is already printed
 	for _, g := range out.Groups {
 		if g.State != model.RolloutFailed {
 			continue
 		}
 
 		for line := range strings.Lines(g.Output) {
-			f.s.note("    %s", oneLine(strings.TrimSuffix(line, "\n")))
+			f.s.note("    %s", output.OneLine(strings.TrimSuffix(line, "\n")))
 		}
 	}
 }
 
 // noteEnd prints the summary, and what can be done about a run that needs attention.
 func (f *runFollower) noteEnd(run model.WorkflowRun) {
-	f.s.note("%s", oneLine(f.summary(run)))
+	f.s.note("%s", output.OneLine(f.summary(run)))
 	if run.State == model.RolloutRunning {
 		return
 	}
@@ -217,8 +218,8 @@ func (f *runFollower) noteEnd(run model.WorkflowRun) {
 // finish prints the end of a run, and returns its outcome as an error.
 func (f *runFollower) finish(ctx context.Context, run model.WorkflowRun) error {
 	f.noteEnd(run)
-	if !f.s.tabular() {
-		if err := f.s.printOne(model.ToJSON(run), runColumns()); err != nil {
+	if !f.s.out.IsTabular() {
+		if err := f.s.out.PrintOne(model.ToJSON(run), runColumns()); err != nil {
 			return err
 		}
 	}

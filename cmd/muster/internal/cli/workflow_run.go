@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -55,9 +56,9 @@ func workflowHistoryCommand() command {
 	}
 }
 
-func runColumns() []column {
-	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "SUCCEEDED", "counts.succeeded",
-		"FAILED", "counts.failed", "SKIPPED", "counts.skipped", "REASON", "reason")
+func runColumns() []output.Column {
+	return output.Columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state",
+		"SUCCEEDED", "counts.succeeded", "FAILED", "counts.failed", "SKIPPED", "counts.skipped", "REASON", "reason")
 }
 
 // runWorkflow implements "muster workflow run".
@@ -86,15 +87,15 @@ func runWorkflow(s *session) error {
 
 	s.namedRollout = true
 	follower := &runFollower{s: s, org: op.Params["org"], name: name, id: run.ID}
-	if s.tabular() {
-		s.note("%s", oneLine(strings.TrimSuffix("Started workflow "+name+": run "+run.ID, ": run ")))
+	if s.out.IsTabular() {
+		s.note("%s", output.OneLine(strings.TrimSuffix("Started workflow "+name+": run "+run.ID, ": run ")))
 	}
 
 	switch {
 	case s.isWaiting && run.ID != "":
 		return follower.follow()
-	case !s.tabular():
-		return s.printOne(model.ToJSON(run), runColumns())
+	case !s.out.IsTabular():
+		return s.out.PrintOne(model.ToJSON(run), runColumns())
 	case run.State == model.RolloutRunning:
 		s.note("  to follow it: %s --follow", follower.historyCommand())
 	}
@@ -192,11 +193,11 @@ func showHistory(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(run)
+	if s.out.IsDocument() {
+		return s.out.PrintValue(run)
 	}
 
-	cols := columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")
+	cols := output.Columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")
 	if err := printStructs(s, stepsOfRun(run), cols); err != nil {
 		return err
 	}
@@ -249,17 +250,17 @@ func (s *session) followContinuedRun(org string, ro model.Rollout) error {
 func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 	for _, p := range all {
 		where := strings.TrimPrefix(p.Step+": "+cmp.Or(p.Host, "call webhook "+p.Webhook), ": ")
-		fmt.Fprintf(b, "\n%s\n", oneLine(where))
+		fmt.Fprintf(b, "\n%s\n", output.OneLine(where))
 		for i, op := range p.Operations {
-			fmt.Fprintf(b, "  %d. %s\n", i+1, oneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
+			fmt.Fprintf(b, "  %d. %s\n", i+1, output.OneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
 			for line := range strings.Lines(op.Script) {
-				fmt.Fprintf(b, "       %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+				fmt.Fprintf(b, "       %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
 			}
 
 			if op.Error != "" {
-				fmt.Fprintf(b, "     would fail: %s\n", oneLine(op.Error))
+				fmt.Fprintf(b, "     would fail: %s\n", output.OneLine(op.Error))
 			} else if op.Reason != "" {
-				fmt.Fprintf(b, "     %s: %s\n", op.State, oneLine(op.Reason))
+				fmt.Fprintf(b, "     %s: %s\n", op.State, output.OneLine(op.Reason))
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"encoding/csv"
@@ -9,17 +9,17 @@ import (
 )
 
 // printCSV prints objects as CSV with a heading.
-func (p printer) printCSV(items []json.RawMessage, cols []column) error {
+func (p Printer) printCSV(items []json.RawMessage, cols []Column) error {
 	rows := make([][]string, 1, len(items)+1)
 	for _, col := range cols {
 		rows[0] = append(rows[0], col.Title)
 	}
 
 	for _, item := range items {
-		doc := parse(item)
+		doc := Parse(item)
 		cells := make([]string, len(cols))
 		for i, col := range cols {
-			cells[i] = field(doc, col.Field)
+			cells[i] = Field(doc, col.Field)
 		}
 
 		rows = append(rows, cells)
@@ -28,14 +28,14 @@ func (p printer) printCSV(items []json.RawMessage, cols []column) error {
 	return p.writeCSV(rows)
 }
 
-func (p printer) writeCSV(rows [][]string) error {
+func (p Printer) writeCSV(rows [][]string) error {
 	for _, row := range rows {
 		for i := range row {
 			row[i] = csvCell(row[i])
 		}
 	}
 
-	return csv.NewWriter(p.w).WriteAll(rows)
+	return csv.NewWriter(p.W).WriteAll(rows)
 }
 
 // formulaAfterSemicolon matches a formula after a semicolon, which spreadsheets treat as a cell separator in some
@@ -47,7 +47,7 @@ var formulaAfterSemicolon = regexp.MustCompile(`;([ "]*[=+@-])`)
 func csvCell(text string) string {
 	lines := strings.Split(text, "\n")
 	for i := range lines {
-		lines[i] = oneLine(lines[i])
+		lines[i] = OneLine(lines[i])
 	}
 
 	text = formulaAfterSemicolon.ReplaceAllString(strings.Join(lines, "\n"), ";'$1")

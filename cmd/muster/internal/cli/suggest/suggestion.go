@@ -1,8 +1,9 @@
-package cli
+// Package suggest accepts other names for commands and flags, and says what someone may mean by an unknown one. It
+// reads only the tree of cobra commands. All of its errors are mistakes in the command line.
+package suggest
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/internal/typo"
 )
 
@@ -18,22 +19,28 @@ import (
 const maxSuggestions = 3
 
 func unknownCommand(words []string, advice string) error {
-	return usagef("unknown command %q: %s", strings.Join(words, " "), advice)
+	return fmt.Errorf("unknown command %q: %s", strings.Join(words, " "), advice)
 }
 
 func didYouMean(suggestions ...string) string {
 	return "did you mean " + strings.Join(suggestions, " or ") + "?"
 }
 
-// refuseUnknownCommand is the argument check of a command that only groups subcommands, where any argument is an
-// unknown subcommand.
-func refuseUnknownCommand(group *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-
+// UnknownSubcommand returns an error with advice for args, whose first element is not a subcommand of group.
+func UnknownSubcommand(group *cobra.Command, args []string) error {
 	words := append(strings.Fields(group.CommandPath())[1:], args[0])
 	return unknownCommand(words, cmp.Or(searchTree(group, args), commandsOf(group)))
+}
+
+// ForFailedCommand returns advice for a command line whose argument may be a guessed subcommand, or "".
+func ForFailedCommand(root *cobra.Command, args []string) string {
+	args = args[commandStart(root, args):]
+	entry, rest, found := findSynonym(root, args)
+	if !found {
+		return ""
+	}
+
+	return fmt.Sprintf("%q is not a command: %s", strings.Join(args[:len(entry.words)], " "), entry.advice(root, rest))
 }
 
 // commandsOf says what a group offers. It is the advice when no single command is known to fit.
@@ -53,27 +60,6 @@ func commandsOf(group *cobra.Command) string {
 	return fmt.Sprintf("%s has the commands %s: see %[1]s --help", group.CommandPath(), strings.Join(names, ", "))
 }
 
-// withCommandAdvice adds advice to the error of a line such as "patch list", whose argument may be a guessed
-// subcommand. Such a line runs first, because a host may have that name.
-func withCommandAdvice(root *cobra.Command, args []string, err error) error {
-	entry, rest, found := findSynonym(root, args)
-	isMistake := exitStatus(err) == exitUsage || model.CodeOf(err) == model.NotFound
-	if !found || !isMistake || errors.Is(err, errNoTerminal) {
-		return err
-	}
-
-	sentence := err.Error()
-	if !strings.HasSuffix(sentence, "?") {
-		sentence += "."
-	}
-
-	words := strings.Join(args[:len(entry.words)], " ")
-	return &statusError{
-		status: exitStatus(err),
-		err:    fmt.Errorf("%s Also, %q is not a command: %s", sentence, words, entry.advice(root, rest)),
-	}
-}
-
 // advice says what to do instead of the synonym's command. next has the words that the user typed after it.
 func (s synonym) advice(root *cobra.Command, next []string) string {
 	if s.operator == explains {
@@ -83,11 +69,11 @@ func (s synonym) advice(root *cobra.Command, next []string) string {
 	var suggestions []string
 	for replacement := range strings.SplitSeq(s.replacement, " or ") {
 		words := strings.Fields(replacement)
-		switch cmd, arguments := findCommand(root, words); {
+		switch cmd, arguments := FindCommand(root, words); {
 		case len(arguments) > 0:
 			suggestions = append(suggestions, "muster "+replacement)
 		case cmd.HasSubCommands():
-			return cmp.Or(adviceForCommand(root, append(words, next...)), commandsOf(cmd))
+			return cmp.Or(ForCommand(root, append(words, next...)), commandsOf(cmd))
 		default:
 			suggestions = append(suggestions, suggestionFor(cmd, nil))
 		}
@@ -96,13 +82,13 @@ func (s synonym) advice(root *cobra.Command, next []string) string {
 	return didYouMean(suggestions...)
 }
 
-// adviceForCommand says which command some words may stand for, or returns "".
-func adviceForCommand(root *cobra.Command, words []string) string {
+// ForCommand says which command some words may stand for, or returns "".
+func ForCommand(root *cobra.Command, words []string) string {
 	if entry, rest, found := findSynonym(root, words); found {
 		return entry.advice(root, rest)
 	}
 
-	cmd, rest := findCommand(root, words)
+	cmd, rest := FindCommand(root, words)
 	if cmd.HasSubCommands() && startsWithWord(rest) {
 		return searchTree(cmd, rest)
 	}
@@ -112,7 +98,7 @@ func adviceForCommand(root *cobra.Command, words []string) string {
 
 // suggestionFor returns the usage of cmd, or of the subcommand that the next words name.
 func suggestionFor(cmd *cobra.Command, next []string) string {
-	cmd, _ = findCommand(cmd, next)
+	cmd, _ = FindCommand(cmd, next)
 	if cmd.HasSubCommands() {
 		if subcommand(cmd, "list") == nil {
 			return cmd.CommandPath() + " --help"
@@ -226,7 +212,7 @@ func commandsMeant(group *cobra.Command, verb string) []*cobra.Command {
 	if len(found) == 0 && slices.Contains(aboutHosts, group.Name()) {
 		found = slices.DeleteFunc(descendantsNamed(group.Root(), verb), func(cmd *cobra.Command) bool {
 			isTopLevel := cmd.Parent() == cmd.Root()
-			return hostPosition(cmd.Use) < 0 || (!isTopLevel && !slices.Contains(aboutHosts, cmd.Parent().Name()))
+			return syntax.HostPosition(cmd.Use) < 0 || (!isTopLevel && !slices.Contains(aboutHosts, cmd.Parent().Name()))
 		})
 	}
 
@@ -260,16 +246,16 @@ func descendantsNamed(parent *cobra.Command, name string) (found []*cobra.Comman
 
 // adviceForOwnedNoun handles lines such as "env hosts" and "role setting set", where Muster names the owner in a flag.
 func adviceForOwnedNoun(owner *cobra.Command, args []string) string {
-	cmd, _ := findCommand(owner.Root(), args)
+	cmd, _ := FindCommand(owner.Root(), args)
 	if cmd.HasSubCommands() {
 		cmd = subcommand(cmd, "list")
 	}
 
-	if cmd == nil || !hasVisibleFlag(cmd, owner.Name()) {
+	if cmd == nil || !syntax.HasVisibleFlag(cmd, owner.Name()) {
 		return ""
 	}
 
-	placeholder := strings.ToUpper(kindOfParam(owner.Name()).name)
+	placeholder := strings.ToUpper(syntax.KindOfParam(owner.Name()).Name)
 	return didYouMean(suggestionFor(cmd, nil) + " --" + owner.Name() + " " + cmp.Or(placeholder, "NAME"))
 }
 
@@ -288,17 +274,17 @@ func adviceForCompound(group *cobra.Command, word string) string {
 	}
 
 	// In a word such as ssh-key, the first part is not a verb.
-	if cmd, _ := findCommand(group.Root(), words); !isCommonVerb(verb) && cmd.Name() != verb &&
+	if cmd, _ := FindCommand(group.Root(), words); !isCommonVerb(verb) && cmd.Name() != verb &&
 		len(entry.words) < len(words) && !group.HasParent() {
 		return ""
 	}
 
-	return adviceForCommand(group.Root(), words)
+	return ForCommand(group.Root(), words)
 }
 
 // adviceForName handles an object's name in place of the verb, as in "host web1" or "role web show".
 func adviceForName(group *cobra.Command, args []string) string {
-	if cmd, _ := findCommand(group, args[1:]); cmd != group {
+	if cmd, _ := FindCommand(group, args[1:]); cmd != group {
 		return didYouMean(suggestionFor(cmd, nil))
 	}
 
@@ -308,7 +294,7 @@ func adviceForName(group *cobra.Command, args []string) string {
 		return ""
 	}
 
-	return didYouMean(show.Parent().CommandPath() + " " + show.Name() + " " + quoteWord(args[0]))
+	return didYouMean(show.Parent().CommandPath() + " " + show.Name() + " " + syntax.QuoteWord(args[0]))
 }
 
 // similarCommands returns the subcommands whose names differ from name by a typing error.
@@ -330,38 +316,8 @@ func isTypoOf(typed string) func(name string) bool {
 	}
 }
 
-// flagError returns the error for a wrong flag, with advice if there is any. If the command is unknown too, that is the
-// cause, and is reported instead.
-func flagError(cmd *cobra.Command, err error) error {
-	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
-		return refuseUnknownCommand(cmd, args)
-	}
-
-	if missing, ok := errors.AsType[*pflag.ValueRequiredError](err); ok {
-		name := missing.GetFlag().Name
-		if name == "check" {
-			return usagef("--check needs the command of a health check: to preview a change, pass --dry-run")
-		}
-
-		_, help := pflag.UnquoteUsage(missing.GetFlag())
-		return usagef("--%s needs a value: %s", name, help)
-	}
-
-	unknown, ok := errors.AsType[*pflag.NotExistError](err)
-	if !ok {
-		return usageError(err)
-	}
-
-	typed := "--" + unknown.GetSpecifiedName()
-	if letters := unknown.GetSpecifiedShortnames(); letters != "" {
-		typed = "-" + letters
-	}
-
-	return usagef("unknown flag %s: %s", typed, adviceForFlag(cmd, typed))
-}
-
-// adviceForFlag says what to do about an unknown flag.
-func adviceForFlag(cmd *cobra.Command, typed string) string {
+// ForFlag says what to do about an unknown flag.
+func ForFlag(cmd *cobra.Command, typed string) string {
 	switch entry, _ := findFlagSynonym(cmd, typed, suggests, explains); entry.operator {
 	case explains:
 		return entry.replacement
@@ -372,10 +328,11 @@ func adviceForFlag(cmd *cobra.Command, typed string) string {
 	// The flag may be named after an argument, as in "role show --role web".
 	name := strings.TrimLeft(typed, "-")
 	isArgument := func(word string) bool {
-		return name == "name" || strings.EqualFold(strings.TrimSuffix(word, "..."), name) || kindOfWord(word).flag == name
+		return name == "name" || strings.EqualFold(strings.TrimSuffix(word, "..."), name) ||
+			syntax.KindOfWord(word).Flag == name
 	}
 
-	if slices.ContainsFunc(argumentsOf(cmd.Use), isArgument) {
+	if slices.ContainsFunc(syntax.Arguments(cmd.Use), isArgument) {
 		return "specify the value as an argument, as in " + cmd.Parent().CommandPath() + " " + cmd.Use
 	}
 
@@ -403,7 +360,7 @@ func flagsOf(cmd *cobra.Command) string {
 
 	var names []string
 	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden && f.Name != "help" && f.Annotations[flagSection] == nil {
+		if !f.Hidden && f.Name != "help" && f.Annotations[syntax.FlagSection] == nil {
 			names = append(names, "--"+f.Name)
 		}
 	})

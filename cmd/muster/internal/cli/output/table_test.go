@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"bytes"
@@ -25,39 +25,13 @@ func TestColumnsOfWideNames(t *testing.T) {
 	}
 
 	var b bytes.Buffer
-	if err := (printer{&b, formTable}).printList(items,
-		columns("NAME", "name", "STATE", "state", "WHAT", "what")); err != nil {
+	if err := (Printer{W: &b, Format: Table}).PrintList(items,
+		Columns("NAME", "name", "STATE", "state", "WHAT", "what")); err != nil {
 		t.Fatal(err)
 	}
 
 	if want := "NAME  STATE  WHAT\nweb1  READY\n漢字  READY\nq\u0303web  READY\n      READY\n"; b.String() != want {
 		t.Errorf("the table:\n%s\nwant:\n%s", &b, want)
-	}
-}
-
-// TestProgressIsOneLine checks that progress is cut to the width of the terminal, since only one line can be
-// overwritten.
-func TestProgressIsOneLine(t *testing.T) {
-	for text, want := range map[string]string{
-		"12 of 40: host Dev/web1":     "12 of 40: ",
-		"漢字漢字漢字":                      "漢字漢字漢",
-		"1 of 2: x":                   "1 of 2: x",
-		strings.Repeat("q\u0303", 20): strings.Repeat("q\u0303", 10),
-	} {
-		var b bytes.Buffer
-		line := statusLine{w: &b, width: func() int { return 11 }}
-		line.set(text)
-		if got := strings.TrimPrefix(b.String(), "\r\x1b[K"); got != want {
-			t.Errorf("%q: %q, want %q", text, got, want)
-		}
-	}
-
-	var b bytes.Buffer
-	line := newStatusLine(&b)
-	line.set("x")
-	line.clear()
-	if b.Len() > 0 {
-		t.Errorf("without a terminal: %q", &b)
 	}
 }
 
@@ -68,9 +42,9 @@ func TestTablesUseTheWidthOfTheTerminalAndAreCompleteInAPipe(t *testing.T) {
 	long := strings.TrimSpace(strings.Repeat("word ", 30))
 	rows := [][]string{{"A", "B"}, {long, long}}
 	var pipe bytes.Buffer
-	terminal := screenBuffer{width: 200}
+	terminal := ScreenBuffer{Width: 200}
 	for _, w := range []io.Writer{&pipe, &terminal} {
-		if err := (printer{w, formTable}).printTable(rows, maxCellLines); err != nil {
+		if err := (Printer{W: w, Format: Table}).PrintTable(rows, maxCellLines); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -104,17 +78,17 @@ func TestTablesFitTheTerminal(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			for _, form := range []string{formTable, formWide} {
-				list := screenBuffer{width: tableWidth}
-				one := screenBuffer{width: tableWidth}
-				p := printer{&list, form}
-				err := p.printList([]json.RawMessage{raw, raw}, columns(pairs...))
-				p.w = &one
-				if err := errors.Join(err, p.printOne(raw, columns(pairs...))); err != nil {
+			for _, form := range []string{Table, Wide} {
+				list := ScreenBuffer{Width: tableWidth}
+				one := ScreenBuffer{Width: tableWidth}
+				p := Printer{W: &list, Format: form}
+				err := p.PrintList([]json.RawMessage{raw, raw}, Columns(pairs...))
+				p.W = &one
+				if err := errors.Join(err, p.PrintOne(raw, Columns(pairs...))); err != nil {
 					t.Fatal(err)
 				}
 
-				if form == formWide {
+				if form == Wide {
 					if got := strings.Count(list.String(), strings.TrimSpace(name)); got < 2*n {
 						t.Errorf("-o wide has %d of %d names", got, 2*n)
 					}
@@ -156,9 +130,9 @@ func widest(text string) (most int) {
 func TestLongColumnsAreTruncatedFirst(t *testing.T) {
 	t.Parallel()
 	const at = "2026-12-21 23:38:03"
-	b := screenBuffer{width: tableWidth}
+	b := ScreenBuffer{Width: tableWidth}
 	long := strings.Repeat("word ", 12)
-	if err := (printer{&b, formTable}).printTable([][]string{
+	if err := (Printer{W: &b, Format: Table}).PrintTable([][]string{
 		{"NUMBER", "TIME", "USER", "STATE", "WHAT", "CAUSE", "WAITS"},
 		{"1", at, "anna", "PENDING", long, long, long},
 	}, 4); err != nil {
@@ -177,49 +151,15 @@ func TestPathsAreWrappedAfterSlashes(t *testing.T) {
 		"plain words of a sentence, which continues":          "plain words of a sentence,|which continues",
 		"/" + strings.Repeat("x", 30):                         "/" + strings.Repeat("x", 26) + "|xxxx",
 	} {
-		if got := strings.Join(wrap(text, 27, 0), "|"); got != want {
+		if got := strings.Join(Wrap(text, 27, 0), "|"); got != want {
 			t.Errorf("%q is wrapped as %q, want %q", text, got, want)
-		}
-	}
-}
-
-func TestHelpTopicsShowTheirExamples(t *testing.T) {
-	t.Parallel()
-	for _, topic := range helpTopics() {
-		var b bytes.Buffer
-		root := Root("dev", func(string) string { return "" })
-		root.SetOut(&b)
-		root.SetArgs([]string{"help", topic.Name()})
-		if err := root.ExecuteContext(t.Context()); err != nil || !strings.Contains(b.String(), topic.Long) ||
-			!strings.Contains(b.String(), topic.Example) {
-			t.Errorf("muster help %s: %v\n%s", topic.Name(), err, &b)
-		}
-	}
-}
-
-func TestHelpOfUnknownTopicFails(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		args []string
-		code int
-	}{
-		{[]string{"help", "outputs"}, exitUsage},
-		{[]string{"help", "host", "nothing"}, exitUsage},
-		{[]string{"help", "host", "list"}, exitDone},
-		{[]string{"help"}, exitDone},
-	} {
-		root := Root("dev", func(string) string { return "" })
-		root.SetOut(io.Discard)
-		root.SetArgs(c.args)
-		if err := root.ExecuteContext(t.Context()); exitStatus(err) != c.code {
-			t.Errorf("muster %s: %v, want exit %d", strings.Join(c.args, " "), err, c.code)
 		}
 	}
 }
 
 func TestTimesAreNotTruncatedBeforeLongColumns(t *testing.T) {
 	t.Parallel()
-	width := len(readableTime("2026-03-02T15:04:05.000+0000"))
+	width := len(ReadableTime("2026-03-02T15:04:05.000+0000"))
 	widths := []int{12, width, 60}
 	shrink(widths, 12+width+15)
 	if widths[1] != width {

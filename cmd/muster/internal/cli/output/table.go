@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"io"
@@ -12,19 +12,18 @@ import (
 )
 
 const (
-	textWidth      = 100 // of wrapped text, in columns of the terminal
-	minColumnWidth = 8   // the first column is only truncated when the others are narrower
-	maxCellLines   = 4   // of the last cell of a row in a list
+	minColumnWidth = 8 // the first column is only truncated when the others are narrower
+	maxCellLines   = 4 // of the last cell of a row in a list
 
 	// Columns up to the width of a time are only truncated when the long ones have minColumnWidth.
-	shortColumn = len(readableLayout)
+	shortColumn = len(ReadableLayout)
 )
 
-// printTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table
+// PrintTable prints rows, which must have equal lengths, as aligned columns. Except with -o wide, it fits the table
 // into the terminal: the last column is wrapped to at most maxLines lines, where 0 means no limit, and the other
 // columns are truncated. Without a terminal, each row is one complete line, as programs such as grep expect.
-func (p printer) printTable(rows [][]string, maxLines int) error {
-	if p.form == formCSV {
+func (p Printer) PrintTable(rows [][]string, maxLines int) error {
+	if p.Format == CSV {
 		return p.writeCSV(rows)
 	}
 
@@ -35,7 +34,7 @@ func (p printer) printTable(rows [][]string, maxLines int) error {
 		}
 	}
 
-	if width := screenWidth(p.w); width > 0 && p.form != formWide {
+	if width := ScreenWidth(p.W); width > 0 && p.Format != Wide {
 		// Two spaces separate the columns.
 		shrink(widths, width-2*(len(widths)-1))
 	}
@@ -48,7 +47,7 @@ func (p printer) printTable(rows [][]string, maxLines int) error {
 			line += runewidth.FillRight(runewidth.Truncate(cell, widths[i], "…"), widths[i]+2)
 		}
 
-		for i, part := range wrap(row[last], widths[last], maxLines) {
+		for i, part := range Wrap(row[last], widths[last], maxLines) {
 			if i > 0 {
 				line = strings.Repeat(" ", runewidth.StringWidth(line))
 			}
@@ -57,27 +56,8 @@ func (p printer) printTable(rows [][]string, maxLines int) error {
 		}
 	}
 
-	_, err := io.WriteString(p.w, b.String())
+	_, err := io.WriteString(p.W, b.String())
 	return err
-}
-
-// screenBuffer collects output that will appear on a screen with the given number of columns.
-type screenBuffer struct {
-	strings.Builder
-	width int
-}
-
-// screenWidth returns the number of columns of the terminal that w writes to, or 0 if there is none.
-func screenWidth(w io.Writer) int {
-	if buffer, ok := w.(*screenBuffer); ok {
-		return buffer.width
-	}
-
-	if line := newStatusLine(w); line.width != nil {
-		return line.width()
-	}
-
-	return 0
 }
 
 // shrink reduces widths in place until their sum is at most maxTotal. It narrows long columns first, then short ones
@@ -119,9 +99,9 @@ func shrink(widths []int, maxTotal int) {
 	}
 }
 
-// wrap splits a string into lines of at most width columns, at spaces and after slashes where possible. If there are
+// Wrap splits a string into lines of at most width columns, at spaces and after slashes where possible. If there are
 // more than most lines, the last ends with "…"; 0 means any number.
-func wrap(text string, width, most int) (lines []string) {
+func Wrap(text string, width, most int) (lines []string) {
 	for runewidth.StringWidth(text) > width {
 		if len(lines) == most-1 {
 			return append(lines, runewidth.Truncate(text, width, "…"))
@@ -143,15 +123,15 @@ func wrap(text string, width, most int) (lines []string) {
 	return append(lines, text)
 }
 
-// readableLayout is the human-readable format of times.
-const readableLayout = time.DateTime + " UTC"
+// ReadableLayout is the human-readable format of times.
+const ReadableLayout = time.DateTime + " UTC"
 
-// readableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are
+// ReadableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are
 // returned unchanged.
-func readableTime(text string) string {
+func ReadableTime(text string) string {
 	for _, layout := range []string{spec.TimeFormat, time.RFC3339} {
 		if at, err := time.Parse(layout, text); err == nil {
-			return at.UTC().Format(readableLayout)
+			return at.UTC().Format(ReadableLayout)
 		}
 	}
 

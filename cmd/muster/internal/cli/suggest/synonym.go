@@ -1,4 +1,4 @@
-package cli
+package suggest
 
 import (
 	_ "embed"

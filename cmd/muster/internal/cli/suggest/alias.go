@@ -1,4 +1,4 @@
-package cli
+package suggest
 
 import (
 	"slices"
@@ -7,11 +7,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// pluralAnnotation is the annotation of a command with a plural alias, which runs its subcommand "list".
-const pluralAnnotation = "plural"
+// PluralAnnotation is the annotation of a command with a plural alias, which runs its subcommand "list".
+const PluralAnnotation = "plural"
 
 // verbAliases returns the other names of the standard verbs.
 func verbAliases() map[string][]string {
@@ -25,8 +27,8 @@ func verbAliases() map[string][]string {
 	}
 }
 
-// addVerbAliases gives the subcommands of a group the aliases of their verbs, unless those names are taken.
-func addVerbAliases(group *cobra.Command) {
+// AddVerbAliases gives the subcommands of a group the aliases of their verbs, unless those names are taken.
+func AddVerbAliases(group *cobra.Command) {
 	aliases := verbAliases()
 	for _, cmd := range group.Commands() {
 		for _, alias := range aliases[cmd.Name()] {
@@ -48,8 +50,8 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// findCommand returns the command that the most words at the start name, which may be parent, and the remaining words.
-func findCommand(parent *cobra.Command, words []string) (*cobra.Command, []string) {
+// FindCommand returns the command that the most words at the start name, which may be parent, and the remaining words.
+func FindCommand(parent *cobra.Command, words []string) (*cobra.Command, []string) {
 	for len(words) > 0 && subcommand(parent, words[0]) != nil {
 		parent = subcommand(parent, words[0])
 		words = words[1:]
@@ -59,7 +61,7 @@ func findCommand(parent *cobra.Command, words []string) (*cobra.Command, []strin
 }
 
 // Normalize rewrites a command line so that cobra can parse it. It resolves the aliases that change more than one word,
-// such as "get hosts" or "roles", and the synonyms of flags. It returns a usage error with the replacement for a
+// such as "get hosts" or "roles", and the synonyms of flags. It returns an error with the replacement for a
 // command that has moved, or that another tool has under that name.
 func Normalize(root *cobra.Command, args []string) ([]string, error) {
 	start := commandStart(root, args)
@@ -131,7 +133,7 @@ func resolveWords(root *cobra.Command, typed []string) ([]string, error) {
 		return append(strings.Fields(entry.replacement), rest...), nil
 	case isHelpOfTopic(root, words):
 		return words, nil
-	case takesArguments(root, words[0]): // "patch status" may name a host: see withCommandAdvice
+	case takesArguments(root, words[0]): // "patch status" may name a host: see ForFailedCommand
 		return words, nil
 	case isSwapped:
 		return nil, unknownCommand(typed[:2], entry.advice(root, rest))
@@ -230,7 +232,7 @@ func wantsList(root *cobra.Command, args []string) bool {
 	}
 
 	// In "hosts provision web1", the second word is a verb and not a selector.
-	isPlural := group.Annotations[pluralAnnotation] != "" && args[0] != group.Name() && strings.HasSuffix(args[0], "s")
+	isPlural := group.Annotations[PluralAnnotation] != "" && args[0] != group.Name() && strings.HasSuffix(args[0], "s")
 	return isPlural && !(hasWord && len(commandsMeant(group, args[1])) > 0)
 }
 
@@ -293,7 +295,7 @@ func selectorTerm(cmd *cobra.Command, args []string) (term string, length int) {
 func normalizeFlag(cmd *cobra.Command, flags *pflag.FlagSet, arg string) []string {
 	name, value, hasValue := strings.Cut(arg, "=")
 	suffix := strings.TrimPrefix(arg, name)
-	takesSelector := strings.Contains(cmd.Use, selectorArgument)
+	takesSelector := strings.Contains(cmd.Use, syntax.SelectorArgument)
 
 	// Terraform writes long flags with one dash. Among the terms of a selector, -role=web is an exclusion instead.
 	if len(name) > 3 && name[1] != '-' {
@@ -334,7 +336,7 @@ func isNegatedTerm(flags *pflag.FlagSet, arg string) bool {
 	case len(arg) == 2 || arg[1] == '-':
 		return false
 	case arg[1] == 'o':
-		return printer{form: strings.TrimPrefix(arg[2:], "=")}.checkForm() != nil
+		return output.Printer{Format: strings.TrimPrefix(arg[2:], "=")}.CheckFormat() != nil
 	case arg[1] == 'l':
 		return strings.HasPrefix(arg, "-label")
 	}

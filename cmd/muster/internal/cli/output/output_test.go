@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"bytes"
@@ -9,28 +9,28 @@ import (
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
 )
 
-// TestListPrinter checks that listPrinter prints the same as printDocument, each item at once.
+// TestListPrinter checks that ListPrinter prints the same as PrintDocument, each item at once.
 func TestListPrinter(t *testing.T) {
 	for _, output := range []string{"json", "yaml"} {
 		for n := range 3 {
 			t.Run(fmt.Sprint(output, n), func(t *testing.T) {
 				var items []json.RawMessage
 				var whole, each bytes.Buffer
-				p := listPrinter{w: &each, yaml: output == "yaml"}
+				p := ListPrinter{W: &each, IsYAML: output == "yaml"}
 				for i := range n {
 					doc := json.RawMessage(fmt.Sprintf(`{"index":%d,"at":"10:00","list":[{"a":"b"},2],"none":{}}`, i))
 					items = append(items, doc)
 					before := each.Len()
-					if err := p.add(doc); err != nil || each.Len() == before {
+					if err := p.Add(doc); err != nil || each.Len() == before {
 						t.Fatalf("item %d: %v, %d bytes", i, err, each.Len()-before)
 					}
 				}
 
-				if err := p.end(); err != nil {
+				if err := p.End(); err != nil {
 					t.Fatal(err)
 				}
 
-				if err := (printer{&whole, output}).printList(items, nil); err != nil {
+				if err := (Printer{W: &whole, Format: output}).PrintList(items, nil); err != nil {
 					t.Fatal(err)
 				}
 
@@ -60,7 +60,7 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 	}
 
 	var out bytes.Buffer
-	if err := (printer{&out, "yaml"}).printDocument(doc); err != nil {
+	if err := (Printer{W: &out, Format: "yaml"}).PrintDocument(doc); err != nil {
 		t.Fatal(err)
 	}
 
@@ -76,7 +76,7 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 	}
 
 	out.Reset()
-	if err := (printer{&out, "yaml"}).printDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil ||
+	if err := (Printer{W: &out, Format: "yaml"}).PrintDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil ||
 		out.String() != "- \"yes\"\n- \"no\"\n- \"on\"\n- \"12:30:00\"\n- \"y\"\n" {
 		t.Errorf("strings that are another type in YAML 1.1:\n%s%v", &out, err)
 	}

@@ -1,7 +1,8 @@
-package cli
+package output
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -25,11 +26,10 @@ type pathPart struct {
 }
 
 // parseJSONPath parses the value of -o jsonpath=. It is either a single expression ($.name, .name, [*].name), or
-// literal text with expressions in braces ({.name}: {.state}), where {"\n"} is a quoted string. It returns a usage
-// error for invalid syntax.
+// literal text with expressions in braces ({.name}: {.state}), where {"\n"} is a quoted string.
 func parseJSONPath(s string) (*jsonPath, error) {
 	if s == "" {
-		return nil, usagef("-o jsonpath= needs an expression, like jsonpath='[*].name': see muster help output")
+		return nil, errors.New("-o jsonpath= needs an expression, like jsonpath='[*].name': see muster help output")
 	}
 
 	if !strings.Contains(s, "{") {
@@ -50,7 +50,7 @@ func parseJSONPath(s string) (*jsonPath, error) {
 
 		inside, after, closed := cutBrace(rest)
 		if !closed {
-			return nil, usagef("-o jsonpath: a { is not closed in %q", "{"+rest)
+			return nil, fmt.Errorf("-o jsonpath: a { is not closed in %q", "{"+rest)
 		}
 
 		part, err := parsePart(strings.TrimSpace(inside))
@@ -88,7 +88,7 @@ func parsePart(s string) (pathPart, error) {
 	if strings.HasPrefix(s, `"`) {
 		text, err := strconv.Unquote(s)
 		if err != nil {
-			return pathPart{}, usagef("-o jsonpath: %s is not a string in quotes", s)
+			return pathPart{}, fmt.Errorf("-o jsonpath: %s is not a string in quotes", s)
 		}
 
 		return pathPart{text: text}, nil
@@ -101,7 +101,7 @@ func parsePart(s string) (pathPart, error) {
 func parseExpression(s string) (e jp.Expr, err error) {
 	defer func() { // the external parser may panic for user input
 		if r := recover(); r != nil {
-			err = usagef("-o jsonpath: %q cannot be read", s)
+			err = fmt.Errorf("-o jsonpath: %q cannot be read", s)
 		}
 	}()
 
@@ -114,7 +114,7 @@ func parseExpression(s string) (e jp.Expr, err error) {
 	}
 
 	if e, err = jp.ParseString(s); err != nil {
-		return nil, usagef("-o jsonpath: %q is not a JSONPath (RFC 9535): %s", s, err)
+		return nil, fmt.Errorf("-o jsonpath: %q is not a JSONPath (RFC 9535): %s", s, err)
 	}
 
 	return e, nil
@@ -142,10 +142,10 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 	}
 
 	// Values come from other users, whose control sequences must not reach a terminal.
-	if isTerminal(w) {
+	if IsTerminal(w) {
 		lines := strings.Split(text, "\n")
 		for i := range lines {
-			lines[i] = oneLine(lines[i])
+			lines[i] = OneLine(lines[i])
 		}
 
 		text = strings.Join(lines, "\n")
