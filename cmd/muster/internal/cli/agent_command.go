@@ -233,7 +233,7 @@ func pendingFlags(f *pflag.FlagSet) {
 	f.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
-func (s *session) pendingMachines(selector string) ([]spec.PendingMachine, error) {
+func pendingMachines(s *session, selector string) ([]spec.PendingMachine, error) {
 	org, err := s.organization()
 	if err != nil {
 		return nil, err
@@ -243,7 +243,7 @@ func (s *session) pendingMachines(selector string) ([]spec.PendingMachine, error
 }
 
 func listPending(s *session) error {
-	all, err := s.pendingMachines(s.givenSelector())
+	all, err := pendingMachines(s, s.givenSelector())
 	if err != nil {
 		return err
 	}
@@ -259,11 +259,11 @@ func listPending(s *session) error {
 // chosenCodes returns the codes of the pending machines (those that asked to join without a token) to accept or reject,
 // by environment. They come from the arguments, or from --selector after the user has confirmed them. Without --env, it
 // looks up where each code is pending.
-func (s *session) chosenCodes(verb string) (map[string][]string, error) {
+func chosenCodes(s *session, verb string) (map[string][]string, error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(s.args) > 0) {
 		return nil, usagef("specify either the codes from muster agent list or --selector, but not both")
 	} else if selects {
-		return s.selectedCodes(verb)
+		return selectedCodes(s, verb)
 	}
 
 	if env := s.text("env"); env != "" {
@@ -271,7 +271,7 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	}
 
 	// The empty selector lists all pending machines.
-	all, err := s.pendingMachines("")
+	all, err := pendingMachines(s, "")
 	if err != nil {
 		return nil, err
 	}
@@ -297,9 +297,9 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 
 // selectedCodes lists the pending machines that match --selector, asks for confirmation, and returns their codes by
 // environment. If verb is "accept", it skips machines with a duplicate name.
-func (s *session) selectedCodes(verb string) (map[string][]string, error) {
+func selectedCodes(s *session, verb string) (map[string][]string, error) {
 	selector := s.selector(s.text("selector"))
-	all, err := s.pendingMachines(selector)
+	all, err := pendingMachines(s, selector)
 	if err != nil {
 		return nil, err
 	}
@@ -333,9 +333,10 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 // decisionFunc accepts or rejects up to spec.MaxCodes machines of one environment.
 type decisionFunc func(org, env string, codes []string) (spec.Decisions, error)
 
-// decide accepts or rejects machines that asked to join without a token by calling send, and prints the outcome for
-// each. codes holds the machines' codes by environment. done is the verb for the messages, in the past tense.
-func (s *session) decide(done string, codes map[string][]string, send decisionFunc) error {
+// decideOnMachines accepts or rejects machines that asked to join without a token by calling send, and prints the
+// outcome for each. codes holds the machines' codes by environment. done is the verb for the messages, in the past
+// tense.
+func decideOnMachines(s *session, done string, codes map[string][]string, send decisionFunc) error {
 	org, err := s.organization()
 	if err != nil {
 		return err
@@ -358,7 +359,7 @@ func (s *session) decide(done string, codes map[string][]string, send decisionFu
 			}
 
 			all = append(all, out.Machines...)
-			s.noteDecisions(org, env, done, out.Machines)
+			noteDecisions(s, org, env, done, out.Machines)
 		}
 	}
 
@@ -370,7 +371,7 @@ func (s *session) decide(done string, codes map[string][]string, send decisionFu
 	return s.printList(output.Documents(all), output.Columns("CODE", "code", "HOST", "host"))
 }
 
-func (s *session) noteDecisions(org, env, done string, machines []spec.Decision) {
+func noteDecisions(s *session, org, env, done string, machines []spec.Decision) {
 	for _, m := range machines {
 		name := m.Code
 		if m.Host != "" {
@@ -388,12 +389,12 @@ func acceptMachines(s *session) error {
 		return usagef("--host works for only one machine: specify exactly one code")
 	}
 
-	codes, err := s.chosenCodes("accept")
+	codes, err := chosenCodes(s, "accept")
 	if err != nil {
 		return err
 	}
 
-	return s.decide("accepted", codes, func(org, env string, codes []string) (spec.Decisions, error) {
+	return decideOnMachines(s, "accepted", codes, func(org, env string, codes []string) (spec.Decisions, error) {
 		return s.cl.AcceptMachines(s.ctx, org, env, spec.AcceptRequest{Codes: codes, Host: host, Observe: observe})
 	})
 }
@@ -404,12 +405,12 @@ func rejectMachines(s *session) error {
 	}
 
 	if !s.on("undo") {
-		codes, err := s.chosenCodes("reject")
+		codes, err := chosenCodes(s, "reject")
 		if err != nil {
 			return err
 		}
 
-		return s.decide("rejected", codes, reject)
+		return decideOnMachines(s, "rejected", codes, reject)
 	}
 
 	if len(s.args) == 0 || s.cmd.Flags().Changed("selector") {
@@ -421,5 +422,5 @@ func rejectMachines(s *session) error {
 		return err
 	}
 
-	return s.decide("undid the rejection of", map[string][]string{env: s.args}, reject)
+	return decideOnMachines(s, "undid the rejection of", map[string][]string{env: s.args}, reject)
 }

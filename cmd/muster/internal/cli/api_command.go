@@ -45,12 +45,12 @@ func callAPI(s *session) error {
 		return usagef("%q is not a supported HTTP method: specify GET, POST, PUT, PATCH or DELETE", s.args[0])
 	}
 
-	path, err := s.apiPath(s.args[1])
+	path, err := apiPath(s, s.args[1])
 	if err != nil {
 		return err
 	}
 
-	response, err := s.sendRaw(method, path)
+	response, err := sendRaw(s, method, path)
 	switch {
 	case err != nil:
 		return err
@@ -66,7 +66,7 @@ func callAPI(s *session) error {
 }
 
 // apiPath returns a path below the root of the API, with the organization in place of {org}.
-func (s *session) apiPath(path string) (string, error) {
+func apiPath(s *session, path string) (string, error) {
 	if strings.Contains(strings.Split(path, "?")[0], "://") {
 		return "", usagef("PATH must not be a full URL: specify only the part after /api, and pass the server with --server")
 	}
@@ -81,10 +81,10 @@ func (s *session) apiPath(path string) (string, error) {
 }
 
 // sendRaw sends a request with the body that the flags specify, and returns the response.
-func (s *session) sendRaw(method, path string) ([]byte, error) {
+func sendRaw(s *session, method, path string) ([]byte, error) {
 	upload := s.text("upload")
 	if upload == "" {
-		body, err := s.rawBody()
+		body, err := rawBody(s)
 		if err != nil {
 			return nil, err
 		}
@@ -105,7 +105,7 @@ func (s *session) sendRaw(method, path string) ([]byte, error) {
 }
 
 // rawBody returns the document in --file as JSON, with the fields in --field. It returns nil without these flags.
-func (s *session) rawBody() ([]byte, error) {
+func rawBody(s *session) ([]byte, error) {
 	fields, err := s.pairs("field")
 	file := s.text("file")
 	if err != nil || (file == "" && fields == nil) {

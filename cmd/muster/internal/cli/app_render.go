@@ -94,7 +94,7 @@ func renderTemplate(s *session) error {
 		return usagef("standard input can be read only once: pass a file to either --template or --data")
 	}
 
-	text, err := s.render(file, data, opts)
+	text, err := renderWithData(s, file, data, opts)
 	if wrong := new(freemarker.Error); errors.As(err, &wrong) {
 		s.note("%s", err)
 		return &statusError{exitFailed, err, true}
@@ -108,13 +108,13 @@ func renderTemplate(s *session) error {
 	return err
 }
 
-func (s *session) render(file, data string, opts freemarker.Options) (string, error) {
-	src, err := s.readLimited(file, freemarker.MaxTemplateBytes)
+func renderWithData(s *session, file, data string, opts freemarker.Options) (string, error) {
+	src, err := readLimited(s, file, freemarker.MaxTemplateBytes)
 	if err != nil {
 		return "", err
 	}
 
-	raw, err := s.readLimited(data, freemarker.MaxDataBytes)
+	raw, err := readLimited(s, data, freemarker.MaxDataBytes)
 	if err != nil {
 		return "", err
 	}
@@ -135,7 +135,7 @@ func (s *session) render(file, data string, opts freemarker.Options) (string, er
 
 // readLimited reads a file, or standard input for "-". It reads one byte more than the limit, so that the renderer can
 // report the limit.
-func (s *session) readLimited(path string, limit int64) ([]byte, error) {
+func readLimited(s *session, path string, limit int64) ([]byte, error) {
 	in := s.cmd.InOrStdin()
 	if path != "-" {
 		f, err := os.Open(path)
@@ -160,7 +160,7 @@ func preview(s *session, op *client.Op) error {
 		return usagef("the template is missing: pass --template FILE, or --template - to read standard input")
 	}
 
-	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
+	src, err := readLimited(s, s.text("template"), freemarker.MaxTemplateBytes)
 	doc := spec.Preview{Template: string(src), Application: strings.Join(s.args, "")}
 	start := s.text("start")
 	end := s.text("end")

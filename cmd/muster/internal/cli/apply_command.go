@@ -81,9 +81,9 @@ func applyDirectory(s *session) error {
 	}
 
 	s.review.isManual = true // checkPlan shows the differences along with the plan
-	all, err := s.applyDifferences(dir)
+	all, err := applyDifferences(s, dir)
 	if err == nil && s.expected != nil && s.expected.hasPostponed {
-		err = s.prunePostponed(dir)
+		err = prunePostponed(s, dir)
 	}
 
 	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
@@ -94,7 +94,7 @@ func applyDirectory(s *session) error {
 }
 
 // applyDifferences applies the site in dir, and returns the differences that it set out to apply.
-func (s *session) applyDifferences(dir string) ([]sitedir.Difference, error) {
+func applyDifferences(s *session, dir string) ([]sitedir.Difference, error) {
 	if env := s.text("hotfix"); env != "" {
 		return applyHotfix(s, dir, env)
 	}
@@ -113,7 +113,7 @@ func (s *session) applyDifferences(dir string) ([]sitedir.Difference, error) {
 	}
 
 	s.expectDirectory(c.local)
-	return s.applySite(c)
+	return applySite(s, c)
 }
 
 // siteComparison is a site compared with the server.
@@ -203,7 +203,7 @@ func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
 }
 
 // rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
-func (s *session) rememberApply(checkout *sitedir.Checkout, id string) {
+func rememberApply(s *session, checkout *sitedir.Checkout, id string) {
 	if checkout.IsCommitted() || s.on("dry-run") {
 		return
 	}
@@ -233,7 +233,7 @@ func (s *session) planSite(org string, doc model.SiteWrites) (*model.Plan, error
 
 // applySite applies a site to the server as one transaction, after creating its organization if necessary. It returns
 // the differences that it applied, or in a dry run would apply.
-func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
+func applySite(s *session, c comparison) ([]sitedir.Difference, error) {
 	hasPlanID := s.peek("plan") != ""
 	if c.newOrganization && hasPlanID {
 		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
@@ -252,12 +252,12 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		}
 
 		var err error
-		if c, err = s.createSiteOrganization(c.local); err != nil {
+		if c, err = createSiteOrganization(s, c.local); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := s.checkLeftovers(c.site); err != nil {
+	if err := checkLeftovers(s, c.site); err != nil {
 		return nil, err
 	}
 
@@ -276,7 +276,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		return nil, c.site.Refusal
 	}
 
-	s.rememberApply(c.site.checkout, c.site.last.ID)
+	rememberApply(s, c.site.checkout, c.site.last.ID)
 	if len(all)+len(initial) == 0 {
 		s.note("%s", output.OneLine("The site "+c.local.Site+" has no changes to apply."))
 	}
@@ -292,7 +292,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 		return all, nil
 	}
 
-	if all, err := s.sendSite(c, prunedSecrets); err != nil || len(all) > 0 {
+	if all, err := sendSite(s, c, prunedSecrets); err != nil || len(all) > 0 {
 		return all, err
 	}
 
@@ -302,7 +302,7 @@ func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
 // checkLeftovers warns of what a site owns and no longer declares, unless --prune is set. It returns a Conflict error
 // if an unreleased revision of the site has written such a leftover, because the apply would then deliver a value that
 // is not in the site to hosts that never had it.
-func (s *session) checkLeftovers(site *siteComparison) error {
+func checkLeftovers(s *session, site *siteComparison) error {
 	leftovers := site.Leftovers()
 	if s.on("prune") || len(leftovers) == 0 || site.Refusal != nil {
 		return nil //nolint:nilerr // the caller reports the refusal
@@ -336,7 +336,7 @@ func (s *session) checkLeftovers(site *siteComparison) error {
 }
 
 // createSiteOrganization creates the organization of a site, and compares the site with it.
-func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error) {
+func createSiteOrganization(s *session, local *sitedir.Tree) (comparison, error) {
 	op := client.Op{Name: "organizations.create", Body: map[string]string{"name": local.Organization}}
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return comparison{}, err
@@ -347,7 +347,7 @@ func (s *session) createSiteOrganization(local *sitedir.Tree) (comparison, error
 }
 
 // sendSite checks the plan for a site's differences, and then applies them unless this is a dry run.
-func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
+func sendSite(s *session, c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
 	all := c.site.Differences
 	doc, err := s.siteRequest(c)
 	if err != nil {
@@ -359,13 +359,13 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 			doc.Commit)
 	}
 
-	plan, err := s.checkPlan(c.local.Organization, doc, prunedSecrets)
+	plan, err := checkPlan(s, c.local.Organization, doc, prunedSecrets)
 	s.text("plan") // marks the flag as used: the dry run in checkPlan has compared the ID
 	if err != nil || s.on("dry-run") || (len(all) == 0 && !c.site.changesRecord()) {
 		return all, err
 	}
 
-	planID, err := s.confirmSite(c, plan, prunedSecrets)
+	planID, err := confirmSite(s, c, plan, prunedSecrets)
 	if err != nil {
 		return nil, err
 	}
@@ -377,7 +377,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 
 	// Record the apply first. It may take effect without this command: after an approval, or if the response is lost.
 	if doc.Hotfix == "" {
-		s.rememberApply(c.site.checkout, doc.ID)
+		rememberApply(s, c.site.checkout, doc.ID)
 	}
 
 	if _, err := s.cl.ApplySite(s.ctx, c.local.Organization, doc, opts...); err != nil {
@@ -392,7 +392,7 @@ func (s *session) sendSite(c comparison, prunedSecrets []string) ([]sitedir.Diff
 // checkPlan sends op, the request that applies a site's configuration, as a dry run, and prints the resulting plan if
 // --dry-run is set. secrets lists the secrets that the request would delete. It returns the plan, or an error if
 // the request must not be sent: the server refuses it, or a step is known to fail and --force is not set.
-func (s *session) checkPlan(org string, doc model.SiteWrites, secrets []string) (*model.Plan, error) {
+func checkPlan(s *session, org string, doc model.SiteWrites, secrets []string) (*model.Plan, error) {
 	p, err := s.planSite(org, doc)
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
 		err = fmt.Errorf("%w; nothing was done", err)
@@ -437,7 +437,7 @@ func secretDeletionText(secrets []string) string {
 
 // confirmSite shows the differences of a site and their plan, and asks for confirmation. It returns the ID of the plan
 // to which the request must be bound, or "".
-func (s *session) confirmSite(c comparison, plan *model.Plan, prunedSecrets []string) (planID string, err error) {
+func confirmSite(s *session, c comparison, plan *model.Plan, prunedSecrets []string) (planID string, err error) {
 	question := "This applies the site " + c.local.Site + "."
 	if len(prunedSecrets) > 0 {
 		question += " " + secretDeletionText(prunedSecrets)

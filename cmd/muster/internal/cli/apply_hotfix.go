@@ -30,7 +30,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 	s.cl = latest.InTrack(env)
 	defer func() { s.cl = latest }()
 
-	c, err := s.compareHotfix(latest, local, env)
+	c, err := compareHotfix(s, latest, local, env)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 
 	s.noteWarnings(c.site.Warnings)
 	if c.site.Refusal == nil {
-		c.site.Refusal = s.checkHotfixIsComplete(c.site)
+		c.site.Refusal = checkHotfixIsComplete(s, c.site)
 	}
 
 	prunedSecrets := c.site.Select(true) // without --prune, a deletion was refused
@@ -61,7 +61,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 			s.note("warning: %s", output.OneLine(lackingText(c.site)))
 		}
 
-		return s.sendSite(c, prunedSecrets)
+		return sendSite(s, c, prunedSecrets)
 	case len(c.site.lacking) > 0:
 		return nil, model.Errorf(model.Conflict, "%s; nothing was done: promote those changes first, or start from the "+
 			"commit that %s runs. To replace a secret from !env or !file, run muster secret set KEY --env %s",
@@ -70,7 +70,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 		return nil, model.Errorf(model.Conflict, "the plan has changed: %s has this hotfix already; nothing was done", env)
 	}
 
-	if err := s.checkNoneCanceled(latest, local, env); err != nil {
+	if err := checkNoneCanceled(s, latest, local, env); err != nil {
 		return nil, err
 	}
 
@@ -80,7 +80,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 
 // checkHotfixIsComplete returns a Conflict error unless the hotfix delivers exactly the edits up to its commit. The
 // next hotfix starts from that commit, so it could neither deliver an omitted edit nor revert an additional one.
-func (s *session) checkHotfixIsComplete(site *siteComparison) error {
+func checkHotfixIsComplete(s *session, site *siteComparison) error {
 	if leftovers := site.Leftovers(); len(leftovers) > 0 && !s.on("prune") {
 		names := make([]string, len(leftovers))
 		for i, leftover := range leftovers {
@@ -106,7 +106,7 @@ func lackingText(site *siteComparison) string {
 }
 
 // checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
-func (s *session) checkNoneCanceled(cl *client.Client, local *sitedir.Tree, env string) error {
+func checkNoneCanceled(s *session, cl *client.Client, local *sitedir.Tree, env string) error {
 	revisions, err := cl.ListRevisions(s.ctx, local.Organization)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (s *session) checkNoneCanceled(cl *client.Client, local *sitedir.Tree, env 
 
 // compareHotfix compares a site with an environment's version of the desired state, and keeps only the differences that
 // come from the hotfix. latest is a client that reads the latest state.
-func (s *session) compareHotfix(latest *client.Client, local *sitedir.Tree, env string) (c comparison, err error) {
+func compareHotfix(s *session, latest *client.Client, local *sitedir.Tree, env string) (c comparison, err error) {
 	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
 	if err != nil {
 		return c, err
@@ -139,17 +139,17 @@ func (s *session) compareHotfix(latest *client.Client, local *sitedir.Tree, env 
 		return c, usagef("--hotfix needs a site in Git, because it sends the edits since an applied commit")
 	}
 
-	commit, err := s.hotfixBase(latest, local, checkout, env)
+	commit, err := hotfixBase(s, latest, local, checkout, env)
 	if err != nil {
 		return c, err
 	}
 
-	hotfix, err := s.readHotfix(local, checkout, commit)
+	hotfix, err := readHotfix(s, local, checkout, commit)
 	if err != nil {
 		return c, err
 	}
 
-	if hotfix.IsEmpty() && !s.runsCommit(latest, local.Organization, env, commit) {
+	if hotfix.IsEmpty() && !runsCommit(s, latest, local.Organization, env, commit) {
 		return c, model.Errorf(model.Conflict, "the site has no edits since commit %.7s, which was applied already: "+
 			"start a branch from the commit that %s runs, which muster promote lists", commit, env)
 	}
@@ -172,7 +172,7 @@ func (s *session) compareHotfix(latest *client.Client, local *sitedir.Tree, env 
 }
 
 // runsCommit reports whether an environment is known to run a commit.
-func (s *session) runsCommit(cl *client.Client, org, env, commit string) bool {
+func runsCommit(s *session, cl *client.Client, org, env, commit string) bool {
 	tracks, _ := cl.ListTracks(s.ctx, org) // without the list, it is not known
 	hasCommit := func(rev model.Revision) bool { return rev.Commit == commit }
 	return slices.ContainsFunc(tracks, func(track model.Track) bool {
@@ -182,8 +182,8 @@ func (s *session) runsCommit(cl *client.Client, org, env, commit string) bool {
 
 // hotfixBase returns the newest commit in the checkout's history that was applied, either normally or as a hotfix that
 // the environment has.
-func (s *session) hotfixBase(
-	cl *client.Client, local *sitedir.Tree, checkout *sitedir.Checkout, env string,
+func hotfixBase(
+	s *session, cl *client.Client, local *sitedir.Tree, checkout *sitedir.Checkout, env string,
 ) (string, error) {
 	revisions, err := cl.ListRevisions(s.ctx, local.Organization, client.WithSite(local.Site))
 	if err != nil {
@@ -223,7 +223,7 @@ func (s *session) hotfixBase(
 }
 
 // readHotfix returns the edit from a commit to the checkout, whose content is local.
-func (s *session) readHotfix(local *sitedir.Tree, checkout *sitedir.Checkout, commit string) (sitedir.Hotfix, error) {
+func readHotfix(s *session, local *sitedir.Tree, checkout *sitedir.Checkout, commit string) (sitedir.Hotfix, error) {
 	hotfix := sitedir.Hotfix{Edited: local}
 	dir, err := os.MkdirTemp("", "muster-hotfix-")
 	if err != nil {

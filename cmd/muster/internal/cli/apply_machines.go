@@ -38,7 +38,7 @@ func (s *session) awaitsMachines() bool { return s.expected != nil && len(s.expe
 
 // prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
 // machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
-func (s *session) prunePostponed(dir string) error {
+func prunePostponed(s *session, dir string) error {
 	isOneRequest := s.out.IsDocument() || s.peek("dry-run") == "true" || s.peek("plan") != ""
 	if !s.on("prune") || !s.isWaiting || isOneRequest {
 		return nil
@@ -57,7 +57,7 @@ func (s *session) prunePostponed(dir string) error {
 	}
 
 	s.review.isDone = false
-	_, err = s.applyDifferences(dir)
+	_, err = applyDifferences(s, dir)
 	return err
 }
 
@@ -78,7 +78,7 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 			r.showProgress(name + ": destroying its machine")
 			outcome, err = s.waitForDestruction(ctx, host, m.MachineID)
 		} else {
-			err = s.waitForCreation(ctx, r, host)
+			err = waitForCreation(ctx, s, r, host)
 		}
 
 		if ctx.Err() != nil {
@@ -97,7 +97,7 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 }
 
 // waitForCreation waits until a host's new machine has enrolled and has tried to install its applications.
-func (s *session) waitForCreation(ctx context.Context, r *report, host map[string]string) error {
+func waitForCreation(ctx context.Context, s *session, r *report, host map[string]string) error {
 	name := host["env"] + "/" + host["host"]
 	return pollUntil(ctx, func() (bool, error) {
 		m, err := s.machine(ctx, host)

@@ -133,7 +133,7 @@ func showRequest(s *session) error {
 	}
 
 	if s.isWaiting {
-		return s.followRequest(org, req)
+		return followRequest(s, org, req)
 	}
 
 	if err := s.out.PrintOne(model.ToJSON(req), requestColumns()); err != nil || !s.out.IsTabular() {
@@ -217,7 +217,7 @@ func writeRequestSource(b *strings.Builder, source *model.RequestSource) {
 }
 
 // showBeforeApproval prints what the request in the argument would do, so that the approver has a record of it.
-func (s *session) showBeforeApproval(org string) error {
+func showBeforeApproval(s *session, org string) error {
 	req, err := s.cl.GetStoredRequest(s.ctx, org, s.args[0])
 	if err != nil || !slices.Contains(req.Actions, "approve") {
 		return err // if the caller may not approve, the approval itself says why
@@ -234,7 +234,7 @@ func approveRequest(s *session) error {
 	}
 
 	if s.out.IsTabular() {
-		if err := s.showBeforeApproval(org); err != nil {
+		if err := showBeforeApproval(s, org); err != nil {
 			return err
 		}
 	}
@@ -245,10 +245,10 @@ func approveRequest(s *session) error {
 	}
 
 	if s.isWaiting || req.State == model.RequestFailed {
-		return s.followRequest(org, req)
+		return followRequest(s, org, req)
 	}
 
-	return s.printRequest(req)
+	return printRequest(s, req)
 }
 
 func rejectRequest(s *session) error {
@@ -267,7 +267,7 @@ func rejectRequest(s *session) error {
 		return err
 	}
 
-	return s.printRequest(req)
+	return printRequest(s, req)
 }
 
 func withdrawRequest(s *session) error {
@@ -281,10 +281,10 @@ func withdrawRequest(s *session) error {
 		return err
 	}
 
-	return s.printRequest(req)
+	return printRequest(s, req)
 }
 
-func (s *session) printRequest(req model.StoredRequest) error {
+func printRequest(s *session, req model.StoredRequest) error {
 	if !s.out.IsTabular() {
 		return s.out.PrintOne(model.ToJSON(req), requestColumns())
 	}
@@ -306,11 +306,11 @@ func (s *session) printRequest(req model.StoredRequest) error {
 // followRequest waits until a request that the server stored for approval or for a scheduled time has run. It then
 // follows the run or rollout that the request started. It returns an error if the request ended without
 // running.
-func (s *session) followRequest(org string, req model.StoredRequest) error {
+func followRequest(s *session, org string, req model.StoredRequest) error {
 	if req.State.Open() {
 		s.note("request %s is %s", req.ID, req.State)
 		err := s.waitShownBy("muster approval show "+req.ID, func(ctx context.Context) error {
-			return s.pollRequest(ctx, org, &req)
+			return pollRequest(ctx, s, org, &req)
 		})
 		if err != nil {
 			return err
@@ -326,7 +326,7 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 		return (&runFollower{s: s, org: org, name: req.Pipeline, id: req.Run}).follow()
 	}
 
-	if err := s.printRequest(req); err != nil || req.Rollout == "" {
+	if err := printRequest(s, req); err != nil || req.Rollout == "" {
 		return err
 	}
 
@@ -335,7 +335,7 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 }
 
 // pollRequest updates *req until the request is no longer open. It keeps polling while the cluster is unreachable.
-func (s *session) pollRequest(ctx context.Context, org string, req *model.StoredRequest) error {
+func pollRequest(ctx context.Context, s *session, org string, req *model.StoredRequest) error {
 	var watch blockedWatch
 	for req.State.Open() {
 		select {

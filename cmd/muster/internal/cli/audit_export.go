@@ -92,11 +92,11 @@ func verifyAudit(s *session) error {
 		return fmt.Errorf("read %s: %w", s.args[0], err)
 	}
 
-	return s.printAuditReport(report, period)
+	return printAuditReport(s, report, period)
 }
 
 // printAuditReport prints the chains and problems in a report, and returns an error if there are problems.
-func (s *session) printAuditReport(report auditexport.Report, period auditexport.Period) error {
+func printAuditReport(s *session, report auditexport.Report, period auditexport.Period) error {
 	var chains []json.RawMessage
 	for _, chain := range report.Chains {
 		chains = append(chains, model.ToJSON(chain))

@@ -124,7 +124,7 @@ func saveSnapshot(s *session) error {
 	}
 
 	sum.File = s.args[0]
-	return s.printSummary(sum, false)
+	return printSummary(s, sum, false)
 }
 
 // restoreSnapshot replaces the running cluster's state with a snapshot. It verifies the file locally, has the user
@@ -198,7 +198,7 @@ func restoreSnapshot(s *session) error {
 			s.text("key-file"))
 	}
 
-	err = s.printSummary(sum, false)
+	err = printSummary(s, sum, false)
 	s.notePausedRollouts(restored)
 	return err
 }
@@ -319,7 +319,7 @@ func verifySnapshot(s *session) error {
 		sum.KeyFile = s.text("key-file")
 	}
 
-	if err := errors.Join(s.printSummary(sum, s.on("tables")), err); err != nil {
+	if err := errors.Join(printSummary(s, sum, s.on("tables")), err); err != nil {
 		return err
 	}
 
@@ -327,7 +327,7 @@ func verifySnapshot(s *session) error {
 	return nil
 }
 
-func (s *session) printSummary(sum *summary, tables bool) error {
+func printSummary(s *session, sum *summary, tables bool) error {
 	err := s.out.PrintOne(model.ToJSON(sum),
 		output.Columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
 			"SCHEMA", "schema", "BYTES", "bytes", "ROWS", "rows", "KEYS", "keys", "SHA256", "sha256"))

@@ -61,7 +61,7 @@ If that backup needs a newer key, the command fails instead of falling back to a
 }
 
 // openBucket opens the S3 bucket that the --backup-* flags or their environment variables specify.
-func (s *session) openBucket() (*backup.Bucket, error) {
+func openBucket(s *session) (*backup.Bucket, error) {
 	url := s.value("backup-url")
 	file := s.value("backup-credentials-file")
 	if url == "" || file == "" {
@@ -88,7 +88,7 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 }
 
 func listBackups(s *session) error {
-	bucket, err := s.openBucket()
+	bucket, err := openBucket(s)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func listBackups(s *session) error {
 // fetchBackup downloads a backup from S3 to the file in the first argument, without contacting the cluster. The file is
 // kept only if the keys in --key-file decrypt all of it.
 func fetchBackup(s *session) error {
-	bucket, err := s.openBucket()
+	bucket, err := openBucket(s)
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func fetchBackup(s *session) error {
 
 	s.note("fetched %s", chosen.Name)
 	sum.File = s.args[0]
-	return s.printSummary(sum, false)
+	return printSummary(s, sum, false)
 }
 
 // summarizeBackup is summarize, but refuses a snapshot that is not encrypted: anyone with access to the bucket could

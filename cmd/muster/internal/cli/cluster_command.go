@@ -211,7 +211,7 @@ func clusterStatus(s *session) error {
 		return noStatusError(s, errs)
 	}
 
-	if err := s.printStatus(best, status); err != nil {
+	if err := printStatus(s, best, status); err != nil {
 		return err
 	}
 
@@ -284,7 +284,7 @@ func healthError(status spec.ClusterStatus) error {
 
 // printStatus prints the cluster's status, given both as JSON and decoded. Tables show a summary, notes about backups
 // and warnings, and then the members. CSV and -o name list only the members.
-func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error {
+func printStatus(s *session, doc json.RawMessage, st spec.ClusterStatus) error {
 	if s.out.IsDocument() {
 		return s.out.PrintDocument(doc)
 	}

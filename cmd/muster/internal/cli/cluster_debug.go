@@ -189,7 +189,7 @@ func debugState(s *session) (err error) {
 		s.note("%s", n)
 	}
 
-	if err := s.printState(dataDir, view, s.args[1:]); err != nil {
+	if err := printState(s, dataDir, view, s.args[1:]); err != nil {
 		return err
 	}
 
@@ -202,7 +202,7 @@ func debugState(s *session) (err error) {
 
 // printState prints part of a stopped node's state. path is empty for the list of tables, names a table for its rows,
 // or names a table and a key for one row. Secrets in values are masked.
-func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []string) error {
+func printState(s *session, dataDir *cluster.DataDir, view *state.View, path []string) error {
 	sizes := map[string]state.TableSize{}
 	var items []json.RawMessage
 	found := false
@@ -231,7 +231,7 @@ func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []
 	case err != nil:
 		return err
 	case len(path) == 0:
-		return s.printContents(view, sizes)
+		return printContents(s, view, sizes)
 	case !found && len(path) == 2:
 		return fmt.Errorf("there is no row %q in the table %s", path[1], path[0])
 	case !found:
@@ -246,7 +246,7 @@ func (s *session) printState(dataDir *cluster.DataDir, view *state.View, path []
 
 // printContents prints the Raft position of a stopped node's state (index, term, and the epoch, which counts restores),
 // followed by the size of each table.
-func (s *session) printContents(view *state.View, sizes map[string]state.TableSize) error {
+func printContents(s *session, view *state.View, sizes map[string]state.TableSize) error {
 	doc, err := json.Marshal(map[string]any{
 		"index":  view.Index(),
 		"term":   view.Term(),

@@ -25,7 +25,7 @@ func unlockFlag(f *pflag.FlagSet) {
 
 // unlockSecret runs --unlock-command, and returns its secret after checking it against the keys in a data directory. It
 // returns nil if the keys are not encrypted.
-func (s *session) unlockSecret(dataDir string) (*pki.Secret, error) {
+func unlockSecret(s *session, dataDir string) (*pki.Secret, error) {
 	secret, err := pki.RunUnlockCommand(s.ctx, s.text("unlock-command"))
 	if err != nil {
 		return nil, fmt.Errorf("--unlock-command: %w", err)
@@ -161,7 +161,7 @@ func exportKeys(s *session) error {
 		return usagef("--clear writes the keys without a passphrase: pass a passphrase or --clear, not both")
 	}
 
-	secret, err := s.unlockSecret(dataDir)
+	secret, err := unlockSecret(s, dataDir)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func exportKeys(s *session) error {
 	}
 
 	// Check before prompting, so that the user is not asked for a passphrase needlessly.
-	if err := s.checkNew(path); err != nil {
+	if err := checkNew(s, path); err != nil {
 		return err
 	}
 
@@ -193,7 +193,7 @@ func exportKeys(s *session) error {
 		_, err := f.Write(text)
 
 		// Check again, because the file may have appeared during the prompt.
-		return errors.Join(err, s.checkNew(path))
+		return errors.Join(err, checkNew(s, path))
 	})
 	if err != nil {
 		return err
@@ -203,11 +203,11 @@ func exportKeys(s *session) error {
 		s.note("%v: muster cluster status may keep asking for an export", err)
 	}
 
-	return s.printKeys(ring, "encrypted", !unencrypted)
+	return printKeys(s, ring, "encrypted", !unencrypted)
 }
 
 // checkNew returns an error if writing to path would replace a file.
-func (s *session) checkNew(path string) error {
+func checkNew(s *session, path string) error {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && !s.isOutput(path) {
 		return usagef("%s exists already: specify a new file", path)
 	}
@@ -240,7 +240,7 @@ func importKeys(s *session) error {
 		return err
 	}
 
-	secret, err := s.unlockSecret(data)
+	secret, err := unlockSecret(s, data)
 	if err != nil {
 		return err
 	}
@@ -255,11 +255,11 @@ func importKeys(s *session) error {
 		return err
 	}
 
-	return s.printKeys(ring, "new", added)
+	return printKeys(s, ring, "new", added)
 }
 
 // printKeys prints the name of the key file and the IDs of its keys, with an additional column called name.
-func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
+func printKeys(s *session, ring *seal.Keyring, name string, more any) error {
 	doc, err := json.Marshal(map[string]any{"file": s.args[0], "keys": ring.IDs(), name: more})
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)

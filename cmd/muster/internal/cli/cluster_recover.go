@@ -67,7 +67,7 @@ func recoverNode(s *session) error {
 		}
 	}
 
-	secret, err := s.unlockSecret(dataDir)
+	secret, err := unlockSecret(s, dataDir)
 	if err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func setContext(s *session, all *contexts, name string) error {
 }
 
 // contextName returns the name in the argument or in --context, or "" for the current context.
-func (s *session) contextName() string {
+func contextName(s *session) string {
 	if len(s.args) > 0 {
 		return s.args[0]
 	}
@@ -116,7 +116,7 @@ func (c *contexts) named(name string) (string, error) {
 func changeContext(change func(s *session, all *contexts, name string) error) func(s *session) error {
 	return func(s *session) error {
 		return updateContexts(s.env, func(all *contexts) error {
-			name, err := all.named(s.contextName())
+			name, err := all.named(contextName(s))
 			if err != nil {
 				return err
 			}
@@ -133,6 +133,6 @@ func namedContext(s *session) (contexts, string, error) {
 		return all, "", err
 	}
 
-	name, err := all.named(s.contextName())
+	name, err := all.named(contextName(s))
 	return all, name, err
 }

@@ -123,7 +123,7 @@ func listDrift(s *session) error {
 
 // onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name
 // may have slashes.
-func (s *session) onDriftedResource(route string) (client.Op, error) {
+func onDriftedResource(s *session, route string) (client.Op, error) {
 	op := client.Op{Name: route}
 	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" {
@@ -136,7 +136,7 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 }
 
 // noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
-func (s *session) noteWaiting(host map[string]string) error {
+func noteWaiting(s *session, host map[string]string) error {
 	machine, err := s.cl.GetMachine(s.ctx, host["org"], host["env"], host["host"])
 	if model.CodeOf(err) == model.NotFound { // the host has no machine
 		return nil
@@ -165,7 +165,7 @@ func listHostDrift(s *session, op client.Op) error {
 		return err
 	}
 
-	if err := s.printDrift(op.Params, status.Resources, s.on("diff")); err != nil || !s.out.IsTabular() {
+	if err := printDrift(s, op.Params, status.Resources, s.on("diff")); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
@@ -173,7 +173,7 @@ func listHostDrift(s *session, op client.Op) error {
 		s.note("the host is not known to be in sync: %s", output.OneLine(status.Reason))
 	}
 
-	return s.noteWaiting(op.Params)
+	return noteWaiting(s, op.Params)
 }
 
 // showDrift prints one resource of a host that is not in sync, with its diff. It prefers the host's sync status, which
@@ -184,7 +184,7 @@ func showDrift(s *session) error {
 		return command{route: "host.sync.show", send: showSync}.call(s)
 	}
 
-	op, err := s.onDriftedResource("host.compliance.show")
+	op, err := onDriftedResource(s, "host.compliance.show")
 	if err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func showDrift(s *session) error {
 
 		if found := slices.DeleteFunc(status.Resources,
 			func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
-			return s.printDrift(op.Params, found, true)
+			return printDrift(s, op.Params, found, true)
 		}
 	}
 
@@ -212,13 +212,13 @@ func showDrift(s *session) error {
 	}
 
 	resource := model.SyncResource{ID: id, Message: output.Field(output.Parse(doc), "message")}
-	return s.printDrift(op.Params, []model.SyncResource{resource}, false)
+	return printDrift(s, op.Params, []model.SyncResource{resource}, false)
 }
 
 // printDrift prints the resources of a host that are not in sync. A table is followed by the diffs of files if
 // withDiffs is set, and by the commands that repair the resources. CSV has only the rows, and other formats only the
 // IDs.
-func (s *session) printDrift(host map[string]string, resources []model.SyncResource, withDiffs bool) error {
+func printDrift(s *session, host map[string]string, resources []model.SyncResource, withDiffs bool) error {
 	rows := [][]string{{"ID", "DIFFERENCE"}}
 	var ids, commands []string
 	for _, r := range resources {
@@ -247,7 +247,7 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		}
 	}
 
-	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.out.IsTabular() {
+	if err := printDriftDetails(s, host, slices.Compact(ids), withDiffs); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
@@ -259,14 +259,14 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 }
 
 // printDriftDetails prints the diffs below a table if withDiffs is set. For other formats, it prints the IDs.
-func (s *session) printDriftDetails(host map[string]string, ids []string, withDiffs bool) error {
+func printDriftDetails(s *session, host map[string]string, ids []string, withDiffs bool) error {
 	for _, id := range ids {
 		text := ""
 		if !s.out.IsTabular() {
 			text = output.OneLine(id) + "\n"
 		} else if withDiffs {
 			// Stop asking for diffs after an error that would recur for every file.
-			text, withDiffs = s.fileDiff(host, id)
+			text, withDiffs = fileDiff(s, host, id)
 		}
 
 		if _, err := io.WriteString(s.out.W, text); err != nil {
@@ -279,11 +279,11 @@ func (s *session) printDriftDetails(host map[string]string, ids []string, withDi
 
 // fileDiff returns the diff of a file resource, preceded by an empty line, or "" if there is none. Errors are printed
 // as notes. more is false after an error that would also affect other files, such as a missing permission.
-func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
+func fileDiff(s *session, host map[string]string, id string) (text string, more bool) {
 	// An ID has the form applications/APPLICATION/TYPE/NAME.
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) == 4 && parts[2] == resourcetype.Playbooks {
-		return s.playbookDiffs(host, parts[3]), true
+		return playbookDiffs(s, host, parts[3]), true
 	}
 
 	if len(parts) != 4 || parts[2] != model.TypeFiles {
@@ -313,7 +313,7 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 
 // playbookDiffs returns the diffs of the drifted files of a playbook, each preceded by an empty line. Errors are
 // printed as notes.
-func (s *session) playbookDiffs(host map[string]string, name string) string {
+func playbookDiffs(s *session, host map[string]string, name string) string {
 	sensor, err := s.cl.ReadSensor(s.ctx, host["org"], host["env"], host["host"], resourcetype.Playbooks, name,
 		client.WithDiff(true))
 

@@ -32,7 +32,7 @@ func listFleetDrift(s *session) error {
 		by = cmp.Or(by, "none")
 	}
 
-	list, err := s.readDrift(op, by)
+	list, err := readDrift(s, op, by)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func listFleetDrift(s *session) error {
 // printDriftGroups prints each group with its hosts, and then the drift that is waived.
 func printDriftGroups(s *session, op client.Op, groups []model.DriftGroup) error {
 	// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
-	ungrouped, err := s.readDrift(op, "none")
+	ungrouped, err := readDrift(s, op, "none")
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func printDriftGroups(s *session, op client.Op, groups []model.DriftGroup) error
 }
 
 // readDrift reads all pages of the drift in a grouping. The groups with the most hosts come first.
-func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
+func readDrift(s *session, op client.Op, by string) (model.DriftList, error) {
 	op.Query = maps.Clone(op.Query)
 	op.Query.Set("group", by)
 	op.Query.Set("limit", strconv.Itoa(fleetPage))

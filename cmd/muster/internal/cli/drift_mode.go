@@ -57,7 +57,7 @@ func driftModeCommand() command {
 // stores any new values at the level that the flags select, and then prints that level's settings. For a host, it
 // prints the effective settings of each resource.
 func driftMode(s *session) error {
-	patch, err := s.driftPatch()
+	patch, err := driftPatch(s)
 	if err != nil {
 		return err
 	}
@@ -74,22 +74,22 @@ func driftMode(s *session) error {
 	}
 
 	if len(patch) > 0 {
-		if err := s.setDriftRule(level, show, patch); err != nil {
+		if err := setDriftRule(s, level, show, patch); err != nil {
 			return err
 		}
 	}
 
 	if level == "host" {
-		return s.printEnforcement(show.Params)
+		return printEnforcement(s, show.Params)
 	}
 
-	return s.printDriftRule(level, show)
+	return printDriftRule(s, level, show)
 }
 
 // setDriftRule stores the drift settings in patch on the object that show reads, or with --resource on one resource of
 // that application. A resource other than a file has no route of its own, so its whole list is read, modified and
 // written back.
-func (s *session) setDriftRule(level string, show client.Op, patch map[string]any) error {
+func setDriftRule(s *session, level string, show client.Op, patch map[string]any) error {
 	update := client.Op{Name: level + "s.update", Params: show.Params, Body: patch}
 	resource := s.text("resource")
 	name, isFile := strings.CutPrefix(resource, model.TypeFiles+"/")
@@ -133,7 +133,7 @@ func driftLevel(s *session) (string, error) {
 
 // driftPatch returns the drift settings on the command line as fields for an update. The mode "inherit" becomes an
 // empty string. The result is empty if the command only shows the settings.
-func (s *session) driftPatch() (map[string]any, error) {
+func driftPatch(s *session) (map[string]any, error) {
 	patch := map[string]any{}
 	flags := s.cmd.Flags()
 	if len(s.args) > 0 {
@@ -195,7 +195,7 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 
 // printDriftRule prints the drift settings that are set on one level, ignoring inherited values. show reads the object
 // at that level. With --resource, it prints the settings of that resource of the application.
-func (s *session) printDriftRule(level string, show client.Op) (err error) {
+func printDriftRule(s *session, level string, show client.Op) (err error) {
 	var doc map[string]any
 	show.Query.Set("obfuscate", "true")
 	if err := s.cl.Call(s.ctx, show, &doc); err != nil {
@@ -225,7 +225,7 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 
 // printEnforcement prints the effective drift modes of a host and its resources. Below a table, it notes whether the
 // host is paused or its agent is disconnected.
-func (s *session) printEnforcement(host map[string]string) error {
+func printEnforcement(s *session, host map[string]string) error {
 	enforcement, err := s.cl.GetEnforcement(s.ctx, host["org"], host["env"], host["host"])
 	if err != nil {
 		return err

@@ -134,12 +134,12 @@ func printWaiver(did string) func(*session, client.Op) error {
 			return err
 		}
 
-		s.noteAnswered(op, did, output.Field(output.Parse(doc), "resource"))
+		noteAnswered(s, op, did, output.Field(output.Parse(doc), "resource"))
 		return s.out.PrintOne(doc, waiverColumns())
 	}
 }
 
-func (s *session) noteAnswered(op client.Op, did, resource string) {
+func noteAnswered(s *session, op client.Op, did, resource string) {
 	s.reported = true
 	if s.out.IsTabular() {
 		host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
@@ -219,7 +219,7 @@ func adoptDrift(s *session, op client.Op) error {
 	s.reported = true
 	if !s.cmd.Flags().Changed("accept") {
 		var err error
-		if req.Proposal, err = s.proposeAdoption(op); err != nil || !s.on("yes") {
+		if req.Proposal, err = proposeAdoption(s, op); err != nil || !s.on("yes") {
 			return err
 		}
 	}
@@ -229,7 +229,7 @@ func adoptDrift(s *session, op client.Op) error {
 		return err
 	}
 
-	s.noteAnswered(op, "adopted", output.Field(output.Parse(doc), "resource"))
+	noteAnswered(s, op, "adopted", output.Field(output.Parse(doc), "resource"))
 	if s.out.IsDocument() {
 		return s.out.PrintDocument(doc)
 	}
@@ -239,7 +239,7 @@ func adoptDrift(s *session, op client.Op) error {
 
 // proposeAdoption asks the server how it would edit the desired state to match a drifted resource. It prints that
 // proposal and returns its ID. Nothing is changed.
-func (s *session) proposeAdoption(op client.Op) (string, error) {
+func proposeAdoption(s *session, op client.Op) (string, error) {
 	op.Query.Set("dry_run", "true")
 
 	// A proposal changes no host, so there is nothing to wait for or to report.
@@ -262,7 +262,7 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 		writePlanHosts(&b, &plan)
 		if !s.on("yes") {
 			fmt.Fprintf(&b, "\nNothing was done. To accept this proposal:\n  %s\n",
-				output.OneLine(s.acceptCommand(op, plan.Adoption)))
+				output.OneLine(acceptCommand(s, op, plan.Adoption)))
 		}
 	case !s.out.IsDocument():
 		fmt.Fprintln(&b, output.OneLine(id))
@@ -275,7 +275,7 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 }
 
 // acceptCommand returns the command line that accepts a proposal, with the same wave flags as the current command.
-func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
+func acceptCommand(s *session, op client.Op, a *model.Adoption) string {
 	words := []string{
 		"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal,
 	}

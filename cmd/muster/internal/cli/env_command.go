@@ -114,7 +114,7 @@ func environmentGates(s *session) error {
 		return err
 	}
 
-	gates, changed, err := s.changedGates(env.Gates)
+	gates, changed, err := changedGates(s, env.Gates)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func gateFlags(f *pflag.FlagSet) {
 // changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),
 // updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. changed reports whether any
 // of these flags was passed. Invalid values cause a usage error.
-func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err error) {
+func changedGates(s *session, g model.Gates) (_ model.Gates, changed bool, err error) {
 	const none = "none"
 	if text := s.text("approval-above"); text == none {
 		g.ApprovalAbove = nil
@@ -174,9 +174,9 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 		return g, false, usageError(err)
 	}
 
-	return g, s.hasGateFlags(), nil
+	return g, hasGateFlags(s), nil
 }
 
-func (s *session) hasGateFlags() bool {
+func hasGateFlags(s *session) bool {
 	return slices.ContainsFunc([]string{"approval-above", "max-hosts", "window"}, s.cmd.Flags().Changed)
 }

@@ -60,8 +60,8 @@ func listLog(s *session) error {
 	return command{route: log + ".list", level: flagLevel, list: true, columns: cols}.call(s)
 }
 
-// events returns a page of the organization's events, or with --all-orgs of all events.
-func (s *session) events(opts ...client.Option) (spec.EventList, error) {
+// readEvents returns a page of the organization's events, or with --all-orgs of all events.
+func readEvents(s *session, opts ...client.Option) (spec.EventList, error) {
 	if s.on("all-orgs") {
 		return s.cl.ListSiteEvents(s.ctx, opts...)
 	}
@@ -79,13 +79,13 @@ func (s *session) events(opts ...client.Option) (spec.EventList, error) {
 func printEvents(s *session) error {
 	after := s.text("after")
 	if s.on("follow") {
-		return s.followEvents(after)
+		return followEvents(s, after)
 	}
 
 	var all []json.RawMessage
 	for {
 		// A wait of 0 makes the server return an empty page at the end, instead of waiting for more events.
-		page, err := s.events(client.WithAfter(after), client.WithWait(time.Duration(0)))
+		page, err := readEvents(s, client.WithAfter(after), client.WithWait(time.Duration(0)))
 		if err != nil {
 			return err
 		}
@@ -101,19 +101,19 @@ func printEvents(s *session) error {
 		}
 
 		if page.Count == 0 {
-			return s.printEventList(all)
+			return printEventList(s, all)
 		}
 	}
 }
 
 // followEvents prints the events after a cursor as they happen. It returns nil when the user interrupts it.
-func (s *session) followEvents(after string) error {
+func followEvents(s *session, after string) error {
 	if s.out.Format == "yaml" || s.out.Format == output.CSV || s.out.IsJSONPath() {
 		return usagef("--follow prints one line per event: use -o table, json or name")
 	}
 
 	for {
-		page, err := s.events(client.WithAfter(after), client.WithWait(followWait))
+		page, err := readEvents(s, client.WithAfter(after), client.WithWait(followWait))
 
 		// Only a real cursor makes a retry safe: repeating "now" would miss the events in between.
 		hasCursor := after != "" && after != "now"
@@ -134,7 +134,7 @@ func (s *session) followEvents(after string) error {
 
 		after = page.Cursor
 		for _, event := range page.Items {
-			if err := s.printFollowedEvent(event); err != nil {
+			if err := printFollowedEvent(s, event); err != nil {
 				return err
 			}
 		}
@@ -142,7 +142,7 @@ func (s *session) followEvents(after string) error {
 }
 
 // printFollowedEvent prints one event for --follow: as a line of JSON, as a row, or for -o name as its cursor.
-func (s *session) printFollowedEvent(e spec.Event) error {
+func printFollowedEvent(s *session, e spec.Event) error {
 	doc, err := json.Marshal(e)
 	if err != nil {
 		return fmt.Errorf("printing an event: %w", err)
@@ -165,7 +165,7 @@ func (s *session) printFollowedEvent(e spec.Event) error {
 
 // printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never
 // truncated.
-func (s *session) printEventList(all []json.RawMessage) error {
+func printEventList(s *session, all []json.RawMessage) error {
 	cols := output.Columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind",
 		"OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
 	if s.out.Format != output.Table {

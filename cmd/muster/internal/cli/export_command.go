@@ -35,13 +35,13 @@ whole organization.`,
 				return err
 			}
 
-			return s.exportSite(dir, org)
+			return exportSite(s, dir, org)
 		},
 	}
 }
 
 // exportSite implements "muster export".
-func (s *session) exportSite(dir, org string) error {
+func exportSite(s *session, dir, org string) error {
 	records, err := s.siteRecords(org)
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func groupsHelp() string {
 }
 
 // warnOfRoot prints a warning if a group lets its new member run code as root.
-func (s *session) warnOfRoot(member, group string) {
+func warnOfRoot(s *session, member, group string) {
 	if model.GroupPermissions(model.StoredGroupName(group)).IsRoot() {
 		s.note("warning: the group %s lets %s run anything as root on its hosts. For read-only access, use readonly.",
 			output.OneLine(group), output.OneLine(member))
@@ -88,7 +88,7 @@ These are the groups:
 					return err
 				}
 
-				s.warnOfRoot(s.args[1], s.args[0])
+				warnOfRoot(s, s.args[1], s.args[0])
 				return noteInvited(s, show, s.args[1])
 			},
 		}

@@ -278,12 +278,12 @@ func showHost(s *session, op client.Op) error {
 		s.note("%s", output.OneLine(line))
 	}
 
-	return s.noteHostProblems(&host, op.Params)
+	return noteHostProblems(s, &host, op.Params)
 }
 
 // noteHostProblems prints the errors of a host's failed changes, and suggests commands that fix or explain its state.
 // hostParams holds the host's path parameters.
-func (s *session) noteHostProblems(host *model.Host, hostParams map[string]string) error {
+func noteHostProblems(s *session, host *model.Host, hostParams map[string]string) error {
 	for _, num := range host.Failed {
 		change, err := s.cl.GetChange(s.ctx, hostParams["org"], hostParams["env"], hostParams["host"], num)
 		if model.CodeOf(err) == model.NotFound { // the change was deleted after the host was read

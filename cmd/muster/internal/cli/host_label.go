@@ -21,7 +21,7 @@ func hostLabel() command {
 		send: func(s *session, op client.Op) error {
 			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
 				op, func(old model.Host) (any, error) {
-					labels, err := changeLabels(old.Labels, s.labelArguments())
+					labels, err := changeLabels(old.Labels, labelArguments(s))
 					return map[string]any{"labels": labels}, err
 				})
 		},
@@ -39,7 +39,7 @@ func firstLabel(args []string) int {
 }
 
 // labelArguments returns the labels after HOST. They are separated by spaces or commas.
-func (s *session) labelArguments() []string { return strings.Split(strings.Join(s.args[1:], ","), ",") }
+func labelArguments(s *session) []string { return strings.Split(strings.Join(s.args[1:], ","), ",") }
 
 // changeLabels returns the labels after changes of the forms KEY=VALUE and KEY-.
 func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
@@ -59,7 +59,7 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 }
 
 func labelAction(s *session, a *model.HostAction) error {
-	changes := s.labelArguments()
+	changes := labelArguments(s)
 	labels, err := changeLabels(nil, changes)
 	a.Labels = map[string]*string{}
 	for _, change := range changes {

@@ -74,7 +74,7 @@ func listHosts(s *session) error {
 
 	selector := s.givenSelector()
 	if forTool {
-		return s.printHostsForTool(selector)
+		return printHostsForTool(s, selector)
 	}
 
 	list, err := s.selectedHosts(selector)
@@ -87,8 +87,8 @@ func listHosts(s *session) error {
 	if s.out.Format != output.Table {
 		cols = append(cols,
 			output.Columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state",
-				"REBOOT", "updates.reboot", "LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE",
-				"lastChange.description")...)
+				"REBOOT", "updates.reboot", "LABELS", "labels", "CHANGED", "lastChange.time",
+				"LAST CHANGE", "lastChange.description")...)
 	}
 
 	if err := s.printList(output.Documents(list.Items), append(cols, output.Columns("REASON", "reason")...)); err != nil {
@@ -108,7 +108,7 @@ const (
 	formPrometheus = "prometheus"
 )
 
-func (s *session) printHostsForTool(selector string) error {
+func printHostsForTool(s *session, selector string) error {
 	op, err := s.fleetOperation("fleet."+s.out.Format, selector)
 	if err != nil {
 		return err

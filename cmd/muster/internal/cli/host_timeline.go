@@ -54,7 +54,7 @@ func printTimeline(s *session, op client.Op) error {
 			return err
 		}
 
-		if err := s.printEntries(entries, printed); err != nil || !s.on("follow") {
+		if err := printEntries(s, entries, printed); err != nil || !s.on("follow") {
 			return err
 		}
 
@@ -68,7 +68,7 @@ func printTimeline(s *session, op client.Op) error {
 
 // printEntries prints the timeline entries that are not in printed yet, and adds them. An entry whose text has changed
 // is printed again.
-func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]bool) error {
+func printEntries(s *session, entries []spec.TimelineEntry, printed map[string]bool) error {
 	docs := []json.RawMessage{}
 	for _, e := range entries {
 		line := timelineLine(e)

@@ -90,7 +90,7 @@ func showInventoryRuns(s *session) error {
 		return err
 	}
 
-	return s.followInventoryRun(org, s.args[0])
+	return followInventoryRun(s, org, s.args[0])
 }
 
 // startInventoryRun implements "muster inventory run". It asks the selected hosts to execute an inventory command (a
@@ -113,12 +113,12 @@ func startInventoryRun(s *session) (err error) {
 		return err
 	}
 
-	if request.Q, err = s.inventoryRunSelector(request.Command); err != nil {
+	if request.Q, err = inventoryRunSelector(s, request.Command); err != nil {
 		return err
 	}
 
 	if s.on("dry-run") {
-		return s.previewInventoryRun(request)
+		return previewInventoryRun(s, request)
 	}
 
 	run, err := s.cl.CreateRun(s.ctx, org, request)
@@ -131,7 +131,7 @@ func startInventoryRun(s *session) (err error) {
 	}
 
 	// Hosts that will never respond take precedence over the ones that will respond later.
-	err = s.followInventoryRun(org, run.ID)
+	err = followInventoryRun(s, org, run.ID)
 	if run.WithoutAgent > 0 && (err == nil || exitStatus(err) == exitWaitOver) {
 		return failedf("skipped %s without an agent: to exclude such hosts, add -agent:none to the selector",
 			hostCount(run.WithoutAgent))
@@ -142,7 +142,7 @@ func startInventoryRun(s *session) (err error) {
 
 // inventoryRunSelector returns the selector for an inventory run, from exactly one of HOST, --selector and -n. A name
 // in -n that matches no host is an error.
-func (s *session) inventoryRunSelector(command string) (string, error) {
+func inventoryRunSelector(s *session, command string) (string, error) {
 	nodes := s.list("node")
 	switch {
 	// Count the ways in which hosts were specified. Any number of -n flags counts as one.
@@ -171,7 +171,7 @@ func (s *session) inventoryRunSelector(command string) (string, error) {
 	return q, nil
 }
 
-func (s *session) previewInventoryRun(request spec.RunRequest) error {
+func previewInventoryRun(s *session, request spec.RunRequest) error {
 	hosts, err := s.selectedHosts(request.Q)
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func (s *session) previewInventoryRun(request spec.RunRequest) error {
 // followInventoryRun prints the responses to an inventory run, until all connected hosts have responded or --timeout
 // expires. With --wait-offline, it also waits for offline hosts. Tables show each response as it arrives, and other
 // formats get one list at the end.
-func (s *session) followInventoryRun(org, id string) error {
+func followInventoryRun(s *session, org, id string) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (s *session) followInventoryRun(org, id string) error {
 	var answers []spec.RunAnswer
 	err = s.cl.FollowRun(ctx, org, id, withValues, func(p spec.RunProgress) (bool, error) {
 		status.clear()
-		collected, err := s.handleRunResponses(org, p.Answers, withValues)
+		collected, err := handleRunResponses(s, org, p.Answers, withValues)
 		answers = append(answers, collected...)
 		if err != nil {
 			return false, err
@@ -241,7 +241,7 @@ func (s *session) followInventoryRun(org, id string) error {
 	}
 
 	// Print the summary after a timeout too, but report the timeout.
-	outcome := s.finishInventoryRun(last, answers)
+	outcome := finishInventoryRun(s, last, answers)
 	if err != nil {
 		return err
 	}
@@ -251,18 +251,18 @@ func (s *session) followInventoryRun(org, id string) error {
 
 // handleRunResponses prints new responses if the output is a table. Otherwise it returns them for the final list. If
 // withValues is set, it first fetches missing values.
-func (s *session) handleRunResponses(
-	org string, responses []spec.RunAnswer, withValues bool,
+func handleRunResponses(
+	s *session, org string, responses []spec.RunAnswer, withValues bool,
 ) ([]spec.RunAnswer, error) {
 	var collected []spec.RunAnswer
 	for _, r := range responses {
 		if withValues {
-			r.Value = s.valueOfAnswer(org, r)
+			r.Value = valueOfAnswer(s, org, r)
 		}
 
 		if !s.out.IsTabular() {
 			collected = append(collected, r)
-		} else if err := s.printRunAnswer(r); err != nil {
+		} else if err := printRunAnswer(s, r); err != nil {
 			return nil, err
 		}
 	}
@@ -272,7 +272,7 @@ func (s *session) handleRunResponses(
 
 // valueOfAnswer returns the value of a host's response. It fetches the value separately if it was too large for the
 // progress report.
-func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
+func valueOfAnswer(s *session, org string, a spec.RunAnswer) json.RawMessage {
 	if a.Value != nil || a.Hidden || a.Version == 0 {
 		return a.Value
 	}
@@ -285,7 +285,7 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	return doc.Value
 }
 
-func (s *session) printRunAnswer(a spec.RunAnswer) error {
+func printRunAnswer(s *session, a spec.RunAnswer) error {
 	head := fmt.Sprintf("%s/%s: %s", a.Environment, a.Host, a.Status)
 	if a.Version > 0 {
 		head += fmt.Sprintf(", version %d, %s", a.Version, time.Duration(a.DurationMS)*time.Millisecond)
@@ -313,7 +313,7 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 // finishInventoryRun ends the output of an inventory run. It prints a summary for tables, or the collected responses
 // for other formats, and names the hosts that have not responded. It returns an error unless the command has succeeded
 // on all hosts.
-func (s *session) finishInventoryRun(progress spec.RunProgress, answers []spec.RunAnswer) error {
+func finishInventoryRun(s *session, progress spec.RunProgress, answers []spec.RunAnswer) error {
 	// Add a row for each host that has not responded, so that the list covers all hosts.
 	for _, h := range progress.Waiting {
 		missing := spec.RunAnswer{HostName: h.HostName, Command: progress.Command, Status: "waiting"}

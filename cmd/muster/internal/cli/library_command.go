@@ -60,7 +60,7 @@ application to a role or install it on one host.`,
 				flags: func(f *pflag.FlagSet) { f.String("name", "", "`NAME` for the copy (default: the name in the library)") },
 				send: func(s *session, op client.Op) error {
 					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
-					return s.writeCopy(op, "Added application %s from the library")
+					return writeCopy(s, op, "Added application %s from the library")
 				},
 			},
 			{
@@ -167,7 +167,7 @@ func showLibrary(s *session, op client.Op) error {
 
 // writeCopy sends a request that creates or updates the organization's copy of a library application, and confirms it
 // with a format for the copy's name.
-func (s *session) writeCopy(op client.Op, format string) error {
+func writeCopy(s *session, op client.Op, format string) error {
 	var doc spec.Purchased
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
@@ -199,7 +199,7 @@ func updateFromLibrary(s *session, op client.Op) error {
 
 	// CanPull means that the library has a newer version.
 	if !s.out.IsTabular() || (!old.CanPull && !old.Edited) {
-		return s.writeCopy(op, "Application %s already matches the library")
+		return writeCopy(s, op, "Application %s already matches the library")
 	}
 
 	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
@@ -223,5 +223,5 @@ func updateFromLibrary(s *session, op client.Op) error {
 		}
 	}
 
-	return s.writeCopy(op, "Upgraded application %s from the library")
+	return writeCopy(s, op, "Upgraded application %s from the library")
 }

@@ -191,9 +191,9 @@ func (s *session) reauthenticate(ctx context.Context, server, jwt string) (strin
 
 	switch account.ConfirmWith {
 	case spec.ConfirmAtProvider:
-		return s.confirmInBrowser(ctx, server, jwt, account.Username)
+		return confirmInBrowser(ctx, s, server, jwt, account.Username)
 	case spec.ConfirmWithCode:
-		code, err := s.askOnTerminal(ctx, "Confirm your login with a one-time code", "muster account mfa verify")
+		code, err := askOnTerminal(ctx, s, "Confirm your login with a one-time code", "muster account mfa verify")
 		if err != nil {
 			return "", err
 		}
@@ -206,13 +206,13 @@ func (s *session) reauthenticate(ctx context.Context, server, jwt string) (strin
 
 // confirmInBrowser logs the user in again through the browser, and stores the new token in place of jwt. The old
 // session stays valid, because other commands may be using it.
-func (s *session) confirmInBrowser(ctx context.Context, server, jwt, username string) (string, error) {
+func confirmInBrowser(ctx context.Context, s *session, server, jwt, username string) (string, error) {
 	flow := newBrowserLogin(server, true)
 	fmt.Fprint(s.cmd.ErrOrStderr(), "Confirm your login in the browser... ")
 	code, err := flow.receiveCode(ctx, s.env, func(string) {})
 	if errors.Is(err, errNoBrowser) {
 		s.note("open this address, and paste the code that it shows:\n\n  %s\n", flow.address(url.Values{}))
-		code, err = s.askOnTerminal(ctx, "Code", "muster login")
+		code, err = askOnTerminal(ctx, s, "Code", "muster login")
 	}
 
 	if err != nil {
@@ -244,7 +244,7 @@ func (s *session) confirmInBrowser(ctx context.Context, server, jwt, username st
 
 // askOnTerminal asks for a secret in the middle of a command. Standard input may carry the command's data, such as an
 // SSH connection, so it is used only if it is a terminal. Without any terminal, the error tells the user to run remedy.
-func (s *session) askOnTerminal(ctx context.Context, prompt, remedy string) (string, error) {
+func askOnTerminal(ctx context.Context, s *session, prompt, remedy string) (string, error) {
 	if output.IsTerminal(s.cmd.InOrStdin()) {
 		return askSecret(ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), prompt)
 	}

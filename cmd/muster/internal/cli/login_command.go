@@ -48,7 +48,7 @@ To keep several logins, name each one with --context. The new login becomes the 
 // reused for the same server keeps its organization.
 func logIn(s *session) error {
 	name := cmp.Or(s.text("context"), "default")
-	server, err := s.loginServer(name)
+	server, err := loginServer(s, name)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func logIn(s *session) error {
 
 // loginServer returns the root of the API at which to log in: the argument, the first node in --server, or else the
 // server that the named context has.
-func (s *session) loginServer(context string) (string, error) {
+func loginServer(s *session, context string) (string, error) {
 	if len(s.args) > 0 {
 		if s.peek("server") != "" {
 			return "", usagef("specify URL or --server, not both")

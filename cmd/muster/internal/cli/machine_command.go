@@ -352,13 +352,13 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 		}
 
 		return s.waitShownBy("muster machine show "+op.Params["host"], func(ctx context.Context) error {
-			return s.pollMachine(ctx, op.Params, done)
+			return pollMachine(ctx, s, op.Params, done)
 		})
 	}
 }
 
 // pollMachine reads a host's machine until done returns true or an error, or ctx ends. It prints each new state.
-func (s *session) pollMachine(ctx context.Context, host map[string]string, done func(machine) (bool, error)) error {
+func pollMachine(ctx context.Context, s *session, host map[string]string, done func(machine) (bool, error)) error {
 	lastState := ""
 	return pollUntil(ctx, func() (bool, error) {
 		m, err := s.machine(ctx, host)

@@ -104,13 +104,13 @@ func (s *session) preparePatch(org, selector string, hosts []model.HostSummary) 
 		return err
 	}
 
-	return s.prepareCVEPatch(org, selector, hosts)
+	return prepareCVEPatch(s, org, selector, hosts)
 }
 
 // refreshUpdates asks the hosts that match the selector query to refresh their package index. Hosts that don't respond
 // are named in a note, but don't cause an error.
 func (s *session) refreshUpdates(org, selector string) (err error) {
-	s.unrefreshed, err = s.refreshDocument(org, selector, model.DocumentUpdates, "the package index")
+	s.unrefreshed, err = refreshDocument(s, org, selector, model.DocumentUpdates, "the package index")
 	if len(s.unrefreshed) > 0 {
 		s.note("these hosts are offline or slow, so the plan uses the updates that they last reported: %s",
 			someHosts(s.unrefreshed))
@@ -121,7 +121,7 @@ func (s *session) refreshUpdates(org, selector string) (err error) {
 
 // refreshDocument runs an inventory command on the hosts that match the selector query, and waits for the connected
 // ones for up to refreshWait. It returns the hosts that have not responded. what describes the document.
-func (s *session) refreshDocument(org, selector, command, what string) (stale []string, err error) {
+func refreshDocument(s *session, org, selector, command, what string) (stale []string, err error) {
 	// Use a client without --dry-run and --plan, because even a dry run needs a real refresh.
 	cl := s.cl.Direct()
 	run, err := cl.CreateRun(s.ctx, org, spec.RunRequest{Command: command, Q: selector})

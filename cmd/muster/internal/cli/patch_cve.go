@@ -20,7 +20,7 @@ const maxQueryInURL = 4000
 
 // prepareCVEPatch makes the plan of a patch with --cve start from the hosts' current packages, and arranges for the
 // result to be checked. hosts are the hosts that query matches, or nil for a single host.
-func (s *session) prepareCVEPatch(org, selector string, hosts []model.HostSummary) error {
+func prepareCVEPatch(s *session, org, selector string, hosts []model.HostSummary) error {
 	if s.text("cve") == "" {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (s *session) prepareCVEPatch(org, selector string, hosts []model.HostSummar
 	}
 
 	s.cvePatch = p
-	return s.refreshSources()
+	return refreshSources(s)
 }
 
 // addPlanned adds the hosts of a plan that have started to match the selector in the meantime. p may be nil.
@@ -56,8 +56,8 @@ func (p *cvePatch) addPlanned(names []string) {
 	}
 }
 
-func (s *session) refreshSources() error {
-	_, err := s.refreshDocument(s.cvePatch.org, s.cvePatch.selector, model.DocumentSources, "the source packages")
+func refreshSources(s *session) error {
+	_, err := refreshDocument(s, s.cvePatch.org, s.cvePatch.selector, model.DocumentSources, "the source packages")
 	return err
 }
 
@@ -71,7 +71,7 @@ func (s *session) checkCVEPatch(outcome error) error {
 		return outcome
 	}
 
-	doc, err := s.readPatchedHosts()
+	doc, err := readPatchedHosts(s)
 	if err != nil && outcome != nil {
 		return outcome
 	} else if err != nil {
@@ -122,8 +122,8 @@ func (s *session) checkCVEPatch(outcome error) error {
 }
 
 // readPatchedHosts returns the current findings for the patched hosts, and possibly for others.
-func (s *session) readPatchedHosts() (spec.Vulnerability, error) {
-	if err := s.refreshSources(); err != nil {
+func readPatchedHosts(s *session) (spec.Vulnerability, error) {
+	if err := refreshSources(s); err != nil {
 		return spec.Vulnerability{}, err
 	}
 

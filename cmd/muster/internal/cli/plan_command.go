@@ -58,7 +58,7 @@ func planDirectory(s *session) error {
 
 	s.noteMissing(c.missing)
 	if s.out.Format == formMarkdown {
-		err = s.printMarkdown(c)
+		err = printMarkdown(s, c)
 	} else {
 		err = s.printDifferences(c.all)
 	}
@@ -72,7 +72,7 @@ func planDirectory(s *session) error {
 		s.note("The site and the server have no differences.")
 	}
 
-	plan, refusal := s.trySite(c)
+	plan, refusal := trySite(s, c)
 	if refusal != nil {
 		s.note("warning: muster apply would be refused: %s", output.OneLine(refusal.Error()))
 	}
@@ -96,12 +96,12 @@ func planDirectory(s *session) error {
 
 // trySite returns what applying a site would do on hosts, or the reason why it would be refused. Both are nil if
 // nothing differs, or if the dry run fails for another reason, such as a lack of permission.
-func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
+func trySite(s *session, c comparison) (plan *model.Plan, refusal error) {
 	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.out.Format == formMarkdown {
 		return nil, c.site.Refusal
 	}
 
-	plan, err := s.planComparison(c)
+	plan, err := planComparison(s, c)
 	if model.CodeOf(err) == model.Conflict {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
 }
 
 // planComparison requests a dry run of applying the compared site, unless the site is already known to be refused.
-func (s *session) planComparison(c comparison) (*model.Plan, error) {
+func planComparison(s *session, c comparison) (*model.Plan, error) {
 	if c.site.Refusal != nil {
 		return nil, c.site.Refusal
 	}
@@ -145,7 +145,7 @@ const formMarkdown = "markdown"
 
 // printMarkdown prints the differences as a comment for a pull request. It adds the plan for the hosts. If
 // applying the site would be refused, the comment says so, and the refusal is returned.
-func (s *session) printMarkdown(c comparison) error {
+func printMarkdown(s *session, c comparison) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
 	if len(c.all) > 0 {
@@ -156,7 +156,7 @@ func (s *session) printMarkdown(c comparison) error {
 
 	var refusal error
 	if !c.newOrganization {
-		refusal = s.writeMarkdownPlan(&b, c)
+		refusal = writeMarkdownPlan(s, &b, c)
 	}
 
 	if _, err := io.WriteString(s.out.W, b.String()); err != nil {
@@ -169,8 +169,8 @@ func (s *session) printMarkdown(c comparison) error {
 // writeMarkdownPlan requests a dry run of applying a site, and writes the effect on hosts and the plan's ID to b, for a
 // pull request comment. It returns the reason why applying the site would be refused, or nil. A reviewer's lack of
 // permission for the dry run is not such a reason.
-func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
-	p, err := s.planComparison(c)
+func writeMarkdownPlan(s *session, b *strings.Builder, c comparison) (refusal error) {
+	p, err := planComparison(s, c)
 	var hosts strings.Builder
 	switch {
 	case model.CodeOf(err) == model.Forbidden:

@@ -110,7 +110,7 @@ than a backup that you restored. To keep one, run muster machine adopt first.`,
 // printPlatformObjects lists the machines, disks and images on a platform. The default table shortens the generated
 // names of volumes, which would crowd out the other columns. Machines that boot from the network get columns for their
 // hardware instead.
-func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
+func printPlatformObjects(s *session, objects []model.PlatformObject) error {
 	var rows []json.RawMessage
 	machines := map[string]string{} // names by instance; machines come first
 	for _, o := range objects {
@@ -166,7 +166,7 @@ func listPlatformObjects(s *session, op client.Op) error {
 		return err
 	}
 
-	return s.printPlatformObjects(all)
+	return printPlatformObjects(s, all)
 }
 
 func printDHCP(s *session, op client.Op) error {
@@ -211,7 +211,7 @@ func cleanPlatform(s *session, op client.Op) error {
 		return nil
 	}
 
-	if err := s.printPlatformObjects(orphans); err != nil || len(orphans) == 0 || s.on("dry-run") {
+	if err := printPlatformObjects(s, orphans); err != nil || len(orphans) == 0 || s.on("dry-run") {
 		return err
 	}
 

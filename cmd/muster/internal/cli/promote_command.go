@@ -162,7 +162,7 @@ func listTracks(s *session) error {
 		items[i] = model.ToJSON(track)
 		if s.out.IsTabular() {
 			items[i] = trackRow(track)
-			s.writeUnfinished(&waiting, params["org"], track)
+			writeUnfinished(s, &waiting, params["org"], track)
 			writeWaiting(&waiting, track)
 		}
 	}
@@ -201,7 +201,7 @@ func trackRow(track model.Track) json.RawMessage {
 
 // writeUnfinished describes the rollout that keeps the hosts of an environment with promoteFrom from having what was
 // promoted, if there is one.
-func (s *session) writeUnfinished(b *strings.Builder, org string, track model.Track) {
+func writeUnfinished(s *session, b *strings.Builder, org string, track model.Track) {
 	id := track.Rollout
 	if id == "" && track.Revision != nil {
 		id = track.Revision.Rollout

@@ -57,7 +57,7 @@ func showChangeVariant() command {
 				return waitForChanges(s)
 			}
 
-			return s.callForChange(command{route: "host.changes.show", send: showChange}, "", nil)
+			return callForChange(s, command{route: "host.changes.show", send: showChange}, "", nil)
 		},
 	}
 }
@@ -86,7 +86,7 @@ func cancelChangeVariant() command {
 		},
 		run: func(s *session) error {
 			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), output.Columns("DONE", "done")...)}
-			return s.callForChange(cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
+			return callForChange(s, cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
 		},
 	}
 }
@@ -101,7 +101,7 @@ ID or --change, it deletes the host's newest failed change.`,
 		flags:   changeNumberFlag,
 		route:   "host.changes.delete",
 		run: func(s *session) error {
-			return s.callForChange(command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
+			return callForChange(s, command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
 		},
 	}
 }
@@ -122,7 +122,7 @@ func isNumber(argument string) bool {
 // changeNumber returns the number in --change. Otherwise it picks the newest change of --host that belongs to the
 // rollout in the argument, if there is one, and that isCandidate accepts, which may be nil. adjective describes such
 // changes in the error.
-func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
+func changeNumber(s *session, adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
 	name := strings.Join(s.args, "")
 	switch number := s.text("change"); {
 	case number == "":
@@ -139,7 +139,7 @@ func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeVi
 		return "", err
 	}
 
-	id, err := s.rolloutID(name)
+	id, err := rolloutID(s, name)
 	if err != nil {
 		return "", err
 	}
@@ -166,8 +166,8 @@ func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeVi
 }
 
 // callForChange calls the route of c for the change that changeNumber finds.
-func (s *session) callForChange(c command, adjective string, isCandidate func(model.ChangeView) bool) error {
-	number, err := s.changeNumber(adjective, isCandidate)
+func callForChange(s *session, c command, adjective string, isCandidate func(model.ChangeView) bool) error {
+	number, err := changeNumber(s, adjective, isCandidate)
 	if err != nil {
 		return err
 	}
@@ -180,11 +180,11 @@ func (s *session) callForChange(c command, adjective string, isCandidate func(mo
 func retryChange(s *session) error {
 	if len(s.args) == 0 || s.peek("change") != "" || s.peek("skip-interrupted") == "true" {
 		retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
-		return s.callForChange(retry, "failed ", model.ChangeView.Failed)
+		return callForChange(s, retry, "failed ", model.ChangeView.Failed)
 	}
 
 	// The rollout itself can also repeat what is not a change, such as a command or a health check.
-	op, err := s.rolloutOp("rollouts.retry", "retry")
+	op, err := rolloutOp(s, "rollouts.retry", "retry")
 	if err != nil {
 		return err
 	}
@@ -316,7 +316,7 @@ func waitForChanges(s *session) error {
 	var after int
 	isFirstKnown := true
 	if len(s.args) > 0 || s.peek("change") != "" {
-		number, err := s.changeNumber("", nil)
+		number, err := changeNumber(s, "", nil)
 		if err != nil {
 			return err
 		}
@@ -339,14 +339,14 @@ func waitForChanges(s *session) error {
 
 	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])
 	return s.waitShownBy(progress, func(ctx context.Context) error {
-		return s.followChanges(ctx, op.Params, after, isFirstKnown)
+		return followChanges(ctx, s, op.Params, after, isFirstKnown)
 	})
 }
 
 // followChanges waits until a host's changes with numbers above after have finished, and returns an error if a task
 // failed or a change was deleted before it had succeeded. It prints each task that succeeds, and each new reason for
 // waiting. host has the host's path parameters. isFirstKnown says that the change right after that number must exist.
-func (s *session) followChanges(ctx context.Context, host map[string]string, after int, isFirstKnown bool) error {
+func followChanges(ctx context.Context, s *session, host map[string]string, after int, isFirstKnown bool) error {
 	isAwaited := map[int]bool{after + 1: isFirstKnown}
 	printed := map[string]bool{}
 	noteOnce := func(text string) {
@@ -374,12 +374,12 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 		return err
 	}
 
-	return s.changesError(changes, isAwaited)
+	return changesError(s, changes, isAwaited)
 }
 
 // changesError returns the outcome of a host's finished changes. isAwaited says, by number, whether a change was
 // pending or had failed when it was last seen.
-func (s *session) changesError(changes []model.ChangeView, isAwaited map[int]bool) error {
+func changesError(s *session, changes []model.ChangeView, isAwaited map[int]bool) error {
 	failed := 0
 	for _, change := range changes {
 		failed += s.noteFailures(change)

@@ -25,7 +25,7 @@ func rolloutCommand() command {
 			long:  short + ".\n" + long,
 			route: "rollouts." + verb,
 			waits: waitsForRollout,
-			run:   func(s *session) error { return s.controlRollout(verb) },
+			run:   func(s *session) error { return controlRollout(s, verb) },
 		}
 	}
 
@@ -154,9 +154,9 @@ func listRollouts(s *session) error {
 const recentRollouts = 100
 
 // rolloutOp returns an operation on the result of chosenRollout, with the query parameters that flags specify.
-func (s *session) rolloutOp(route, verb string) (client.Op, error) {
+func rolloutOp(s *session, route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
-	_, id, err := s.chosenRollout(verb)
+	_, id, err := chosenRollout(s, verb)
 	if err != nil {
 		return op, err
 	}
@@ -168,13 +168,13 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 // chosenRollout returns the rollout that the argument names. Without an argument, it picks the newest rollout that
 // allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other than "retry",
 // the user must choose.
-func (s *session) chosenRollout(verb string) (org, id string, err error) {
+func chosenRollout(s *session, verb string) (org, id string, err error) {
 	if org, err = s.organization(); err != nil {
 		return "", "", err
 	}
 
 	if len(s.args) > 0 {
-		id, err = s.rolloutID(s.args[0])
+		id, err = rolloutID(s, s.args[0])
 		return org, id, err
 	}
 
@@ -211,7 +211,7 @@ func rolloutName(ro model.Rollout) string {
 }
 
 // rolloutID is the inverse of rolloutName. For the number of a revision, it returns the rollout that delivers it now.
-func (s *session) rolloutID(name string) (string, error) {
+func rolloutID(s *session, name string) (string, error) {
 	if !isNumber(name) {
 		return name, nil
 	}
@@ -233,8 +233,8 @@ func (s *session) rolloutID(name string) (string, error) {
 	return rev.Rollout, nil
 }
 
-func (s *session) controlRollout(verb string) error {
-	op, err := s.rolloutOp("rollouts."+verb, verb)
+func controlRollout(s *session, verb string) error {
+	op, err := rolloutOp(s, "rollouts."+verb, verb)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (s *session) callRollout(op client.Op) error {
 	case op.Name == "rollouts.cancel":
 		// The rollout stays open until the leader has canceled each of its hosts.
 		s.note("%s", output.OneLine(heading+"canceled"))
-		s.noteAfterCancel(op.Params["org"], ro)
+		noteAfterCancel(s, op.Params["org"], ro)
 	case s.isWaiting:
 		s.isDescribedByRollout = true
 	default:
@@ -283,7 +283,7 @@ func (s *session) callRollout(op client.Op) error {
 }
 
 // noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.
-func (s *session) noteAfterCancel(org string, ro model.Rollout) {
+func noteAfterCancel(s *session, org string, ro model.Rollout) {
 	if ro.Counts.Running > 0 {
 		s.note("  hosts that have started finish first: muster rollout show %s --follow", ro.ID)
 	}
@@ -375,7 +375,7 @@ func (s *session) notePausedRollouts(restored spec.Restored) {
 // failed, and returns its outcome.
 func showRollout(s *session) error {
 	// The empty verb selects the newest rollout if there is no ID.
-	org, id, err := s.chosenRollout("")
+	org, id, err := chosenRollout(s, "")
 	if err != nil {
 		return err
 	}
@@ -450,7 +450,7 @@ func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []strin
 }
 
 func listRolloutHosts(s *session) error {
-	op, err := s.rolloutOp("rollouts.hosts.list", "")
+	op, err := rolloutOp(s, "rollouts.hosts.list", "")
 	if err != nil {
 		return err
 	}

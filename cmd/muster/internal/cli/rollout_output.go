@@ -54,7 +54,7 @@ The cluster stores 64 KiB for each host. To retrieve up to 16 MiB from a host th
 // equal results, or with --follow streams the output until the rollout ends.
 func showRolloutOutput(s *session) error {
 	// The empty verb selects the newest rollout if there is no ID.
-	org, id, err := s.chosenRollout("")
+	org, id, err := chosenRollout(s, "")
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func runHostCommand(s *session) error {
 	// Yes tells the server not to ask for confirmation, which selectCommandHosts handles.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
-	hosts, err := s.readHostCommand(&req.HostCommand)
+	hosts, err := readHostCommand(s, &req.HostCommand)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func runHostCommand(s *session) error {
 		return err
 	}
 
-	if err := s.selectCommandHosts(req, hosts); err != nil {
+	if err := selectCommandHosts(s, req, hosts); err != nil {
 		return err
 	}
 
@@ -119,7 +119,7 @@ func runHostCommand(s *session) error {
 
 // readHostCommand fills in and validates c from the flags and from the arguments after "--". It returns the arguments
 // before "--", which are host names.
-func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
+func readHostCommand(s *session, c *model.HostCommand) (hosts []string, err error) {
 	hosts = s.args
 	c.As = s.text("as")
 	c.Limit = s.text("max-runtime")
@@ -189,7 +189,7 @@ func missingDashError(s *session) error {
 }
 
 // selectCommandHosts sets the hosts of a request from their names or from --selector.
-func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
+func selectCommandHosts(s *session, req *model.ActionRequest, names []string) (err error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(names) > 0) {
 		return usagef("specify the hosts either by name before --, or with -l SELECTOR; -l '*' selects all hosts")
 	} else if selects {

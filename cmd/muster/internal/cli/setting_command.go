@@ -209,7 +209,7 @@ func (s *session) splitAssignment() error {
 }
 
 // settingFromFile returns the setting in --file, with the key in the argument.
-func (s *session) settingFromFile() (model.Setting, error) {
+func settingFromFile(s *session) (model.Setting, error) {
 	if len(s.args) > 1 || s.on("string") || s.on("json") {
 		return model.Setting{}, usagef("with --file, the file has the value: omit the value, --string and --json")
 	}
@@ -301,7 +301,7 @@ func setSetting(s *session, op *client.Op) error {
 		}
 	case slices.Equal(sources, []string{"file"}):
 		var err error
-		if doc, err = s.settingFromFile(); err != nil {
+		if doc, err = settingFromFile(s); err != nil {
 			return err
 		}
 
@@ -351,7 +351,7 @@ func settingBody(doc model.Setting) any { return model.SettingBulk{Settings: &[]
 // sendSetting stores a setting, and for tables prints its old and new values. If the server rejects a value that was
 // guessed to be JSON, such as 8080, it retries with a string, because the schema may require one.
 func sendSetting(s *session, op client.Op) error {
-	before := s.shownSetting(op)
+	before := shownSetting(s, op)
 	err := s.cl.Call(s.ctx, op, nil)
 	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") && len(s.valueSources()) == 0 {
 		op.Body = settingBody(model.Setting{Key: s.args[0], Value: model.ToJSON(s.args[1])})
@@ -364,7 +364,7 @@ func sendSetting(s *session, op client.Op) error {
 		return err
 	}
 
-	after := s.shownSetting(op)
+	after := shownSetting(s, op)
 
 	// The value was already stored, so this request caused no changes on hosts that a wait could follow.
 	if before == after && !s.rollout.HasChanges() {
@@ -386,11 +386,11 @@ func sendSetting(s *session, op client.Op) error {
 
 	// The setting is new. If nothing uses it, its key may be misspelled.
 	if before == noSetting {
-		s.warnUnused(op)
+		warnUnused(s, op)
 	}
 
 	if (before == noSetting || s.cmd.Parent().Name() == "secret") && !s.rollout.HasChanges() {
-		s.warnOverridden(op)
+		warnOverridden(s, op)
 	}
 
 	return nil
@@ -408,7 +408,7 @@ func settingOwner(op client.Op) string {
 
 // deleteSetting deletes a setting, and for tables prints the value that it had.
 func deleteSetting(s *session, op client.Op) error {
-	before := s.shownSetting(op)
+	before := shownSetting(s, op)
 	if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.out.IsTabular() {
 		return err
 	}
@@ -419,7 +419,7 @@ func deleteSetting(s *session, op client.Op) error {
 }
 
 // warnUnused prints a warning if nothing uses a new setting, because its key may be misspelled.
-func (s *session) warnUnused(bulk client.Op) {
+func warnUnused(s *session, bulk client.Op) {
 	op := client.Op{
 		Name:   "settings.explain.show",
 		Level:  bulk.Level,
@@ -444,7 +444,7 @@ func (s *session) warnUnused(bulk client.Op) {
 
 // warnOverridden prints a warning if the key that a request has set on the organization or an environment is also set
 // on a more specific level. Otherwise, someone who rotates a password on the wrong level believes it is replaced.
-func (s *session) warnOverridden(bulk client.Op) {
+func warnOverridden(s *session, bulk client.Op) {
 	if bulk.Level != string(model.LevelOrganization) && bulk.Level != string(model.LevelEnvironment) {
 		return
 	}
@@ -496,7 +496,7 @@ func (s *session) showOp(bulk client.Op) client.Op {
 }
 
 // shownSetting returns the value of the setting as text, masked if it is secret.
-func (s *session) shownSetting(bulk client.Op) string {
+func shownSetting(s *session, bulk client.Op) string {
 	if !s.out.IsTabular() && !s.isWaiting {
 		return ""
 	}

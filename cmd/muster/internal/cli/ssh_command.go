@@ -59,19 +59,19 @@ func runSSH(s *session) error {
 		return usagef(
 			"pass --config alone, or either --stdio or --known-hosts with only a DESTINATION: see muster ssh --help")
 	case config:
-		return s.printSSHConfig()
+		return printSSHConfig(s)
 	case len(s.args) == 0:
 		return usagef("muster ssh needs a DESTINATION, like root@web1: see muster ssh --help")
 	}
 
-	account, params, err := s.destination(s.args[0])
+	account, params, err := sshDestination(s, s.args[0])
 	switch {
 	case err != nil:
 		return err
 	case stdio:
-		return s.relaySSH(account, params)
+		return relaySSH(s, account, params)
 	case knownHosts:
-		key, err := s.hostKey(params)
+		key, err := hostKey(s, params)
 		if err != nil {
 			return err
 		}
@@ -83,10 +83,10 @@ func runSSH(s *session) error {
 	return s.execSSH(account, params, s.args[1:])
 }
 
-// destination parses an SSH destination, and returns the account, which may be "", and the host's path parameters. It
-// accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
+// sshDestination parses an SSH destination, and returns the account, which may be "", and the host's path parameters.
+// It accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
 // missing organization or environment.
-func (s *session) destination(text string) (account string, params map[string]string, err error) {
+func sshDestination(s *session, text string) (account string, params map[string]string, err error) {
 	if index := strings.LastIndexByte(text, '@'); index >= 0 {
 		account = text[:index]
 		text = text[index+1:]
@@ -120,7 +120,7 @@ func sshName(params map[string]string) string {
 
 var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
 
-func (s *session) hostKey(params map[string]string) (string, error) {
+func hostKey(s *session, params map[string]string) (string, error) {
 	key, err := s.cl.GetSSHHostKey(s.ctx, params["org"], params["env"], params["host"])
 	if err != nil {
 		return "", err
@@ -133,7 +133,7 @@ func (s *session) hostKey(params map[string]string) (string, error) {
 	return key.Key, nil
 }
 
-func (s *session) relaySSH(account string, params map[string]string) error {
+func relaySSH(s *session, account string, params map[string]string) error {
 	if account == "" {
 		return usagef("--stdio needs the account: specify ACCOUNT@HOST")
 	}
@@ -147,7 +147,7 @@ func (s *session) relaySSH(account string, params map[string]string) error {
 }
 
 // sshOptions returns the options with which OpenSSH connects through this program, with the flags that it was given.
-func (s *session) sshOptions() ([]string, error) {
+func sshOptions(s *session) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
@@ -171,8 +171,8 @@ func (s *session) sshOptions() ([]string, error) {
 	}, nil
 }
 
-func (s *session) printSSHConfig() error {
-	options, err := s.sshOptions()
+func printSSHConfig(s *session) error {
+	options, err := sshOptions(s)
 	if err != nil {
 		return err
 	}
@@ -184,11 +184,11 @@ func (s *session) printSSHConfig() error {
 // execSSH runs OpenSSH's client for a host, with arguments after the host's name. If ssh fails, the returned error
 // carries its exit status and is not printed again.
 func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
-	if _, err := s.hostKey(params); err != nil { // fail here, because ssh would hide the API's error
+	if _, err := hostKey(s, params); err != nil { // fail here, because ssh would hide the API's error
 		return err
 	}
 
-	options, err := s.sshOptions()
+	options, err := sshOptions(s)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ func TestNamesForOpenSSHAreSafeAndReversible(t *testing.T) {
 	t.Parallel()
 	params := map[string]string{"org": "-oa+b", "env": "Pré prod", "host": "w@'$(id)%41"}
 	name := sshName(params)
-	account, got, err := (&session{cmd: &cobra.Command{}}).destination("ann@example.org@" + name)
+	account, got, err := sshDestination(&session{cmd: &cobra.Command{}}, "ann@example.org@"+name)
 	if name != "%2Doa%2Bb+Pr%C3%A9%20prod+w%40%27%24%28id%29%2541.muster" ||
 		account != "ann@example.org" || !maps.Equal(got, params) {
 		t.Errorf("%s is %s at %v: %v", name, account, got, err)

@@ -50,8 +50,8 @@ func showStatus(s *session) error {
 	}
 
 	// The cluster goes first, because its problems explain why the other requests fail.
-	problems := s.clusterProblems()
-	summary, err := s.readOverview()
+	problems := clusterProblems(s)
+	summary, err := readOverview(s)
 	if err != nil {
 		for _, problem := range problems {
 			s.note("Cluster: %s", output.OneLine(problem))
@@ -69,8 +69,8 @@ func showStatus(s *session) error {
 	return err
 }
 
-// groupHosts counts the selected hosts by a selector key.
-func (s *session) groupHosts(key string) (list spec.HostList, err error) {
+// countHostsBy counts the selected hosts by a selector key.
+func countHostsBy(s *session, key string) (list spec.HostList, err error) {
 	org, err := s.organization()
 	if err != nil {
 		return list, err
@@ -82,7 +82,7 @@ func (s *session) groupHosts(key string) (list spec.HostList, err error) {
 }
 
 func countHosts(s *session, key string) error {
-	list, err := s.groupHosts(key)
+	list, err := countHostsBy(s, key)
 	if err != nil {
 		return err
 	}

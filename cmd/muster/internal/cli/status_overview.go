@@ -24,7 +24,7 @@ type statusOverview struct {
 }
 
 // clusterProblems returns what is wrong with the cluster. The list is empty if the caller may not know.
-func (s *session) clusterProblems() []string {
+func clusterProblems(s *session) []string {
 	problems := []string{}
 	status, err := s.cl.GetClusterStatus(s.ctx)
 	switch code := model.CodeOf(err); {
@@ -43,8 +43,8 @@ func (s *session) clusterProblems() []string {
 }
 
 // readOverview reads everything but the cluster's problems.
-func (s *session) readOverview() (*statusOverview, error) {
-	hosts, err := s.groupHosts("state")
+func readOverview(s *session) (*statusOverview, error) {
+	hosts, err := countHostsBy(s, "state")
 	if err != nil {
 		return nil, err
 	}

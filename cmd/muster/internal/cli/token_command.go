@@ -59,7 +59,7 @@ func machineTokenVariant() command {
 }
 
 // readTokens returns the enrollment tokens of --env, or else of all environments, each with its environment.
-func (s *session) readTokens() (tokens []map[string]any, err error) {
+func readTokens(s *session) (tokens []map[string]any, err error) {
 	org, err := s.organization()
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (s *session) readTokens() (tokens []map[string]any, err error) {
 }
 
 func listTokens(s *session) error {
-	tokens, err := s.readTokens()
+	tokens, err := readTokens(s)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func listTokens(s *session) error {
 // deleteToken deletes a token. Without --env, it first finds the token's environment.
 func deleteToken(s *session) error {
 	if s.peek("env") == "" {
-		tokens, err := s.readTokens()
+		tokens, err := readTokens(s)
 		if err != nil {
 			return err
 		}

@@ -73,7 +73,7 @@ func validateSite(s *session) error {
 
 	s.noteWarnings(report.Warnings)
 	if len(report.Mistakes) > 0 {
-		return s.listMistakes(report.Mistakes)
+		return listMistakes(s, report.Mistakes)
 	}
 
 	summary := fmt.Sprintf("site %s is valid: %d objects", report.Tree.Site, len(report.Tree.Objects))
@@ -94,7 +94,7 @@ func (s *session) readSite(dir string) (*sitedir.Tree, error) {
 		CheckTemplates: sitecheck.CheckTemplates,
 	})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
-		return nil, s.listMistakes(all.Messages)
+		return nil, listMistakes(s, all.Messages)
 	}
 
 	if err != nil {
@@ -106,7 +106,7 @@ func (s *session) readSite(dir string) (*sitedir.Tree, error) {
 }
 
 // listMistakes returns the usage error for the mistakes in a site. If there are several, it prints one on each line.
-func (s *session) listMistakes(mistakes []string) error {
+func listMistakes(s *session, mistakes []string) error {
 	if len(mistakes) == 1 {
 		return usagef("%s", mistakes[0])
 	}

@@ -89,7 +89,7 @@ func listVulnerabilities(s *session) error {
 	case len(doc.Items) == 0 && s.out.IsTabular():
 		s.noteEmptyList()
 	default:
-		if err := s.printVulnerablePackages(doc.Items); err != nil {
+		if err := printVulnerablePackages(s, doc.Items); err != nil {
 			return err
 		}
 	}
@@ -102,11 +102,11 @@ func listVulnerabilities(s *session) error {
 		s.note("Not covered: %s (%s) on %s", output.OneLine(u.Package), output.OneLine(u.Origin), hostCount(u.Hosts))
 	}
 
-	s.noteCoverage(doc.Coverage, hostCount(doc.Hosts-len(doc.Unknown))+" checked")
+	noteCoverage(s, doc.Coverage, hostCount(doc.Hosts-len(doc.Unknown))+" checked")
 	return nil
 }
 
-func (s *session) printVulnerablePackages(items []spec.VulnerablePackage) error {
+func printVulnerablePackages(s *session, items []spec.VulnerablePackage) error {
 	const shownCVEs = 2
 	rows := make([]map[string]any, len(items))
 	for i, item := range items {
@@ -185,12 +185,12 @@ func showVulnerability(s *session) error {
 		counts += fmt.Sprintf(", %d with no advisory", doc.NoAdvisory)
 	}
 
-	s.noteCoverage(doc.Coverage, counts)
+	noteCoverage(s, doc.Coverage, counts)
 	return nil
 }
 
 // noteCoverage completes counts of hosts with the unknown ones and the age of the advisories, and prints the line.
-func (s *session) noteCoverage(coverage spec.Coverage, counts string) {
+func noteCoverage(s *session, coverage spec.Coverage, counts string) {
 	if len(coverage.Unknown) > 0 {
 		counts += fmt.Sprintf(", %d unknown (%s)", len(coverage.Unknown), unknownText(coverage.Unknown))
 	}

@@ -62,7 +62,7 @@ func vulnUpdateCommand() command {
 const advisoriesURLVariable = "MUSTER_ADVISORIES_URL"
 
 // namedReleases validates the flags that say where advisories come from, and returns the releases in --release.
-func (s *session) namedReleases() (releases []vuln.Release, err error) {
+func namedReleases(s *session) (releases []vuln.Release, err error) {
 	if s.text("from") != "" && s.text("url") != "" {
 		return nil, usagef("specify --from or --url, but not both")
 	}
@@ -84,7 +84,7 @@ func (s *session) namedReleases() (releases []vuln.Release, err error) {
 
 // fetchAdvisories reads the advisories for some releases from --from, or downloads them. If one of several downloads
 // fails, it returns the others along with the error.
-func (s *session) fetchAdvisories(releases []vuln.Release) (snapshots []vuln.Snapshot, err error) {
+func fetchAdvisories(s *session, releases []vuln.Release) (snapshots []vuln.Snapshot, err error) {
 	if path := s.text("from"); path != "" {
 		return vuln.ReadFile(s.ctx, path, releases)
 	}
@@ -104,8 +104,8 @@ func (s *session) fetchAdvisories(releases []vuln.Release) (snapshots []vuln.Sna
 }
 
 // fetchNamedAdvisories is like fetchAdvisories, but fails unless it finds all releases, or any if there are none.
-func (s *session) fetchNamedAdvisories(releases []vuln.Release) ([]vuln.Snapshot, error) {
-	snapshots, err := s.fetchAdvisories(releases)
+func fetchNamedAdvisories(s *session, releases []vuln.Release) ([]vuln.Snapshot, error) {
+	snapshots, err := fetchAdvisories(s, releases)
 	switch missing := vuln.Missing(releases, snapshots); {
 	case err != nil:
 		return nil, err
@@ -119,7 +119,7 @@ func (s *session) fetchNamedAdvisories(releases []vuln.Release) ([]vuln.Snapshot
 }
 
 func saveAdvisories(s *session) error {
-	releases, err := s.namedReleases()
+	releases, err := namedReleases(s)
 	if err != nil {
 		return err
 	}
@@ -128,12 +128,12 @@ func saveAdvisories(s *session) error {
 		return usagef("--save works without a server, so specify the releases, as in --release debian:12")
 	}
 
-	snapshots, err := s.fetchNamedAdvisories(releases)
+	snapshots, err := fetchNamedAdvisories(s, releases)
 	if err != nil {
 		return err
 	}
 
-	s.warnOfOldRecords(snapshots)
+	warnOfOldRecords(s, snapshots)
 	if err := s.writeOutput(s.text("save"), func(f *os.File) error { return vuln.WriteBundle(f, snapshots) }); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func saveAdvisories(s *session) error {
 }
 
 func updateAdvisories(s *session) error {
-	named, err := s.namedReleases()
+	named, err := namedReleases(s)
 	if err != nil {
 		return err
 	}
@@ -167,13 +167,13 @@ func updateAdvisories(s *session) error {
 	var snapshots []vuln.Snapshot
 	switch isFile := s.text("from") != ""; {
 	case len(named) > 0:
-		snapshots, err = s.fetchNamedAdvisories(named)
+		snapshots, err = fetchNamedAdvisories(s, named)
 	case isFile:
-		snapshots, err = s.readAdvisoriesFor(needed)
+		snapshots, err = readAdvisoriesFor(s, needed)
 	case len(needed) == 0:
 		return usagef("no host runs a supported release yet: specify one, as in --release debian:12")
 	default:
-		snapshots, err = s.fetchAdvisories(needed)
+		snapshots, err = fetchAdvisories(s, needed)
 	}
 
 	if len(snapshots) == 0 && err != nil {
@@ -182,8 +182,8 @@ func updateAdvisories(s *session) error {
 		return fmt.Errorf("found no advisories for %s: check the source of the advisories", needed[0])
 	}
 
-	s.warnOfOldRecords(snapshots)
-	if err := s.uploadAdvisories(snapshots); err != nil {
+	warnOfOldRecords(s, snapshots)
+	if err := uploadAdvisories(s, snapshots); err != nil {
 		return err
 	}
 
@@ -197,18 +197,18 @@ func updateAdvisories(s *session) error {
 }
 
 // readAdvisoriesFor reads the needed releases from --from. If the file has none of them, it reads all releases.
-func (s *session) readAdvisoriesFor(needed []vuln.Release) ([]vuln.Snapshot, error) {
+func readAdvisoriesFor(s *session, needed []vuln.Release) ([]vuln.Snapshot, error) {
 	if len(needed) > 0 && !vuln.IsBundle(s.text("from")) {
-		if snapshots, err := s.fetchAdvisories(needed); err != nil || len(snapshots) > 0 {
+		if snapshots, err := fetchAdvisories(s, needed); err != nil || len(snapshots) > 0 {
 			return snapshots, err
 		}
 	}
 
-	return s.fetchNamedAdvisories(nil)
+	return fetchNamedAdvisories(s, nil)
 }
 
 // warnOfOldRecords warns of a download whose content is much older than the download itself, as from a stale mirror.
-func (s *session) warnOfOldRecords(snapshots []vuln.Snapshot) {
+func warnOfOldRecords(s *session, snapshots []vuln.Snapshot) {
 	const suspicious = 30 * 24 * time.Hour
 	for _, snapshot := range snapshots {
 		if !snapshot.Modified.IsZero() && snapshot.Downloaded.Sub(snapshot.Modified) > suspicious {
@@ -218,7 +218,7 @@ func (s *session) warnOfOldRecords(snapshots []vuln.Snapshot) {
 	}
 }
 
-func (s *session) uploadAdvisories(snapshots []vuln.Snapshot) error {
+func uploadAdvisories(s *session, snapshots []vuln.Snapshot) error {
 	var bundle bytes.Buffer
 	if err := vuln.WriteBundle(&bundle, snapshots); err != nil {
 		return err

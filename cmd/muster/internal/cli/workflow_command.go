@@ -220,7 +220,7 @@ func addWorkflowWaves(s *session, doc map[string]any, verb string) error {
 
 	current, err := model.Decode[model.Workflow](model.ToJSON(map[string]any{"waves": doc["waves"]}))
 	if verb == "update" && s.text("file") == "" && len(s.args) > 0 {
-		current, err = s.getWorkflow(s.args[0])
+		current, err = getWorkflow(s, s.args[0])
 	}
 
 	if err != nil {
@@ -232,7 +232,7 @@ func addWorkflowWaves(s *session, doc map[string]any, verb string) error {
 }
 
 // getWorkflow reads a workflow, even during a dry run.
-func (s *session) getWorkflow(name string) (model.Workflow, error) {
+func getWorkflow(s *session, name string) (model.Workflow, error) {
 	org, err := s.organization()
 	if err != nil {
 		return model.Workflow{}, err
@@ -249,7 +249,7 @@ func withNextRuns(save func(s *session) error) func(s *session) error {
 		}
 
 		// The edit may have renamed the workflow. It has succeeded in any case.
-		workflow, _ := s.getWorkflow(s.args[0])
+		workflow, _ := getWorkflow(s, s.args[0])
 		return writeSection(s, "Next runs", nextRuns(workflow))
 	}
 }

@@ -74,7 +74,7 @@ func runWorkflow(s *session) error {
 		return err
 	}
 
-	if patched := s.patchedHosts(name, hosts); patched != "" {
+	if patched := patchedHosts(s, name, hosts); patched != "" {
 		if err := s.refreshUpdates(op.Params["org"], patched); err != nil {
 			return err
 		}
@@ -119,7 +119,7 @@ func chooseRunHosts(s *session, op *client.Op) (string, error) {
 
 	// --env alone narrows the workflow's hosts. It must not select the whole environment.
 	if hosts == "" && s.text("env") != "" {
-		workflow, err := s.getWorkflow(op.Params["workflow"])
+		workflow, err := getWorkflow(s, op.Params["workflow"])
 		if err != nil {
 			return "", err
 		}
@@ -149,8 +149,8 @@ func selectorOfHosts(selector string, groups []string) string {
 
 // patchedHosts returns a selector for the hosts on which a run would install updates, or "". If hosts is not empty, it
 // replaces the workflow's own. Errors are left to the request that starts the run.
-func (s *session) patchedHosts(name, hosts string) string {
-	workflow, _ := s.getWorkflow(name)
+func patchedHosts(s *session, name, hosts string) string {
+	workflow, _ := getWorkflow(s, name)
 	stages := workflow.Stages
 	if len(stages) == 0 {
 		stages = []model.WorkflowStage{{Workflow: name, Hosts: hosts}}
@@ -163,7 +163,7 @@ func (s *session) patchedHosts(name, hosts string) string {
 			continue
 		}
 
-		target, _ := s.getWorkflow(stage.Workflow)
+		target, _ := getWorkflow(s, stage.Workflow)
 		selector := cmp.Or(selectorOfHosts(stage.Hosts, stage.Hostgroups), selectorOfHosts(target.Hosts, target.Hostgroups))
 		if selector != "" && slices.ContainsFunc(target.Steps, isPatch) {
 			selectors = append(selectors, "("+selector+")")
