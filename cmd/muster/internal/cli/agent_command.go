@@ -12,6 +12,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -25,7 +27,7 @@ func agentCommand() command {
 			"  muster agent accept 7K2M-9QXD-41BF",
 		sub: []command{
 			{
-				use:   "list " + selectorArgument,
+				use:   "list " + syntax.SelectorArgument,
 				short: "List the machines that are waiting to be accepted",
 				long: `List the machines that have asked to join without a token. To list the machines that have already
 joined, run muster host list.
@@ -191,13 +193,14 @@ func discovery(s *session) error {
 		return err
 	}
 
-	if s.form != formTable {
-		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT",
-			"autoAccept", "DISCOVER", "discover", "TRUST", "trust", "OWNER", "owner"))
+	if s.out.Format != output.Table {
+		return s.out.PrintOne(model.ToJSON(d),
+			output.Columns("ENVIRONMENT", "environment", "ENABLED", "enabled",
+				"AUTO-ACCEPT", "autoAccept", "DISCOVER", "discover", "TRUST", "trust", "OWNER", "owner"))
 	}
 
 	if !d.Enabled {
-		s.note("Discovery is off in environment %s.", oneLine(op.Params["env"]))
+		s.note("Discovery is off in environment %s.", output.OneLine(op.Params["env"]))
 		return nil
 	}
 
@@ -209,16 +212,16 @@ func discovery(s *session) error {
 	}
 
 	if d.OwnerProblem != "" {
-		s.note("warning: no machine is accepted automatically, because %s", oneLine(d.OwnerProblem))
+		s.note("warning: no machine is accepted automatically, because %s", output.OneLine(d.OwnerProblem))
 	}
 
-	s.note("# The agent's settings are discover: %s and trust: %s", oneLine(d.Discover), d.Trust)
+	s.note("# The agent's settings are discover: %s and trust: %s", output.OneLine(d.Discover), d.Trust)
 	if d.Line == "" {
 		return nil
 	}
 
 	s.note("# Run this command on each machine, then see muster agent list. It contains no secret.")
-	_, err := fmt.Fprintln(s.w, d.Line)
+	_, err := fmt.Fprintln(s.out.W, d.Line)
 	return err
 }
 
@@ -230,7 +233,7 @@ func pendingFlags(f *pflag.FlagSet) {
 	f.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
-func (s *session) pendingMachines(selector string) ([]spec.PendingMachine, error) {
+func pendingMachines(s *session, selector string) ([]spec.PendingMachine, error) {
 	org, err := s.organization()
 	if err != nil {
 		return nil, err
@@ -240,27 +243,27 @@ func (s *session) pendingMachines(selector string) ([]spec.PendingMachine, error
 }
 
 func listPending(s *session) error {
-	all, err := s.pendingMachines(s.givenSelector())
+	all, err := pendingMachines(s, s.givenSelector())
 	if err != nil {
 		return err
 	}
 
-	cols := columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
-	if s.form != formTable {
-		cols = append(cols, columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
+	cols := output.Columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
+	if s.out.Format != output.Table {
+		cols = append(cols, output.Columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
 	}
 
-	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
+	return s.printList(output.Documents(all), append(cols, output.Columns("DUPLICATE", "duplicate")...))
 }
 
 // chosenCodes returns the codes of the pending machines (those that asked to join without a token) to accept or reject,
 // by environment. They come from the arguments, or from --selector after the user has confirmed them. Without --env, it
 // looks up where each code is pending.
-func (s *session) chosenCodes(verb string) (map[string][]string, error) {
+func chosenCodes(s *session, verb string) (map[string][]string, error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(s.args) > 0) {
 		return nil, usagef("specify either the codes from muster agent list or --selector, but not both")
 	} else if selects {
-		return s.selectedCodes(verb)
+		return selectedCodes(s, verb)
 	}
 
 	if env := s.text("env"); env != "" {
@@ -268,7 +271,7 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	}
 
 	// The empty selector lists all pending machines.
-	all, err := s.pendingMachines("")
+	all, err := pendingMachines(s, "")
 	if err != nil {
 		return nil, err
 	}
@@ -294,9 +297,9 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 
 // selectedCodes lists the pending machines that match --selector, asks for confirmation, and returns their codes by
 // environment. If verb is "accept", it skips machines with a duplicate name.
-func (s *session) selectedCodes(verb string) (map[string][]string, error) {
+func selectedCodes(s *session, verb string) (map[string][]string, error) {
 	selector := s.selector(s.text("selector"))
-	all, err := s.pendingMachines(selector)
+	all, err := pendingMachines(s, selector)
 	if err != nil {
 		return nil, err
 	}
@@ -304,7 +307,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	codes := map[string][]string{}
 	count := 0
 	for _, m := range all {
-		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
+		line := output.OneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
 			s.note("warning: skipped, because %s: %s", m.Duplicate, line)
 			continue
@@ -330,9 +333,10 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 // decisionFunc accepts or rejects up to spec.MaxCodes machines of one environment.
 type decisionFunc func(org, env string, codes []string) (spec.Decisions, error)
 
-// decide accepts or rejects machines that asked to join without a token by calling send, and prints the outcome for
-// each. codes holds the machines' codes by environment. done is the verb for the messages, in the past tense.
-func (s *session) decide(done string, codes map[string][]string, send decisionFunc) error {
+// decideOnMachines accepts or rejects machines that asked to join without a token by calling send, and prints the
+// outcome for each. codes holds the machines' codes by environment. done is the verb for the messages, in the past
+// tense.
+func decideOnMachines(s *session, done string, codes map[string][]string, send decisionFunc) error {
 	org, err := s.organization()
 	if err != nil {
 		return err
@@ -355,26 +359,26 @@ func (s *session) decide(done string, codes map[string][]string, send decisionFu
 			}
 
 			all = append(all, out.Machines...)
-			s.noteDecisions(org, env, done, out.Machines)
+			noteDecisions(s, org, env, done, out.Machines)
 		}
 	}
 
-	if s.form == formTable {
+	if s.out.Format == output.Table {
 		s.note("%s will be notified within a minute", model.Quantity(len(all), "machine"))
 		return nil
 	}
 
-	return s.printList(documentsOf(all), columns("CODE", "code", "HOST", "host"))
+	return s.printList(output.Documents(all), output.Columns("CODE", "code", "HOST", "host"))
 }
 
-func (s *session) noteDecisions(org, env, done string, machines []spec.Decision) {
+func noteDecisions(s *session, org, env, done string, machines []spec.Decision) {
 	for _, m := range machines {
 		name := m.Code
 		if m.Host != "" {
 			name += " as host " + m.Host
 		}
 
-		s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org, done, name, env)))
+		s.note("%s", output.OneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org, done, name, env)))
 	}
 }
 
@@ -385,12 +389,12 @@ func acceptMachines(s *session) error {
 		return usagef("--host works for only one machine: specify exactly one code")
 	}
 
-	codes, err := s.chosenCodes("accept")
+	codes, err := chosenCodes(s, "accept")
 	if err != nil {
 		return err
 	}
 
-	return s.decide("accepted", codes, func(org, env string, codes []string) (spec.Decisions, error) {
+	return decideOnMachines(s, "accepted", codes, func(org, env string, codes []string) (spec.Decisions, error) {
 		return s.cl.AcceptMachines(s.ctx, org, env, spec.AcceptRequest{Codes: codes, Host: host, Observe: observe})
 	})
 }
@@ -401,12 +405,12 @@ func rejectMachines(s *session) error {
 	}
 
 	if !s.on("undo") {
-		codes, err := s.chosenCodes("reject")
+		codes, err := chosenCodes(s, "reject")
 		if err != nil {
 			return err
 		}
 
-		return s.decide("rejected", codes, reject)
+		return decideOnMachines(s, "rejected", codes, reject)
 	}
 
 	if len(s.args) == 0 || s.cmd.Flags().Changed("selector") {
@@ -418,5 +422,5 @@ func rejectMachines(s *session) error {
 		return err
 	}
 
-	return s.decide("undid the rejection of", map[string][]string{env: s.args}, reject)
+	return decideOnMachines(s, "undid the rejection of", map[string][]string{env: s.args}, reject)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/core/record/auditexport"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -36,7 +37,7 @@ func printAuditKey(s *session) error {
 		return model.Errorf(model.NotFound, "the cluster does not export audit records: set audit-url on all nodes")
 	}
 
-	_, err = fmt.Fprint(s.w, status.AuditExport.PublicKey)
+	_, err = fmt.Fprint(s.out.W, status.AuditExport.PublicKey)
 	return err
 }
 
@@ -91,24 +92,24 @@ func verifyAudit(s *session) error {
 		return fmt.Errorf("read %s: %w", s.args[0], err)
 	}
 
-	return s.printAuditReport(report, period)
+	return printAuditReport(s, report, period)
 }
 
 // printAuditReport prints the chains and problems in a report, and returns an error if there are problems.
-func (s *session) printAuditReport(report auditexport.Report, period auditexport.Period) error {
+func printAuditReport(s *session, report auditexport.Report, period auditexport.Period) error {
 	var chains []json.RawMessage
 	for _, chain := range report.Chains {
 		chains = append(chains, model.ToJSON(chain))
 	}
 
 	err := s.printList(chains,
-		columns("CHAIN", "chain", "BATCHES", "batches", "RECORDS", "records", "FROM", "start", "TO", "end"))
+		output.Columns("CHAIN", "chain", "BATCHES", "batches", "RECORDS", "records", "FROM", "start", "TO", "end"))
 	if err != nil {
 		return err
 	}
 
 	for _, problem := range report.Problems[:min(len(report.Problems), maxPrintedProblems)] {
-		s.note("%s", oneLine(problem))
+		s.note("%s", output.OneLine(problem))
 	}
 
 	if n := len(report.Problems); n > 0 {

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // contextCommand declares "muster context", which manages the logins stored on this machine. None of its subcommands
@@ -73,7 +75,8 @@ func listContexts(s *session) error {
 	}
 
 	return printStructs(s, rows,
-		columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION", "organization"))
+		output.Columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server",
+			"ORGANIZATION", "organization"))
 }
 
 func setContext(s *session, all *contexts, name string) error {
@@ -88,7 +91,7 @@ func setContext(s *session, all *contexts, name string) error {
 }
 
 // contextName returns the name in the argument or in --context, or "" for the current context.
-func (s *session) contextName() string {
+func contextName(s *session) string {
 	if len(s.args) > 0 {
 		return s.args[0]
 	}
@@ -113,7 +116,7 @@ func (c *contexts) named(name string) (string, error) {
 func changeContext(change func(s *session, all *contexts, name string) error) func(s *session) error {
 	return func(s *session) error {
 		return updateContexts(s.env, func(all *contexts) error {
-			name, err := all.named(s.contextName())
+			name, err := all.named(contextName(s))
 			if err != nil {
 				return err
 			}
@@ -130,6 +133,6 @@ func namedContext(s *session) (contexts, string, error) {
 		return all, "", err
 	}
 
-	name, err := all.named(s.contextName())
+	name, err := all.named(contextName(s))
 	return all, name, err
 }

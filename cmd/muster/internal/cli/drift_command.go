@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -91,7 +92,7 @@ func showSync(s *session, op client.Op) error {
 		return err
 	}
 
-	if !s.whole() {
+	if !s.out.IsDocument() {
 		host, err := s.cl.GetHost(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 		if err != nil {
 			return err
@@ -102,7 +103,7 @@ func showSync(s *session, op client.Op) error {
 		}
 	}
 
-	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
+	return s.out.PrintOne(doc, output.Columns("STATUS", "status", "REASON", "reason"))
 }
 
 // listDrift lists the drift of the host in the argument, or without an argument of all selected hosts.
@@ -122,7 +123,7 @@ func listDrift(s *session) error {
 
 // onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name
 // may have slashes.
-func (s *session) onDriftedResource(route string) (client.Op, error) {
+func onDriftedResource(s *session, route string) (client.Op, error) {
 	op := client.Op{Name: route}
 	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" {
@@ -135,7 +136,7 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 }
 
 // noteWaiting prints a note if the host currently receives no changes, because its list of drift may then be outdated.
-func (s *session) noteWaiting(host map[string]string) error {
+func noteWaiting(s *session, host map[string]string) error {
 	machine, err := s.cl.GetMachine(s.ctx, host["org"], host["env"], host["host"])
 	if model.CodeOf(err) == model.NotFound { // the host has no machine
 		return nil
@@ -150,7 +151,7 @@ func (s *session) noteWaiting(host map[string]string) error {
 
 // listHostDrift prints the resources of a host that are not in sync.
 func listHostDrift(s *session, op client.Op) error {
-	if s.whole() {
+	if s.out.IsDocument() {
 		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 		if err != nil {
 			return err
@@ -160,19 +161,19 @@ func listHostDrift(s *session, op client.Op) error {
 	}
 
 	status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
-	if err == nil {
-		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
+	if err != nil {
+		return err
 	}
 
-	if err != nil || !s.tabular() {
+	if err := printDrift(s, op.Params, status.Resources, s.on("diff")); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
 	if status.Sync == model.SyncPending || status.Sync == model.SyncUnknown {
-		s.note("the host is not known to be in sync: %s", oneLine(status.Reason))
+		s.note("the host is not known to be in sync: %s", output.OneLine(status.Reason))
 	}
 
-	return s.noteWaiting(op.Params)
+	return noteWaiting(s, op.Params)
 }
 
 // showDrift prints one resource of a host that is not in sync, with its diff. It prefers the host's sync status, which
@@ -183,13 +184,13 @@ func showDrift(s *session) error {
 		return command{route: "host.sync.show", send: showSync}.call(s)
 	}
 
-	op, err := s.onDriftedResource("host.compliance.show")
+	op, err := onDriftedResource(s, "host.compliance.show")
 	if err != nil {
 		return err
 	}
 
 	id := strings.Trim(s.args[1], "/")
-	if !s.whole() {
+	if !s.out.IsDocument() {
 		status, err := s.cl.GetSyncStatus(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"])
 		if err != nil {
 			return err
@@ -197,7 +198,7 @@ func showDrift(s *session) error {
 
 		if found := slices.DeleteFunc(status.Resources,
 			func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
-			return s.printDrift(op.Params, found, true)
+			return printDrift(s, op.Params, found, true)
 		}
 	}
 
@@ -206,24 +207,25 @@ func showDrift(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printDocument(doc)
+	if s.out.IsDocument() {
+		return s.out.PrintDocument(doc)
 	}
 
-	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
+	resource := model.SyncResource{ID: id, Message: output.Field(output.Parse(doc), "message")}
+	return printDrift(s, op.Params, []model.SyncResource{resource}, false)
 }
 
 // printDrift prints the resources of a host that are not in sync. A table is followed by the diffs of files if
 // withDiffs is set, and by the commands that repair the resources. CSV has only the rows, and other formats only the
 // IDs.
-func (s *session) printDrift(host map[string]string, resources []model.SyncResource, withDiffs bool) error {
+func printDrift(s *session, host map[string]string, resources []model.SyncResource, withDiffs bool) error {
 	rows := [][]string{{"ID", "DIFFERENCE"}}
 	var ids, commands []string
 	for _, r := range resources {
-		rows = append(rows, []string{oneLine(cmp.Or(r.ID, "-")), oneLine(r.Message)})
+		rows = append(rows, []string{output.OneLine(cmp.Or(r.ID, "-")), output.OneLine(r.Message)})
 
 		// Below a table, the IDs are used to fetch diffs, which is pointless for a resource that cannot be checked.
-		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
+		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.out.IsTabular()) {
 			ids = append(ids, r.ID)
 		}
 
@@ -232,42 +234,42 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		}
 	}
 
-	if s.form == formCSV {
-		return s.writeCSV(rows)
+	if s.out.Format == output.CSV {
+		return s.out.PrintTable(rows, 0)
 	}
 
 	// The wide format keeps each message on one line, so that it can be searched for.
-	if s.tabular() && len(resources) == 0 {
+	if s.out.IsTabular() && len(resources) == 0 {
 		s.note("No drift found.")
-	} else if s.tabular() {
-		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
+	} else if s.out.IsTabular() {
+		if err := (output.Printer{W: s.out.W, Format: output.Wide}).PrintTable(rows, 0); err != nil {
 			return err
 		}
 	}
 
-	if err := s.printDriftDetails(host, slices.Compact(ids), withDiffs); err != nil || !s.tabular() {
+	if err := printDriftDetails(s, host, slices.Compact(ids), withDiffs); err != nil || !s.out.IsTabular() {
 		return err
 	}
 
 	for _, command := range commands {
-		s.note("to apply the desired state: %s", oneLine(command))
+		s.note("to apply the desired state: %s", output.OneLine(command))
 	}
 
 	return nil
 }
 
 // printDriftDetails prints the diffs below a table if withDiffs is set. For other formats, it prints the IDs.
-func (s *session) printDriftDetails(host map[string]string, ids []string, withDiffs bool) error {
+func printDriftDetails(s *session, host map[string]string, ids []string, withDiffs bool) error {
 	for _, id := range ids {
 		text := ""
-		if !s.tabular() {
-			text = oneLine(id) + "\n"
+		if !s.out.IsTabular() {
+			text = output.OneLine(id) + "\n"
 		} else if withDiffs {
 			// Stop asking for diffs after an error that would recur for every file.
-			text, withDiffs = s.fileDiff(host, id)
+			text, withDiffs = fileDiff(s, host, id)
 		}
 
-		if _, err := io.WriteString(s.w, text); err != nil {
+		if _, err := io.WriteString(s.out.W, text); err != nil {
 			return err
 		}
 	}
@@ -277,11 +279,11 @@ func (s *session) printDriftDetails(host map[string]string, ids []string, withDi
 
 // fileDiff returns the diff of a file resource, preceded by an empty line, or "" if there is none. Errors are printed
 // as notes. more is false after an error that would also affect other files, such as a missing permission.
-func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
+func fileDiff(s *session, host map[string]string, id string) (text string, more bool) {
 	// An ID has the form applications/APPLICATION/TYPE/NAME.
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) == 4 && parts[2] == resourcetype.Playbooks {
-		return s.playbookDiffs(host, parts[3]), true
+		return playbookDiffs(s, host, parts[3]), true
 	}
 
 	if len(parts) != 4 || parts[2] != model.TypeFiles {
@@ -291,19 +293,19 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	diff, err := s.cl.DiffMachineFile(s.ctx, host["org"], host["env"], host["host"], parts[1], parts[3],
 		client.WithReveal(s.on("show-secrets")))
 	if err != nil {
-		s.note("cannot show the diff of %s: %s", oneLine(id), oneLine(err.Error()))
+		s.note("cannot show the diff of %s: %s", output.OneLine(id), output.OneLine(err.Error()))
 		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
 	}
 
 	var b strings.Builder
 	if diff.Note != "" {
-		fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
+		fmt.Fprintf(&b, "\n%s: %s\n", output.OneLine(id), output.OneLine(diff.Note))
 	} else if diff.Diff != "" {
 		b.WriteString("\n")
 	}
 
 	for line := range strings.Lines(diff.Diff) {
-		b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+		b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
 	}
 
 	return b.String(), true
@@ -311,7 +313,7 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 
 // playbookDiffs returns the diffs of the drifted files of a playbook, each preceded by an empty line. Errors are
 // printed as notes.
-func (s *session) playbookDiffs(host map[string]string, name string) string {
+func playbookDiffs(s *session, host map[string]string, name string) string {
 	sensor, err := s.cl.ReadSensor(s.ctx, host["org"], host["env"], host["host"], resourcetype.Playbooks, name,
 		client.WithDiff(true))
 
@@ -321,14 +323,14 @@ func (s *session) playbookDiffs(host map[string]string, name string) string {
 	}
 
 	if err != nil {
-		s.note("cannot show the diffs of playbook %s: %s", oneLine(name), oneLine(err.Error()))
+		s.note("cannot show the diffs of playbook %s: %s", output.OneLine(name), output.OneLine(err.Error()))
 	}
 
 	var b strings.Builder
 	for _, file := range status.Diffs {
 		b.WriteString("\n")
 		for line := range strings.Lines(file.Diff) {
-			b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+			b.WriteString(output.OneLine(strings.TrimSuffix(line, "\n")) + "\n")
 		}
 	}
 

@@ -10,8 +10,12 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
+
+// textWidth is the width of wrapped text, in columns of the terminal.
+const textWidth = 100
 
 // listFleetDrift prints the drift of the selected hosts, grouped as --by specifies. The default table shows each
 // distinct difference with its hosts, followed by waivers.
@@ -24,11 +28,11 @@ func listFleetDrift(s *session) error {
 	by := s.text("by")
 
 	// These formats default to no grouping, which has one row for each drifted resource of each host.
-	if s.form == formCSV || s.form == formWide {
+	if s.out.Format == output.CSV || s.out.Format == output.Wide {
 		by = cmp.Or(by, "none")
 	}
 
-	list, err := s.readDrift(op, by)
+	list, err := readDrift(s, op, by)
 	if err != nil {
 		return err
 	}
@@ -36,33 +40,40 @@ func listFleetDrift(s *session) error {
 	s.noteWarnings(list.Warnings)
 	switch {
 	case by == "none":
-		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
+		cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
 			"name", "PATH", "path", "SINCE", "since", "DIFFERENCE", "message")
-		err = s.printList(documentsOf(list.Items), cols)
-	case s.form != formTable:
-		err = s.printList(documentsOf(list.Items),
-			columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
+		err = s.printList(output.Documents(list.Items), cols)
+	case s.out.Format != output.Table:
+		err = s.printList(output.Documents(list.Items),
+			output.Columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
 	default:
-		// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
-		var ungrouped model.DriftList
-		if ungrouped, err = s.readDrift(op, "none"); err == nil {
-			_, err = io.WriteString(s.w, driftText(list.Items, ungrouped.Items))
-		}
-
-		if err == nil {
-			err = printWaivedDrift(s)
-		}
+		err = printDriftGroups(s, op, list.Items)
 	}
 
-	if err == nil && s.tabular() {
+	if err == nil && s.out.IsTabular() {
 		s.note("%d of %d hosts have drifted", list.Hosts, list.All)
 	}
 
 	return err
 }
 
+// printDriftGroups prints each group with its hosts, and then the drift that is waived.
+func printDriftGroups(s *session, op client.Op, groups []model.DriftGroup) error {
+	// A group names only its first few hosts, so also read the ungrouped list, which has all of them.
+	ungrouped, err := readDrift(s, op, "none")
+	if err != nil {
+		return err
+	}
+
+	if _, err := io.WriteString(s.out.W, driftText(groups, ungrouped.Items)); err != nil {
+		return err
+	}
+
+	return printWaivedDrift(s)
+}
+
 // readDrift reads all pages of the drift in a grouping. The groups with the most hosts come first.
-func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
+func readDrift(s *session, op client.Op, by string) (model.DriftList, error) {
 	op.Query = maps.Clone(op.Query)
 	op.Query.Set("group", by)
 	op.Query.Set("limit", strconv.Itoa(fleetPage))
@@ -101,9 +112,9 @@ func driftText(groups, ungrouped []model.DriftGroup) string {
 			g.Message += " (" + g.ID + ")"
 		}
 
-		fmt.Fprintln(&b, oneLine(g.Message))
+		fmt.Fprintln(&b, output.OneLine(g.Message))
 		for _, message := range slices.Sorted(maps.Keys(hosts[g.ID])) {
-			fmt.Fprintln(&b, "  "+oneLine(message))
+			fmt.Fprintln(&b, "  "+output.OneLine(message))
 			if g.Host == "" {
 				b.WriteString(indentedWords(hosts[g.ID][message]))
 			}
@@ -142,7 +153,7 @@ func indexDrift(
 
 			byMessage[e.Message] = append(byMessage[e.Message], host)
 			if key := (driftKey{id, e.Message}); hasCause && len(causes[key]) < shownCauses {
-				causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
+				causes[key] = append(causes[key], "    "+output.OneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
 			}
 		}
 	}
@@ -161,7 +172,7 @@ func indentedWords(words []string) string {
 			line = indent
 		}
 
-		line += " " + oneLine(word)
+		line += " " + output.OneLine(word)
 	}
 
 	return b.String() + line + "\n"

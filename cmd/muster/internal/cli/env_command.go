@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -16,7 +17,7 @@ func envNoun() noun {
 		Type:     typeNamed("environment"),
 		word:     "environment",
 		argument: "ENVIRONMENT",
-		columns:  columns("NAME", "name", "HOSTS", "hosts", "DESCRIPTION", "description"),
+		columns:  output.Columns("NAME", "name", "HOSTS", "hosts", "DESCRIPTION", "description"),
 		waits:    waitsForAll,
 		fields: []fieldFlag{
 			descriptionField(),
@@ -82,8 +83,8 @@ func defaultWaveFlags(f *pflag.FlagSet) {
 	annotate(f, flagOfBody, "", "batch", "max-failures")
 }
 
-func defaultWaveColumns() []column {
-	return columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
+func defaultWaveColumns() []output.Column {
+	return output.Columns("BATCH", "waves.batch", "MAX FAILURES", "waves.maxFailures")
 }
 
 // addDefaultWaves copies the flags of defaultWaveFlags into a document.
@@ -113,7 +114,7 @@ func environmentGates(s *session) error {
 		return err
 	}
 
-	gates, changed, err := s.changedGates(env.Gates)
+	gates, changed, err := changedGates(s, env.Gates)
 	if err != nil {
 		return err
 	}
@@ -129,8 +130,8 @@ func environmentGates(s *session) error {
 		}
 	}
 
-	return s.printOne(model.ToJSON(env.Gates),
-		columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
+	return s.out.PrintOne(model.ToJSON(env.Gates),
+		output.Columns("APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
 }
 
 // gateFlags adds the flags that set the gates of an environment.
@@ -148,7 +149,7 @@ func gateFlags(f *pflag.FlagSet) {
 // changedGates returns an environment's gates (its rules for approvals, maintenance windows and concurrent hosts),
 // updated with --approval-above, --max-hosts and --window. The value "none" removes a gate. changed reports whether any
 // of these flags was passed. Invalid values cause a usage error.
-func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err error) {
+func changedGates(s *session, g model.Gates) (_ model.Gates, changed bool, err error) {
 	const none = "none"
 	if text := s.text("approval-above"); text == none {
 		g.ApprovalAbove = nil
@@ -173,9 +174,9 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 		return g, false, usageError(err)
 	}
 
-	return g, s.hasGateFlags(), nil
+	return g, hasGateFlags(s), nil
 }
 
-func (s *session) hasGateFlags() bool {
+func hasGateFlags(s *session) bool {
 	return slices.ContainsFunc([]string{"approval-above", "max-hosts", "window"}, s.cmd.Flags().Changed)
 }

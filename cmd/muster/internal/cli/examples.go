@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/suggest"
 )
 
 // examples has one command line in each line. They are for the commands whose declaration has no example, such as the
@@ -16,7 +18,7 @@ var examples string
 // addExamples adds each line of examples.txt to the help of the command that it runs.
 func addExamples(root *cobra.Command) {
 	for line := range strings.Lines(examples) {
-		if cmd, _ := findCommand(root, strings.Fields(line)[1:]); !cmd.HasSubCommands() {
+		if cmd, _ := suggest.FindCommand(root, strings.Fields(line)[1:]); !cmd.HasSubCommands() {
 			cmd.Example = strings.TrimPrefix(cmd.Example+"\n  "+strings.TrimSpace(line), "\n")
 		}
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
@@ -22,7 +21,7 @@ func hostLabel() command {
 		send: func(s *session, op client.Op) error {
 			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
 				op, func(old model.Host) (any, error) {
-					labels, err := changeLabels(old.Labels, s.labelArguments())
+					labels, err := changeLabels(old.Labels, labelArguments(s))
 					return map[string]any{"labels": labels}, err
 				})
 		},
@@ -40,7 +39,7 @@ func firstLabel(args []string) int {
 }
 
 // labelArguments returns the labels after HOST. They are separated by spaces or commas.
-func (s *session) labelArguments() []string { return strings.Split(strings.Join(s.args[1:], ","), ",") }
+func labelArguments(s *session) []string { return strings.Split(strings.Join(s.args[1:], ","), ",") }
 
 // changeLabels returns the labels after changes of the forms KEY=VALUE and KEY-.
 func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
@@ -59,18 +58,8 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 	return labels, nil
 }
 
-// labelsCell formats labels as the commands take them.
-func labelsCell(labels map[string]any) string {
-	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		pairs = append(pairs, key+"="+cell(labels[key]))
-	}
-
-	return strings.Join(pairs, ",")
-}
-
 func labelAction(s *session, a *model.HostAction) error {
-	changes := s.labelArguments()
+	changes := labelArguments(s)
 	labels, err := changeLabels(nil, changes)
 	a.Labels = map[string]*string{}
 	for _, change := range changes {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
@@ -56,7 +57,7 @@ func (s *session) passphrase(isNew bool) (string, error) {
 		}
 
 		return pass, nil
-	case !isTerminal(s.cmd.InOrStdin()):
+	case !output.IsTerminal(s.cmd.InOrStdin()):
 		return "", usagef("a passphrase is needed: pass --passphrase-file or --passphrase-fd, or run the command in a " +
 			"terminal to type it")
 	}
@@ -67,11 +68,15 @@ func (s *session) passphrase(isNew bool) (string, error) {
 	}
 
 	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Repeat the passphrase")
-	if err == nil && again != pass {
-		err = usagef("the passphrases do not match: nothing was written")
+	if err != nil {
+		return "", err
 	}
 
-	return pass, err
+	if again != pass {
+		return "", usagef("the passphrases do not match: nothing was written")
+	}
+
+	return pass, nil
 }
 
 // keyFile reads a file of cluster keys, which may be encrypted with a passphrase. It returns nil for the path "".

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/library"
 )
@@ -59,7 +60,7 @@ application to a role or install it on one host.`,
 				flags: func(f *pflag.FlagSet) { f.String("name", "", "`NAME` for the copy (default: the name in the library)") },
 				send: func(s *session, op client.Op) error {
 					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
-					return s.writeCopy(op, "Added application %s from the library")
+					return writeCopy(s, op, "Added application %s from the library")
 				},
 			},
 			{
@@ -116,7 +117,7 @@ func listLibrary(s *session) error {
 		})
 	}
 
-	return printStructs(s, rows, columns("NAME", "name", "TESTED", "tested", "EXPECTED", "expected",
+	return printStructs(s, rows, output.Columns("NAME", "name", "TESTED", "tested", "EXPECTED", "expected",
 		"COPIES", "copies", "DESCRIPTION", "description"))
 }
 
@@ -151,8 +152,8 @@ func describeCopy(c spec.Purchased) string {
 }
 
 func showLibrary(s *session, op client.Op) error {
-	if !s.tabular() {
-		return command{columns: columns("NAME", "name")}.print(s, op)
+	if !s.out.IsTabular() {
+		return command{columns: output.Columns("NAME", "name")}.print(s, op)
 	}
 
 	var app spec.Published
@@ -160,24 +161,24 @@ func showLibrary(s *session, op client.Op) error {
 		return err
 	}
 
-	_, err := io.WriteString(s.w, app.Source)
+	_, err := io.WriteString(s.out.W, app.Source)
 	return err
 }
 
 // writeCopy sends a request that creates or updates the organization's copy of a library application, and confirms it
 // with a format for the copy's name.
-func (s *session) writeCopy(op client.Op, format string) error {
+func writeCopy(s *session, op client.Op, format string) error {
 	var doc spec.Purchased
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(doc), columns("NAME", "name"))
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(doc), output.Columns("NAME", "name"))
 	}
 
 	s.reported = true
-	s.note(format, oneLine(doc.Name))
+	s.note(format, output.OneLine(doc.Name))
 	return nil
 }
 
@@ -197,8 +198,8 @@ func updateFromLibrary(s *session, op client.Op) error {
 	}
 
 	// CanPull means that the library has a newer version.
-	if !s.tabular() || (!old.CanPull && !old.Edited) {
-		return s.writeCopy(op, "Application %s already matches the library")
+	if !s.out.IsTabular() || (!old.CanPull && !old.Edited) {
+		return writeCopy(s, op, "Application %s already matches the library")
 	}
 
 	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
@@ -217,10 +218,10 @@ func updateFromLibrary(s *session, op client.Op) error {
 	}
 
 	for line := range strings.Lines(library.Diff(have, want)) {
-		if _, err := fmt.Fprintln(s.w, oneLine(strings.TrimSuffix(line, "\n"))); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
 	}
 
-	return s.writeCopy(op, "Upgraded application %s from the library")
+	return writeCopy(s, op, "Upgraded application %s from the library")
 }

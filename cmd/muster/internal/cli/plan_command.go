@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -56,8 +57,8 @@ func planDirectory(s *session) error {
 	}
 
 	s.noteMissing(c.missing)
-	if s.form == formMarkdown {
-		err = s.printMarkdown(c)
+	if s.out.Format == formMarkdown {
+		err = printMarkdown(s, c)
 	} else {
 		err = s.printDifferences(c.all)
 	}
@@ -67,17 +68,17 @@ func planDirectory(s *session) error {
 	}
 
 	differs := len(c.all) > 0 || len(c.site.Added) > 0 || c.site.Refusal != nil
-	if !differs && s.tabular() {
+	if !differs && s.out.IsTabular() {
 		s.note("The site and the server have no differences.")
 	}
 
-	plan, refusal := s.trySite(c)
+	plan, refusal := trySite(s, c)
 	if refusal != nil {
-		s.note("warning: muster apply would be refused: %s", oneLine(refusal.Error()))
+		s.note("warning: muster apply would be refused: %s", output.OneLine(refusal.Error()))
 	}
 
-	if plan != nil && s.tabular() {
-		if _, err := io.WriteString(s.w, sitePlanText(c, plan)); err != nil {
+	if plan != nil && s.out.IsTabular() {
+		if _, err := io.WriteString(s.out.W, sitePlanText(c, plan)); err != nil {
 			return err
 		}
 	}
@@ -95,21 +96,31 @@ func planDirectory(s *session) error {
 
 // trySite returns what applying a site would do on hosts, or the reason why it would be refused. Both are nil if
 // nothing differs, or if the dry run fails for another reason, such as a lack of permission.
-func (s *session) trySite(c comparison) (plan *model.Plan, refusal error) {
-	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.form == formMarkdown {
+func trySite(s *session, c comparison) (plan *model.Plan, refusal error) {
+	if c.site.Refusal != nil || c.newOrganization || len(c.all) == 0 || s.out.Format == formMarkdown {
 		return nil, c.site.Refusal
 	}
 
-	doc, err := s.siteRequest(c)
-	if err == nil {
-		plan, err = s.planSite(c.local.Organization, doc)
-	}
-
+	plan, err := planComparison(s, c)
 	if model.CodeOf(err) == model.Conflict {
 		return nil, err
 	}
 
 	return plan, nil
+}
+
+// planComparison requests a dry run of applying the compared site, unless the site is already known to be refused.
+func planComparison(s *session, c comparison) (*model.Plan, error) {
+	if c.site.Refusal != nil {
+		return nil, c.site.Refusal
+	}
+
+	doc, err := s.siteRequest(c)
+	if err != nil {
+		return nil, err
+	}
+
+	return s.planSite(c.local.Organization, doc)
 }
 
 // sitePlanText formats the part of "muster plan" that concerns hosts.
@@ -121,7 +132,7 @@ func sitePlanText(c comparison, plan *model.Plan) string {
 		return b.String()
 	}
 
-	flags := "--plan " + oneLine(plan.ID)
+	flags := "--plan " + output.OneLine(plan.ID)
 	if slices.ContainsFunc(c.all, func(d sitedir.Difference) bool { return d.Action == sitedir.Delete }) {
 		flags = "--prune " + flags
 	}
@@ -134,7 +145,7 @@ const formMarkdown = "markdown"
 
 // printMarkdown prints the differences as a comment for a pull request. It adds the plan for the hosts. If
 // applying the site would be refused, the comment says so, and the refusal is returned.
-func (s *session) printMarkdown(c comparison) error {
+func printMarkdown(s *session, c comparison) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
 	if len(c.all) > 0 {
@@ -145,10 +156,10 @@ func (s *session) printMarkdown(c comparison) error {
 
 	var refusal error
 	if !c.newOrganization {
-		refusal = s.writeMarkdownPlan(&b, c)
+		refusal = writeMarkdownPlan(s, &b, c)
 	}
 
-	if _, err := io.WriteString(s.w, b.String()); err != nil {
+	if _, err := io.WriteString(s.out.W, b.String()); err != nil {
 		return err
 	}
 
@@ -158,21 +169,13 @@ func (s *session) printMarkdown(c comparison) error {
 // writeMarkdownPlan requests a dry run of applying a site, and writes the effect on hosts and the plan's ID to b, for a
 // pull request comment. It returns the reason why applying the site would be refused, or nil. A reviewer's lack of
 // permission for the dry run is not such a reason.
-func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal error) {
-	var p *model.Plan
-	doc, err := s.siteRequest(c)
-	if c.site.Refusal != nil {
-		err = c.site.Refusal
-	}
-
-	if err == nil {
-		p, err = s.planSite(c.local.Organization, doc)
-	}
-
+func writeMarkdownPlan(s *session, b *strings.Builder, c comparison) (refusal error) {
+	p, err := planComparison(s, c)
 	var hosts strings.Builder
 	switch {
 	case model.CodeOf(err) == model.Forbidden:
-		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " + oneLine(err.Error()) + "\n")
+		hosts.WriteString("There is no plan for hosts, because it needs permission to apply: " +
+			output.OneLine(err.Error()) + "\n")
 	case err != nil:
 		refusal = err
 	case firstFailure(p) != "":
@@ -180,7 +183,7 @@ func (s *session) writeMarkdownPlan(b *strings.Builder, c comparison) (refusal e
 	}
 
 	if refusal != nil {
-		hosts.WriteString("muster apply would be refused: " + oneLine(refusal.Error()) + "\n")
+		hosts.WriteString("muster apply would be refused: " + output.OneLine(refusal.Error()) + "\n")
 	}
 
 	if p != nil {

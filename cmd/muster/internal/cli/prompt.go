@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/term"
+
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 )
 
 // errCanceled means that the user canceled a question with Ctrl-C or SIGTERM.
@@ -17,11 +19,15 @@ var errCanceled = errors.New("canceled, and nothing was done")
 // ask asks for a secret, which must not be empty. hint is added to the error.
 func (s *session) ask(prompt, secret, hint string) (string, error) {
 	answer, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), prompt)
-	if err == nil && answer == "" {
-		err = usagef("there is no %s on standard input: %s", secret, hint)
+	if err != nil {
+		return "", err
 	}
 
-	return answer, err
+	if answer == "" {
+		return "", usagef("there is no %s on standard input: %s", secret, hint)
+	}
+
+	return answer, nil
 }
 
 // askSecret asks without echo on a terminal, or else reads the first line of in.
@@ -81,7 +87,7 @@ func (s *session) confirm(word, text string) error {
 
 	// Reading from a pipe could block a job forever, or consume the rest of a script.
 	in := s.cmd.InOrStdin()
-	if _, isFile := in.(*os.File); isFile && !isTerminal(in) {
+	if _, isFile := in.(*os.File); isFile && !output.IsTerminal(in) {
 		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), text)
 		return fmt.Errorf("%w: pass --yes", errNoTerminal)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -56,7 +57,7 @@ func showChangeVariant() command {
 				return waitForChanges(s)
 			}
 
-			return s.callForChange(command{route: "host.changes.show", send: showChange}, "", nil)
+			return callForChange(s, command{route: "host.changes.show", send: showChange}, "", nil)
 		},
 	}
 }
@@ -84,8 +85,8 @@ func cancelChangeVariant() command {
 			changeNumberFlag(f)
 		},
 		run: func(s *session) error {
-			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), columns("DONE", "done")...)}
-			return s.callForChange(cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
+			cancel := command{route: "host.changes.cancel", columns: append(changeColumns(), output.Columns("DONE", "done")...)}
+			return callForChange(s, cancel, "pending ", func(c model.ChangeView) bool { return c.Pending() || c.RetryAt != "" })
 		},
 	}
 }
@@ -100,12 +101,14 @@ ID or --change, it deletes the host's newest failed change.`,
 		flags:   changeNumberFlag,
 		route:   "host.changes.delete",
 		run: func(s *session) error {
-			return s.callForChange(command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
+			return callForChange(s, command{route: "host.changes.delete"}, "failed ", model.ChangeView.Failed)
 		},
 	}
 }
 
-func changeColumns() []column { return columns("NUMBER", "orderNum", "DESCRIPTION", "description") }
+func changeColumns() []output.Column {
+	return output.Columns("NUMBER", "orderNum", "DESCRIPTION", "description")
+}
 
 // rolloutIDLength is the length of a rollout's ID, which may happen to consist of digits.
 const rolloutIDLength = 12
@@ -119,7 +122,7 @@ func isNumber(argument string) bool {
 // changeNumber returns the number in --change. Otherwise it picks the newest change of --host that belongs to the
 // rollout in the argument, if there is one, and that isCandidate accepts, which may be nil. adjective describes such
 // changes in the error.
-func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
+func changeNumber(s *session, adjective string, isCandidate func(model.ChangeView) bool) (string, error) {
 	name := strings.Join(s.args, "")
 	switch number := s.text("change"); {
 	case number == "":
@@ -136,7 +139,7 @@ func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeVi
 		return "", err
 	}
 
-	id, err := s.rolloutID(name)
+	id, err := rolloutID(s, name)
 	if err != nil {
 		return "", err
 	}
@@ -163,8 +166,8 @@ func (s *session) changeNumber(adjective string, isCandidate func(model.ChangeVi
 }
 
 // callForChange calls the route of c for the change that changeNumber finds.
-func (s *session) callForChange(c command, adjective string, isCandidate func(model.ChangeView) bool) error {
-	number, err := s.changeNumber(adjective, isCandidate)
+func callForChange(s *session, c command, adjective string, isCandidate func(model.ChangeView) bool) error {
+	number, err := changeNumber(s, adjective, isCandidate)
 	if err != nil {
 		return err
 	}
@@ -177,11 +180,11 @@ func (s *session) callForChange(c command, adjective string, isCandidate func(mo
 func retryChange(s *session) error {
 	if len(s.args) == 0 || s.peek("change") != "" || s.peek("skip-interrupted") == "true" {
 		retry := command{route: "host.changes.retry", columns: changeColumns(), waits: waitsForHost}
-		return s.callForChange(retry, "failed ", model.ChangeView.Failed)
+		return callForChange(s, retry, "failed ", model.ChangeView.Failed)
 	}
 
 	// The rollout itself can also repeat what is not a change, such as a command or a health check.
-	op, err := s.rolloutOp("rollouts.retry", "retry")
+	op, err := rolloutOp(s, "rollouts.retry", "retry")
 	if err != nil {
 		return err
 	}
@@ -216,11 +219,11 @@ func listChanges(s *session) error {
 	op.Query.Set("show_processed", fmt.Sprint(all))
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	items = slices.DeleteFunc(items, func(doc json.RawMessage) bool {
-		created, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
+		created, err := time.Parse(spec.TimeFormat, output.Field(output.Parse(doc), "created"))
 		return err == nil && created.Before(since)
 	})
 
-	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
+	for i := 0; i < len(items) && (s.out.IsTabular() || s.out.Format == output.CSV) && err == nil; i++ {
 		var change model.ChangeView
 		if err = json.Unmarshal(items[i], &change); err != nil {
 			return fmt.Errorf("reading a change: %w", err)
@@ -233,7 +236,7 @@ func listChanges(s *session) error {
 			state = "ERROR"
 		}
 
-		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
+		doc, _ := output.Parse(items[i]).(map[string]any) // it was decoded just now
 		doc["state"] = state
 		doc["tasks"] = len(change.Tasks)
 		items[i], err = json.Marshal(doc)
@@ -243,10 +246,11 @@ func listChanges(s *session) error {
 		return err
 	}
 
-	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
+	cols := output.Columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
 		"DESCRIPTION", "description", "CAUSE", "cause")
-	if !all || slices.ContainsFunc(items, func(doc json.RawMessage) bool { return field(parse(doc), "waiting") != "" }) {
-		cols = append(cols, columns("WAITS", "waiting")...)
+	isWaiting := func(doc json.RawMessage) bool { return output.Field(output.Parse(doc), "waiting") != "" }
+	if !all || slices.ContainsFunc(items, isWaiting) {
+		cols = append(cols, output.Columns("WAITS", "waiting")...)
 	}
 
 	return s.printList(items, cols)
@@ -259,18 +263,18 @@ func showChange(s *session, op client.Op) error {
 		return err
 	}
 
-	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause",
+	cols := output.Columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause",
 		"DESCRIPTION", "description")
-	if retry := columns("NEXT RETRY", "retryAt"); field(parse(whole), retry[0].Field) != "" {
+	if retry := output.Columns("NEXT RETRY", "retryAt"); output.Field(output.Parse(whole), retry[0].Field) != "" {
 		cols = append(cols, retry...)
 	}
 
-	err := s.printOne(whole, cols)
-	if err != nil || !s.tabular() {
+	err := s.out.PrintOne(whole, cols)
+	if err != nil || !s.out.IsTabular() {
 		return err
 	}
 
-	_, _ = fmt.Fprintln(s.w)
+	_, _ = fmt.Fprintln(s.out.W)
 	var doc struct {
 		Tasks []json.RawMessage `json:"tasks"`
 	}
@@ -280,7 +284,7 @@ func showChange(s *session, op client.Op) error {
 
 	// A task has either an error or a reason for waiting, so the two share the REASON column.
 	for i := range doc.Tasks {
-		task, _ := parse(doc.Tasks[i]).(map[string]any)
+		task, _ := output.Parse(doc.Tasks[i]).(map[string]any)
 		if why, ok := task["waiting"]; ok {
 			task["error"] = why
 			if doc.Tasks[i], err = json.Marshal(task); err != nil {
@@ -290,7 +294,7 @@ func showChange(s *session, op client.Op) error {
 	}
 
 	return s.printList(doc.Tasks,
-		columns("TASK", "orderNum", "STATUS", "status", "APPLICATION", "application", "DESCRIPTION", "description",
+		output.Columns("TASK", "orderNum", "STATUS", "status", "APPLICATION", "application", "DESCRIPTION", "description",
 			"REASON", "error"))
 }
 
@@ -299,11 +303,12 @@ func showChange(s *session, op client.Op) error {
 func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
 	err := s.fill(&op, nil)
-	if err == nil {
-		// Keep following the same host, even if it is renamed during the wait.
-		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
+	if err != nil {
+		return err
 	}
 
+	// Keep following the same host, even if it is renamed during the wait.
+	op.Params, err = s.cl.PinHost(s.ctx, op.Params)
 	if err != nil {
 		return err
 	}
@@ -311,41 +316,43 @@ func waitForChanges(s *session) error {
 	var after int
 	isFirstKnown := true
 	if len(s.args) > 0 || s.peek("change") != "" {
-		var number string
-		number, err = s.changeNumber("", nil)
-		after, _ = strconv.Atoi(number) // it is a number unless err is set
+		number, err := changeNumber(s, "", nil)
+		if err != nil {
+			return err
+		}
+
+		after, _ = strconv.Atoi(number) // changeNumber has checked it
 		after--
 	} else {
-		var pending []model.ChangeView
-		pending, err = client.List[model.ChangeView](s.ctx, s.cl, op)
-		if len(pending) > 0 {
-			after = pending[0].OrderNum - 1
-		} else if err == nil {
-			isFirstKnown = false
-			after, err = s.cl.LastChange(s.ctx, op.Params)
+		pending, err := client.List[model.ChangeView](s.ctx, s.cl, op)
+		if err != nil {
+			return err
 		}
-	}
 
-	if err != nil {
-		return err
+		isFirstKnown = len(pending) > 0
+		if isFirstKnown {
+			after = pending[0].OrderNum - 1
+		} else if after, err = s.cl.LastChange(s.ctx, op.Params); err != nil {
+			return err
+		}
 	}
 
 	progress := "muster rollout list --host " + model.ShellWord(op.Params["env"]+"/"+op.Params["host"])
 	return s.waitShownBy(progress, func(ctx context.Context) error {
-		return s.followChanges(ctx, op.Params, after, isFirstKnown)
+		return followChanges(ctx, s, op.Params, after, isFirstKnown)
 	})
 }
 
 // followChanges waits until a host's changes with numbers above after have finished, and returns an error if a task
 // failed or a change was deleted before it had succeeded. It prints each task that succeeds, and each new reason for
 // waiting. host has the host's path parameters. isFirstKnown says that the change right after that number must exist.
-func (s *session) followChanges(ctx context.Context, host map[string]string, after int, isFirstKnown bool) error {
+func followChanges(ctx context.Context, s *session, host map[string]string, after int, isFirstKnown bool) error {
 	isAwaited := map[int]bool{after + 1: isFirstKnown}
 	printed := map[string]bool{}
 	noteOnce := func(text string) {
 		if !printed[text] {
 			printed[text] = true
-			s.note("%s", oneLine(text))
+			s.note("%s", output.OneLine(text))
 		}
 	}
 
@@ -367,12 +374,12 @@ func (s *session) followChanges(ctx context.Context, host map[string]string, aft
 		return err
 	}
 
-	return s.changesError(changes, isAwaited)
+	return changesError(s, changes, isAwaited)
 }
 
 // changesError returns the outcome of a host's finished changes. isAwaited says, by number, whether a change was
 // pending or had failed when it was last seen.
-func (s *session) changesError(changes []model.ChangeView, isAwaited map[int]bool) error {
+func changesError(s *session, changes []model.ChangeView, isAwaited map[int]bool) error {
 	failed := 0
 	for _, change := range changes {
 		failed += s.noteFailures(change)
@@ -409,7 +416,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 		if task.OrderNum == 0 && strings.HasPrefix(task.Error, "undone") { // the report is about the whole change
 			for line := range strings.SplitSeq(task.Error, "\n") {
-				s.note("change %d: %s", change.OrderNum, oneLine(line))
+				s.note("change %d: %s", change.OrderNum, output.OneLine(line))
 			}
 
 			return len(change.Tasks)
@@ -422,7 +429,7 @@ func (s *session) noteFailures(change model.ChangeView) (failed int) {
 
 		failed++
 		if failed <= maxShown {
-			s.note("%s", oneLine(taskText(change, task)+": "+task.Error))
+			s.note("%s", output.OneLine(taskText(change, task)+": "+task.Error))
 		}
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -24,7 +25,7 @@ func rolloutCommand() command {
 			long:  short + ".\n" + long,
 			route: "rollouts." + verb,
 			waits: waitsForRollout,
-			run:   func(s *session) error { return s.controlRollout(verb) },
+			run:   func(s *session) error { return controlRollout(s, verb) },
 		}
 	}
 
@@ -138,14 +139,14 @@ func listRollouts(s *session) error {
 			Summary string `json:"revisionSummary,omitempty"`
 		}{Rollout: ro, Failed: ro.Counts.Failed}
 
-		if !s.whole() {
+		if !s.out.IsDocument() {
 			item.Summary = rolloutRevisionsText(ro)
 		}
 
 		items[i] = model.ToJSON(item)
 	}
 
-	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
+	return s.printList(items, output.Columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
 		"FAILED", "failed", "STATE", "state", "REVISIONS", "revisionSummary", "DESCRIPTION", "description"))
 }
 
@@ -153,9 +154,9 @@ func listRollouts(s *session) error {
 const recentRollouts = 100
 
 // rolloutOp returns an operation on the result of chosenRollout, with the query parameters that flags specify.
-func (s *session) rolloutOp(route, verb string) (client.Op, error) {
+func rolloutOp(s *session, route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
-	_, id, err := s.chosenRollout(verb)
+	_, id, err := chosenRollout(s, verb)
 	if err != nil {
 		return op, err
 	}
@@ -167,13 +168,13 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 // chosenRollout returns the rollout that the argument names. Without an argument, it picks the newest rollout that
 // allows the action verb, or the newest of all if verb is "". If several rollouts allow an action other than "retry",
 // the user must choose.
-func (s *session) chosenRollout(verb string) (org, id string, err error) {
+func chosenRollout(s *session, verb string) (org, id string, err error) {
 	if org, err = s.organization(); err != nil {
 		return "", "", err
 	}
 
 	if len(s.args) > 0 {
-		id, err = s.rolloutID(s.args[0])
+		id, err = rolloutID(s, s.args[0])
 		return org, id, err
 	}
 
@@ -206,11 +207,11 @@ func rolloutName(ro model.Rollout) string {
 		return strconv.Itoa(ro.Revisions[0])
 	}
 
-	return oneLine(ro.ID)
+	return output.OneLine(ro.ID)
 }
 
 // rolloutID is the inverse of rolloutName. For the number of a revision, it returns the rollout that delivers it now.
-func (s *session) rolloutID(name string) (string, error) {
+func rolloutID(s *session, name string) (string, error) {
 	if !isNumber(name) {
 		return name, nil
 	}
@@ -232,8 +233,8 @@ func (s *session) rolloutID(name string) (string, error) {
 	return rev.Rollout, nil
 }
 
-func (s *session) controlRollout(verb string) error {
-	op, err := s.rolloutOp("rollouts."+verb, verb)
+func controlRollout(s *session, verb string) error {
+	op, err := rolloutOp(s, "rollouts."+verb, verb)
 	if err != nil {
 		return err
 	}
@@ -258,21 +259,21 @@ func (s *session) callRollout(op client.Op) error {
 		return s.followContinuedRun(op.Params["org"], ro)
 	}
 
-	if !s.tabular() {
-		return s.printOne(model.ToJSON(ro),
-			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
+	if !s.out.IsTabular() {
+		return s.out.PrintOne(model.ToJSON(ro),
+			output.Columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
 
 	heading := fmt.Sprintf("Rollout %s (%s): ", rolloutName(ro), ro.Description)
 	switch {
 	case op.Name == "rollouts.cancel":
 		// The rollout stays open until the leader has canceled each of its hosts.
-		s.note("%s", oneLine(heading+"canceled"))
-		s.noteAfterCancel(op.Params["org"], ro)
+		s.note("%s", output.OneLine(heading+"canceled"))
+		noteAfterCancel(s, op.Params["org"], ro)
 	case s.isWaiting:
 		s.isDescribedByRollout = true
 	default:
-		s.note("%s", oneLine(heading+progressText(ro)))
+		s.note("%s", output.OneLine(heading+progressText(ro)))
 		if ro.State == model.RolloutRunning {
 			s.note("To follow the hosts: muster rollout show %s --follow", rolloutName(ro))
 		}
@@ -282,7 +283,7 @@ func (s *session) callRollout(op client.Op) error {
 }
 
 // noteAfterCancel says which hosts keep the revisions of a canceled rollout, and how to take the revisions off them.
-func (s *session) noteAfterCancel(org string, ro model.Rollout) {
+func noteAfterCancel(s *session, org string, ro model.Rollout) {
 	if ro.Counts.Running > 0 {
 		s.note("  hosts that have started finish first: muster rollout show %s --follow", ro.ID)
 	}
@@ -304,10 +305,11 @@ func (s *session) noteAfterCancel(org string, ro model.Rollout) {
 	}
 
 	for _, line := range revisionHostLines(fmt.Sprintf("Hosts that keep the canceled revision %d", number), rev.Have) {
-		s.note("%s", oneLine(line))
+		s.note("%s", output.OneLine(line))
 	}
 
-	s.note("  to return them to the released state: muster revert %d --org %s", number, oneLine(model.ShellWord(org)))
+	s.note("  to return them to the released state: muster revert %d --org %s", number,
+		output.OneLine(model.ShellWord(org)))
 	switch {
 	case rev.Kind == model.RevisionPromotion:
 		s.note("  its revisions are waiting again: correct them in the source environment, or the next promotion is refused")
@@ -364,7 +366,7 @@ func (s *session) notePausedRollouts(restored spec.Restored) {
 	}
 
 	for _, ro := range restored.Paused {
-		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
+		s.note("%s", output.OneLine(fmt.Sprintf("  muster rollout resume|cancel %s --org %s   # %s",
 			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
 	}
 }
@@ -373,7 +375,7 @@ func (s *session) notePausedRollouts(restored spec.Restored) {
 // failed, and returns its outcome.
 func showRollout(s *session) error {
 	// The empty verb selects the newest rollout if there is no ID.
-	org, id, err := s.chosenRollout("")
+	org, id, err := chosenRollout(s, "")
 	if err != nil {
 		return err
 	}
@@ -393,13 +395,13 @@ func showRollout(s *session) error {
 		return err
 	}
 
-	cols := columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
-	if err := s.printOne(model.ToJSON(progress), cols); err != nil {
+	cols := output.Columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description")
+	if err := s.out.PrintOne(model.ToJSON(progress), cols); err != nil {
 		return err
 	}
 
 	// The wait has already printed the progress and the failures.
-	if !s.tabular() || s.isWaiting {
+	if !s.out.IsTabular() || s.isWaiting {
 		return outcome
 	}
 
@@ -412,7 +414,7 @@ func showRollout(s *session) error {
 	}
 
 	for _, line := range rolloutDetails(progress, failed) {
-		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+		if _, err := fmt.Fprintln(s.out.W, output.OneLine(line)); err != nil {
 			return err
 		}
 	}
@@ -448,18 +450,19 @@ func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []strin
 }
 
 func listRolloutHosts(s *session) error {
-	op, err := s.rolloutOp("rollouts.hosts.list", "")
+	op, err := rolloutOp(s, "rollouts.hosts.list", "")
 	if err != nil {
 		return err
 	}
 
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
+	cols := output.Columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
 		"wave", "REASON", "reason", "FAILED", "failure.summary", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
-	if err == nil {
-		items, cols, err = s.withPatching(items, cols)
+	if err != nil {
+		return err
 	}
 
+	items, cols, err = s.withPatching(items, cols)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -67,16 +69,16 @@ func runHostCommand(s *session) error {
 	// Yes tells the server not to ask for confirmation, which selectCommandHosts handles.
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
-	hosts, err := s.readHostCommand(&req.HostCommand)
-	if err == nil {
-		err = s.fill(&op, nil)
-	}
-
-	if err == nil {
-		err = s.selectCommandHosts(req, hosts)
-	}
-
+	hosts, err := readHostCommand(s, &req.HostCommand)
 	if err != nil {
+		return err
+	}
+
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+
+	if err := selectCommandHosts(s, req, hosts); err != nil {
 		return err
 	}
 
@@ -99,7 +101,7 @@ func runHostCommand(s *session) error {
 	follower := s.newOutputFollower(op.Params["org"], started.ID)
 	follower.stream = s.on("stream") || started.Hosts == 1
 	follower.waitsForOffline = s.on("wait-offline")
-	if started.Hosts > 1 && s.tabular() {
+	if started.Hosts > 1 && s.out.IsTabular() {
 		s.note("Rollout %s to %s", started.ID, hostCount(started.Hosts))
 	}
 
@@ -117,7 +119,7 @@ func runHostCommand(s *session) error {
 
 // readHostCommand fills in and validates c from the flags and from the arguments after "--". It returns the arguments
 // before "--", which are host names.
-func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
+func readHostCommand(s *session, c *model.HostCommand) (hosts []string, err error) {
 	hosts = s.args
 	c.As = s.text("as")
 	c.Limit = s.text("max-runtime")
@@ -130,14 +132,15 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 	switch file := s.text("script"); {
 	case file != "":
 		script, err := s.readInput(file)
-		c.Script = string(script)
-		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
-			err = usagef("the script is empty or not UTF-8: pass a text file that starts with #!")
-		}
-
 		if err != nil {
 			return nil, err
 		}
+
+		if len(script) == 0 || !utf8.Valid(script) {
+			return nil, usagef("the script is empty or not UTF-8: pass a text file that starts with #!")
+		}
+
+		c.Script = string(script)
 	case len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
 		return nil, missingDashError(s)
 	case len(c.Argv) == 0:
@@ -163,10 +166,10 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 
 // missingDashError returns the error for arguments without "--", which could be hosts or a program.
 func missingDashError(s *session) error {
-	target := quoteWord(s.args[0])
+	target := syntax.QuoteWord(s.args[0])
 	program := s.args[1:]
 	if selector := s.peek("selector"); selector != "" {
-		target = "-l " + quoteWord(selector)
+		target = "-l " + syntax.QuoteWord(selector)
 		program = s.args
 	} else if len(program) > 0 && strings.ContainsAny(s.args[0], "*?:=") {
 		target = "-l " + target
@@ -179,14 +182,14 @@ func missingDashError(s *session) error {
 
 	line := strings.Join(program, " ")
 	if strings.ContainsAny(line, "|;&<>$") {
-		line = "sh -c " + quoteWord(line)
+		line = "sh -c " + syntax.QuoteWord(line)
 	}
 
 	return usagef("write -- before the program: did you mean muster run %s -- %s?", target, line)
 }
 
 // selectCommandHosts sets the hosts of a request from their names or from --selector.
-func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
+func selectCommandHosts(s *session, req *model.ActionRequest, names []string) (err error) {
 	if selects := s.cmd.Flags().Changed("selector"); selects == (len(names) > 0) {
 		return usagef("specify the hosts either by name before --, or with -l SELECTOR; -l '*' selects all hosts")
 	} else if selects {
@@ -252,6 +255,6 @@ func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
 	if err == nil {
 		f.s.note("%s", done)
 	} else if ctx.Err() == nil {
-		f.s.note("not canceled: %s", oneLine(err.Error()))
+		f.s.note("not canceled: %s", output.OneLine(err.Error()))
 	}
 }

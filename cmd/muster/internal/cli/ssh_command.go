@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 )
 
 // sshCommand declares "muster ssh", which reaches a host's machine through its agent instead of an open port.
@@ -58,33 +59,34 @@ func runSSH(s *session) error {
 		return usagef(
 			"pass --config alone, or either --stdio or --known-hosts with only a DESTINATION: see muster ssh --help")
 	case config:
-		return s.printSSHConfig()
+		return printSSHConfig(s)
 	case len(s.args) == 0:
 		return usagef("muster ssh needs a DESTINATION, like root@web1: see muster ssh --help")
 	}
 
-	account, params, err := s.destination(s.args[0])
+	account, params, err := sshDestination(s, s.args[0])
 	switch {
 	case err != nil:
 		return err
 	case stdio:
-		return s.relaySSH(account, params)
+		return relaySSH(s, account, params)
 	case knownHosts:
-		key, err := s.hostKey(params)
-		if err == nil {
-			_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
+		key, err := hostKey(s, params)
+		if err != nil {
+			return err
 		}
 
+		_, err = fmt.Fprintln(s.out.W, "*", key) // ssh has asked for this host only
 		return err
 	}
 
 	return s.execSSH(account, params, s.args[1:])
 }
 
-// destination parses an SSH destination, and returns the account, which may be "", and the host's path parameters. It
-// accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
+// sshDestination parses an SSH destination, and returns the account, which may be "", and the host's path parameters.
+// It accepts [ACCOUNT@][ENVIRONMENT/]HOST, and names for OpenSSH such as Prod+web1.muster. Flags and defaults supply a
 // missing organization or environment.
-func (s *session) destination(text string) (account string, params map[string]string, err error) {
+func sshDestination(s *session, text string) (account string, params map[string]string, err error) {
 	if index := strings.LastIndexByte(text, '@'); index >= 0 {
 		account = text[:index]
 		text = text[index+1:]
@@ -118,21 +120,25 @@ func sshName(params map[string]string) string {
 
 var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
 
-func (s *session) hostKey(params map[string]string) (string, error) {
+func hostKey(s *session, params map[string]string) (string, error) {
 	key, err := s.cl.GetSSHHostKey(s.ctx, params["org"], params["env"], params["host"])
-	if err == nil && !hostKeyLine.MatchString(key.Key) {
-		err = errors.New("the response has no host key: check that --server is a Muster server")
+	if err != nil {
+		return "", err
 	}
 
-	return key.Key, err
+	if !hostKeyLine.MatchString(key.Key) {
+		return "", errors.New("the response has no host key: check that --server is a Muster server")
+	}
+
+	return key.Key, nil
 }
 
-func (s *session) relaySSH(account string, params map[string]string) error {
+func relaySSH(s *session, account string, params map[string]string) error {
 	if account == "" {
 		return usagef("--stdio needs the account: specify ACCOUNT@HOST")
 	}
 
-	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
+	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.out.W)
 	if reason != "" {
 		return errors.New("the session has ended: " + reason)
 	}
@@ -140,25 +146,14 @@ func (s *session) relaySSH(account string, params map[string]string) error {
 	return err
 }
 
-var shellWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,+@-]+$`)
-
-// quoteWord quotes a word for a shell, and for OpenSSH's configuration.
-func quoteWord(word string) string {
-	if shellWord.MatchString(word) {
-		return word
-	}
-
-	return "'" + strings.ReplaceAll(word, "'", `'"'"'`) + "'"
-}
-
 // sshOptions returns the options with which OpenSSH connects through this program, with the flags that it was given.
-func (s *session) sshOptions() ([]string, error) {
+func sshOptions(s *session) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
 
-	line := quoteWord(self) + " ssh"
+	line := syntax.QuoteWord(self) + " ssh"
 	for _, flag := range s.given("server", "context", "user", "password-file", "api-key-file", "org", "env") {
 		value := s.text(flag)
 		if strings.HasSuffix(flag, "-file") {
@@ -167,7 +162,7 @@ func (s *session) sshOptions() ([]string, error) {
 			}
 		}
 
-		line += " " + quoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
+		line += " " + syntax.QuoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
 	}
 
 	return []string{ // %n is the name as it was typed; %h is in lower case
@@ -176,23 +171,24 @@ func (s *session) sshOptions() ([]string, error) {
 	}, nil
 }
 
-func (s *session) printSSHConfig() error {
-	options, err := s.sshOptions()
-	if err == nil {
-		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
+func printSSHConfig(s *session) error {
+	options, err := sshOptions(s)
+	if err != nil {
+		return err
 	}
 
+	_, err = fmt.Fprintf(s.out.W, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
 	return err
 }
 
 // execSSH runs OpenSSH's client for a host, with arguments after the host's name. If ssh fails, the returned error
 // carries its exit status and is not printed again.
 func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
-	if _, err := s.hostKey(params); err != nil { // fail here, because ssh would hide the API's error
+	if _, err := hostKey(s, params); err != nil { // fail here, because ssh would hide the API's error
 		return err
 	}
 
-	options, err := s.sshOptions()
+	options, err := sshOptions(s)
 	if err != nil {
 		return err
 	}
@@ -208,7 +204,7 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 
 	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
 	cmd.Stdin = s.cmd.InOrStdin()
-	cmd.Stdout = s.w
+	cmd.Stdout = s.out.W
 	cmd.Stderr = s.cmd.ErrOrStderr()
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
 	err = cmd.Run()

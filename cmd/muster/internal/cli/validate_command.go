@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -50,7 +51,7 @@ func validateSite(s *session) error {
 			return usageError(err)
 		}
 
-		_, err = s.w.Write(schema)
+		_, err = s.out.W.Write(schema)
 		return err
 	}
 
@@ -72,7 +73,7 @@ func validateSite(s *session) error {
 
 	s.noteWarnings(report.Warnings)
 	if len(report.Mistakes) > 0 {
-		return s.listMistakes(report.Mistakes)
+		return listMistakes(s, report.Mistakes)
 	}
 
 	summary := fmt.Sprintf("site %s is valid: %d objects", report.Tree.Site, len(report.Tree.Objects))
@@ -80,7 +81,7 @@ func validateSite(s *session) error {
 		summary += ", but see the warnings above"
 	}
 
-	s.note("%s", oneLine(summary))
+	s.note("%s", output.OneLine(summary))
 	return nil
 }
 
@@ -93,7 +94,7 @@ func (s *session) readSite(dir string) (*sitedir.Tree, error) {
 		CheckTemplates: sitecheck.CheckTemplates,
 	})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
-		return nil, s.listMistakes(all.Messages)
+		return nil, listMistakes(s, all.Messages)
 	}
 
 	if err != nil {
@@ -105,13 +106,13 @@ func (s *session) readSite(dir string) (*sitedir.Tree, error) {
 }
 
 // listMistakes returns the usage error for the mistakes in a site. If there are several, it prints one on each line.
-func (s *session) listMistakes(mistakes []string) error {
+func listMistakes(s *session, mistakes []string) error {
 	if len(mistakes) == 1 {
 		return usagef("%s", mistakes[0])
 	}
 
 	for _, text := range mistakes {
-		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), oneLine(text)) // also with --quiet
+		_, _ = fmt.Fprintln(s.cmd.ErrOrStderr(), output.OneLine(text)) // also with --quiet
 	}
 
 	return usagef("the site has %d mistakes, which are listed above; nothing was done", len(mistakes))

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -55,9 +56,9 @@ func workflowHistoryCommand() command {
 	}
 }
 
-func runColumns() []column {
-	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "SUCCEEDED", "counts.succeeded",
-		"FAILED", "counts.failed", "SKIPPED", "counts.skipped", "REASON", "reason")
+func runColumns() []output.Column {
+	return output.Columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state",
+		"SUCCEEDED", "counts.succeeded", "FAILED", "counts.failed", "SKIPPED", "counts.skipped", "REASON", "reason")
 }
 
 // runWorkflow implements "muster workflow run".
@@ -73,7 +74,7 @@ func runWorkflow(s *session) error {
 		return err
 	}
 
-	if patched := s.patchedHosts(name, hosts); patched != "" {
+	if patched := patchedHosts(s, name, hosts); patched != "" {
 		if err := s.refreshUpdates(op.Params["org"], patched); err != nil {
 			return err
 		}
@@ -86,15 +87,15 @@ func runWorkflow(s *session) error {
 
 	s.namedRollout = true
 	follower := &runFollower{s: s, org: op.Params["org"], name: name, id: run.ID}
-	if s.tabular() {
-		s.note("%s", oneLine(strings.TrimSuffix("Started workflow "+name+": run "+run.ID, ": run ")))
+	if s.out.IsTabular() {
+		s.note("%s", output.OneLine(strings.TrimSuffix("Started workflow "+name+": run "+run.ID, ": run ")))
 	}
 
 	switch {
 	case s.isWaiting && run.ID != "":
 		return follower.follow()
-	case !s.tabular():
-		return s.printOne(model.ToJSON(run), runColumns())
+	case !s.out.IsTabular():
+		return s.out.PrintOne(model.ToJSON(run), runColumns())
 	case run.State == model.RolloutRunning:
 		s.note("  to follow it: %s --follow", follower.historyCommand())
 	}
@@ -118,7 +119,7 @@ func chooseRunHosts(s *session, op *client.Op) (string, error) {
 
 	// --env alone narrows the workflow's hosts. It must not select the whole environment.
 	if hosts == "" && s.text("env") != "" {
-		workflow, err := s.getWorkflow(op.Params["workflow"])
+		workflow, err := getWorkflow(s, op.Params["workflow"])
 		if err != nil {
 			return "", err
 		}
@@ -148,8 +149,8 @@ func selectorOfHosts(selector string, groups []string) string {
 
 // patchedHosts returns a selector for the hosts on which a run would install updates, or "". If hosts is not empty, it
 // replaces the workflow's own. Errors are left to the request that starts the run.
-func (s *session) patchedHosts(name, hosts string) string {
-	workflow, _ := s.getWorkflow(name)
+func patchedHosts(s *session, name, hosts string) string {
+	workflow, _ := getWorkflow(s, name)
 	stages := workflow.Stages
 	if len(stages) == 0 {
 		stages = []model.WorkflowStage{{Workflow: name, Hosts: hosts}}
@@ -162,7 +163,7 @@ func (s *session) patchedHosts(name, hosts string) string {
 			continue
 		}
 
-		target, _ := s.getWorkflow(stage.Workflow)
+		target, _ := getWorkflow(s, stage.Workflow)
 		selector := cmp.Or(selectorOfHosts(stage.Hosts, stage.Hostgroups), selectorOfHosts(target.Hosts, target.Hostgroups))
 		if selector != "" && slices.ContainsFunc(target.Steps, isPatch) {
 			selectors = append(selectors, "("+selector+")")
@@ -192,11 +193,11 @@ func showHistory(s *session) error {
 		return err
 	}
 
-	if s.whole() {
-		return s.printValue(run)
+	if s.out.IsDocument() {
+		return s.out.PrintValue(run)
 	}
 
-	cols := columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")
+	cols := output.Columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")
 	if err := printStructs(s, stepsOfRun(run), cols); err != nil {
 		return err
 	}
@@ -249,17 +250,17 @@ func (s *session) followContinuedRun(org string, ro model.Rollout) error {
 func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 	for _, p := range all {
 		where := strings.TrimPrefix(p.Step+": "+cmp.Or(p.Host, "call webhook "+p.Webhook), ": ")
-		fmt.Fprintf(b, "\n%s\n", oneLine(where))
+		fmt.Fprintf(b, "\n%s\n", output.OneLine(where))
 		for i, op := range p.Operations {
-			fmt.Fprintf(b, "  %d. %s\n", i+1, oneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
+			fmt.Fprintf(b, "  %d. %s\n", i+1, output.OneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
 			for line := range strings.Lines(op.Script) {
-				fmt.Fprintf(b, "       %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+				fmt.Fprintf(b, "       %s\n", output.OneLine(strings.TrimSuffix(line, "\n")))
 			}
 
 			if op.Error != "" {
-				fmt.Fprintf(b, "     would fail: %s\n", oneLine(op.Error))
+				fmt.Fprintf(b, "     would fail: %s\n", output.OneLine(op.Error))
 			} else if op.Reason != "" {
-				fmt.Fprintf(b, "     %s: %s\n", op.State, oneLine(op.Reason))
+				fmt.Fprintf(b, "     %s: %s\n", op.State, output.OneLine(op.Reason))
 			}
 		}
 	}
