@@ -146,13 +146,15 @@ demo: build ## demonstrate Muster with three nodes and two agents, without root;
 .PHONY: ui-vendor ui-check ui-format
 UI_TOOLS := command -v npm >/dev/null || { echo "npm is missing: install Node.js" >&2; exit 1; }; \
 	cd api/ui/tools && npm install --silent --ignore-scripts --no-audit --no-fund &&
+UI_PRETTIER := cd .. && tools/node_modules/.bin/prettier --log-level warn --print-width 120 \
+	--embedded-language-formatting off static '!static/vendor'
 
-ui-check: ## type-check the web interface against the API; needs npm
+ui-check: ## check the web interface's formatting, and its types against the API; needs npm
 	go run ./api/ui/tools/types >api/ui/types.d.ts
-	$(UI_TOOLS) npx tsc
+	$(UI_TOOLS) npx tsc && $(UI_PRETTIER) --check
 
 ui-format: ## format the web interface; needs npm
-	$(UI_TOOLS) cd .. && tools/node_modules/.bin/prettier --log-level warn --print-width 140 --embedded-language-formatting off --write static '!static/vendor'
+	$(UI_TOOLS) $(UI_PRETTIER) --write
 
 ui-vendor: ## rebuild the web interface's libraries after a change to api/ui/tools/package.json; needs npm
 	$(UI_TOOLS) node vendor.mjs

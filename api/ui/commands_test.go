@@ -24,7 +24,7 @@ func TestScreensShowOnlyCommandsThatExist(t *testing.T) {
 	}
 
 	files, _ := filepath.Glob("static/*/*.js") // the pattern is valid
-	call := regexp.MustCompile(`(?:\bcommand\(|words: .*?=> \(?\[|\(host\) => \[)((?:"[a-z-]+"(?:, )?)+)`)
+	call := regexp.MustCompile(`(?:\bcommand\(|words: .*?=> \(?\[|\(host\) => \[)\s*((?:"[a-z-]+"(?:,\s+)?)+)`)
 	checked := 0
 	for _, file := range files {
 		source, err := os.ReadFile(file)
