@@ -21,14 +21,19 @@ import { signal } from "./vendor/preact.js";
 
 const maxAttempts = 12;
 
-/** STRICT are the headers with which the server refuses a body of which a part would have no effect, such as an unknown field. */
+/**
+ * STRICT are the headers with which the server refuses a body of which a part would have no effect, such as an unknown
+ * field.
+ */
 export const STRICT = { Prefer: "handling=strict" };
 
 /** signInNeeded is true while requests wait for the user to sign in again. */
 export const signInNeeded = signal(false);
 
 /** confirmation is set while requests wait for the user to confirm their login. settle(true) repeats them. */
-export const confirmation = signal(/** @type {{done: Promise<boolean>, settle: (ok: boolean) => void} | undefined} */ (undefined));
+export const confirmation = signal(
+  /** @type {{done: Promise<boolean>, settle: (ok: boolean) => void} | undefined} */ (undefined),
+);
 
 /** writes counts this tab's changes that the server has confirmed. */
 export const writes = signal(0);
@@ -67,10 +72,15 @@ export function withQuery(path, values = {}) {
   return query.size ? `${base}?${query}`.replaceAll("%3A", ":").replaceAll("%2C", ",") : base;
 }
 
-/** parseJSON keeps a number that a double would change (3.10, 9007199254740993) as JSON.rawJSON, where the browser has that. */
+/**
+ * parseJSON keeps a number that a double would change (3.10, 9007199254740993) as JSON.rawJSON, where the browser has
+ * that.
+ */
 export function parseJSON(text) {
   if (!JSON.rawJSON || !/(^|[:,[])\s*-?(\d{16,}|\d+[.eE][\deE+-]+)\s*([,\]}]|$)/.test(text)) return JSON.parse(text);
-  return JSON.parse(text, (_, value, { source }) => (typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value));
+  return JSON.parse(text, (_, value, { source }) =>
+    typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value,
+  );
 }
 
 /** randomKey returns an idempotency key. Browsers have crypto.randomUUID only with TLS. */
@@ -157,7 +167,10 @@ async function sendOnce({ method = "GET", path, query, body, etag, headers, as, 
   return { status, data, etag: response.headers.get("ETag"), headers: response.headers };
 }
 
-/** settingValue reads a number, boolean, list or object as JSON. Anything else is text, and so is a number that would lose digits. */
+/**
+ * settingValue reads a number, boolean, list or object as JSON. Anything else is text, and so is a number that would
+ * lose digits.
+ */
 export function settingValue(text) {
   try {
     const value = JSON.parse(text);

@@ -50,7 +50,10 @@ function reportSignIn() {
   if (error) notify(error);
   else if (username === account.value.username)
     followSignInLink(); // renews the session, and uses the code up
-  else if (username) notify(`This link leads to the account ${username}. You are signed in as ${account.value.username}: sign out first.`);
+  else if (username)
+    notify(
+      `This link leads to the account ${username}. You are signed in as ${account.value.username}: sign out first.`,
+    );
 }
 
 function connect() {

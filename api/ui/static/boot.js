@@ -32,8 +32,8 @@ async function reloadLater() {
 }
 
 /**
- * Asks for a file of this version until the load balancer picks a node that has it. Once all files are in the browser's cache,
- * the page works whichever node answers.
+ * Asks for a file of this version until the load balancer picks a node that has it. Once all files are in the browser's
+ * cache, the page works whichever node answers.
  */
 async function fetchOwn(name) {
   for (let attempt = 0; attempt < 16; attempt++) {
@@ -50,7 +50,10 @@ async function reloadWhenServed() {
   else setTimeout(reloadWhenServed, 2000);
 }
 
-/** Reports whether a style sheet has loaded. @param {HTMLLinkElement} link */
+/**
+ * Reports whether a style sheet has loaded.
+ * @param {HTMLLinkElement} link
+ */
 function loaded(link) {
   try {
     return link.sheet.cssRules.length > 0;

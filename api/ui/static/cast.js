@@ -16,10 +16,19 @@ function parseLine(line) {
   }
 }
 
-/** parseCast returns the first size, the frames {time, text or size}, the markers {time, text}, and the number of lines that it cannot read. */
+/**
+ * parseCast returns the first size, the frames {time, text or size}, the markers {time, text}, and the number of lines
+ * that it cannot read.
+ */
 export function parseCast(source) {
   const [header, ...lines] = source.split("\n").filter(Boolean).map(parseLine);
-  const cast = { size: sizeOf(header?.width || 80, header?.height || 24), frames: [], markers: [], length: 0, damaged: 0 };
+  const cast = {
+    size: sizeOf(header?.width || 80, header?.height || 24),
+    frames: [],
+    markers: [],
+    length: 0,
+    damaged: 0,
+  };
   for (const line of lines) {
     if (!Array.isArray(line) || !Number.isFinite(line[0]) || typeof line[2] !== "string") {
       cast.damaged++;
@@ -29,7 +38,8 @@ export function parseCast(source) {
     const time = (cast.length = Math.max(cast.length, line[0]));
     if (kind === "m") cast.markers.push({ time, text });
     else if (kind === "r") cast.frames.push({ time, size: sizeOf(...text.split("x")) });
-    else if (kind === "o") for (let i = 0; i < text.length; i += piece) cast.frames.push({ time, text: text.slice(i, i + piece) });
+    else if (kind === "o")
+      for (let i = 0; i < text.length; i += piece) cast.frames.push({ time, text: text.slice(i, i + piece) });
   }
   return cast;
 }

@@ -1,11 +1,15 @@
-// Input that is not saved yet. It survives a change of screen in memory, and a closed tab in localStorage, without secrets.
+// Input that is not saved yet. It survives a change of screen in memory, and a closed tab in localStorage, without
+// secrets.
 import { useEffect, useState } from "./vendor/preact.js";
 import { changedFields, formOf, parseExact, same, withoutSecrets } from "./schema.js";
 import { storageKey } from "./session.js";
 
 const inMemory = new Map();
 
-/** Returns the draft with a key, or undefined. @param {string} key */
+/**
+ * Returns the draft with a key, or undefined.
+ * @param {string} key
+ */
 export function readDraft(key) {
   const name = storageKey(key);
   try {
@@ -44,11 +48,12 @@ export function useDraft(key, initial, schema) {
 }
 
 /**
- * Edits a value that others may change concurrently. The draft keeps the version that it started from, its base; `conflict` says that
- * the server has another one now.
+ * Edits a value that others may change concurrently. The draft keeps the version that it started from, its base;
+ * `conflict` says that the server has another one now.
  * @param {string} key as for useDraft
  * @param {any} current the server's value; undefined until it is known
- * @param {{schemaOf?: (value: any) => any, place?: string}} options at another `place` the changed fields apply to its value
+ * @param {{schemaOf?: (value: any) => any, place?: string}} options at another `place` the changed fields apply to its
+ *   value
  */
 export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}) {
   const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) =>
@@ -58,7 +63,9 @@ export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}
   useEffect(() => setConfirmed(undefined), [key, JSON.stringify(current)]);
   const theirs = confirmed ?? current;
   const value =
-    draft && theirs && draft.place !== place ? { ...theirs, ...changedFields(draft.base, draft.value) } : (draft?.value ?? theirs);
+    draft && theirs && draft.place !== place
+      ? { ...theirs, ...changedFields(draft.base, draft.value) }
+      : (draft?.value ?? theirs);
   const dirty = theirs !== undefined && !same(value, theirs);
   const base = dirty && draft.place === place ? (draft.base ?? theirs) : theirs;
   const change = (next, from) => (same(next, theirs) ? discard() : setDraft({ place, base: from, value: next }));

@@ -18,13 +18,21 @@ export const hostStates = {
 
 /** changeKind returns the kind of Status for the state of a change, of a rollout, or of a host within one. */
 export const changeKind = (state) =>
-  ({ succeeded: "ok", failed: "error", stopped: "error", missed: "error", running: "running", paused: "unapplied", pending: "pending" })[
-    state
-  ] ?? "none";
+  ({
+    succeeded: "ok",
+    failed: "error",
+    stopped: "error",
+    missed: "error",
+    running: "running",
+    paused: "unapplied",
+    pending: "pending",
+  })[state] ?? "none";
 
 /** inWords is like sentence, and turns an id like applications/web/files/site into "file site of web". */
 export const inWords = (text) =>
-  sentence(text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"));
+  sentence(
+    text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"),
+  );
 
 /** updatesText says what a host's summary has about updates: the most urgent count, and whether it needs a reboot. */
 export function updatesText(updates) {
@@ -52,7 +60,8 @@ export function useFleet(org) {
 }
 
 /** useOpenRollouts reads the rollouts that are running, paused or stopped. */
-export const useOpenRollouts = (org) => useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
+export const useOpenRollouts = (org) =>
+  useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
 
 /** The options of useData for approvals. */
 export const onApprovals = { on: ["storedrequest"] };
@@ -61,7 +70,10 @@ export const onApprovals = { on: ["storedrequest"] };
 export const useWaitingApprovals = (org) =>
   useData(org && withQuery(orgPath(org, "requests", ""), { state: "waiting" }), onApprovals).data?.items ?? [];
 
-/** failureText says what failed on a host, without the error. @param {import("../types.js").Failure} failure */
+/**
+ * failureText says what failed on a host, without the error.
+ * @param {import("../types.js").Failure} failure
+ */
 export const failureText = (failure) => `${sentence(failure.summary)} failed`;
 
 /** reasonText explains the status of a host in a list. For a failure, it includes the error. */

@@ -7,13 +7,26 @@ export const isFormat2 = (doc) => doc?.format === 2;
 /** Reports whether a value is a string that computes something. */
 export const isTemplate = (value) => typeof value === "string" && /\$\{|<#/.test(value);
 
-const SET_BY_SERVER = ["uuid", "version", "organization", "site", "locked", "canPull", "canPush", "publishedAs", "purchasedAs"];
-const LISTS = "parameters repositories packages groups users directories files trees resources services handlers".split(" ");
+const SET_BY_SERVER = [
+  "uuid",
+  "version",
+  "organization",
+  "site",
+  "locked",
+  "canPull",
+  "canPush",
+  "publishedAs",
+  "purchasedAs",
+];
+const LISTS = "parameters repositories packages groups users directories files trees resources services handlers".split(
+  " ",
+);
 const FIRST = "format collection key name description compatibility when each on path".split(" ");
 const LAST = [...LISTS, "do", "attributes", "content"];
 
 /** Returns an application, file or parameter without the fields that the server sets. */
-export const authored = (object) => Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
+export const authored = (object) =>
+  Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
 
 const rank = (key) => (FIRST.includes(key) ? FIRST.indexOf(key) - FIRST.length : LAST.indexOf(key) + 1);
 const sorted = (entries) => Object.fromEntries(entries.sort(([a], [b]) => rank(a) - rank(b)));
@@ -27,10 +40,15 @@ function writtenPart(list, part) {
 /** Returns an application as a person writes it: in the order of reading, and without what the server adds. */
 export function written(doc) {
   const stated = Object.entries(authored(doc)).filter(([, value]) => value?.length !== 0);
-  return sorted(stated.map(([key, value]) => [key, LISTS.includes(key) ? value?.map((part) => writtenPart(key, part)) : value]));
+  return sorted(
+    stated.map(([key, value]) => [key, LISTS.includes(key) ? value?.map((part) => writtenPart(key, part)) : value]),
+  );
 }
 
-/** Returns the form of a stored value in which fields of other types than text may hold templates. These are edited as JSON. */
+/**
+ * Returns the form of a stored value in which fields of other types than text may hold templates. These are edited as
+ * JSON.
+ */
 export function allowTemplates(schema, ...values) {
   const { pretty, advanced, half, items, properties } = schema;
   if (values.some(isTemplate) && (schema.type !== "string" || schema.enum) && !schema.secret) {
@@ -46,7 +64,10 @@ export function allowTemplates(schema, ...values) {
 
 const ENSURE = { pretty: "Ensure", enum: ["present", "absent"], enumNames: ["Present", "Absent"], default: "present" };
 const WHEN = textField("Only if", { code: true, description: "A condition, like ${_facts.osFamily == 'debian'}." });
-const EACH = textField("For each", { code: true, description: "A list or an object, like ${sites}. Templates then read ${item}." });
+const EACH = textField("For each", {
+  code: true,
+  description: "A list or an object, like ${sites}. Templates then read ${item}.",
+});
 
 const days = (pretty) => ({ type: "integer", pretty, description: "In days, or -1 for no limit." });
 const ACCOUNT_FIELDS = {
@@ -61,7 +82,12 @@ const ACCOUNT_FIELDS = {
   },
   groups: {
     system: { type: "boolean", pretty: "System group" },
-    members: { type: "array", items: { type: "string" }, pretty: "Members", description: "All other members are removed." },
+    members: {
+      type: "array",
+      items: { type: "string" },
+      pretty: "Members",
+      description: "All other members are removed.",
+    },
   },
 };
 
@@ -70,7 +96,9 @@ export function partForm(doc, list, { properties }, part) {
   if (!isFormat2(doc)) return formOf(properties);
   const added = {
     ...(["files", "directories", "users", "groups"].includes(list) && { ensure: ENSURE }),
-    ...(list === "packages" && { ensure: { ...ENSURE, enum: [...ENSURE.enum, "latest"], enumNames: [...ENSURE.enumNames, "Latest"] } }),
+    ...(list === "packages" && {
+      ensure: { ...ENSURE, enum: [...ENSURE.enum, "latest"], enumNames: [...ENSURE.enumNames, "Latest"] },
+    }),
     ...ACCOUNT_FIELDS[list],
     when: WHEN,
     ...(!["trees", "handlers"].includes(list) && { each: EACH }),
@@ -81,7 +109,11 @@ export function partForm(doc, list, { properties }, part) {
 
 /** Returns the part for the value of its form. */
 export function fromPartForm({ when, each, ...part }) {
-  return { ...part, when: when === "" ? undefined : (propertyOf({ true: true, false: false }, when) ?? when), each: each || undefined };
+  return {
+    ...part,
+    when: when === "" ? undefined : (propertyOf({ true: true, false: false }, when) ?? when),
+    each: each || undefined,
+  };
 }
 
 /** Says on which hosts, and how often, a part is declared: "absent, for each ${sites}, if ${tls}". */

@@ -43,13 +43,23 @@ const schema = formOf({
   key: textField("Secret", { secret: true }),
   motd: textField("Several lines", { multiline: true }),
   ports: { pretty: "List", type: "array", items: { type: "integer" } },
-  users: { pretty: "Objects", type: "array", items: formOf({ login: textField("Login", { index: true }), shell: textField("Shell") }) },
+  users: {
+    pretty: "Objects",
+    type: "array",
+    items: formOf({ login: textField("Login", { index: true }), shell: textField("Shell") }),
+  },
   other: { pretty: "Unknown type", oneOf: [] },
   rare: textField("Rarely needed", { advanced: true }),
 });
 
 function Form() {
-  const [value, setValue] = useState({ port: 99999, tls: true, level: "info", key: MASK, users: [{ login: "deploy", unknown: 1 }] });
+  const [value, setValue] = useState({
+    port: 99999,
+    tls: true,
+    level: "info",
+    key: MASK,
+    users: [{ login: "deploy", unknown: 1 }],
+  });
   return html`
     <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />
     <pre class="code boxed">${JSON.stringify(value)}</pre>
@@ -62,7 +72,12 @@ const sections = {
     <div class="row wrap">${states.map(({ kind, word }) => html`<${StatusTag} kind=${kind}>${word}<//>`)}</div>
     <div class="row wrap">${[0, 3, 72].map((hours) => html`<${Time} value=${hoursAgo(hours)} />`)}</div>
     <div class="row wrap">
-      <button class="btn primary" onClick=${() => openDialog(Dialog, { title: "Dialog", children: html`<${Plan} plan=${plan} />` })}>Open dialog</button>
+      <button
+        class="btn primary"
+        onClick=${() => openDialog(Dialog, { title: "Dialog", children: html`<${Plan} plan=${plan} />` })}
+      >
+        Open dialog
+      </button>
       <button class="btn" onClick=${() => notify("Saved port")}>Notify</button>
       <button class="btn" disabled>Disabled</button>
       <${Menu} items=${menu} />
@@ -86,12 +101,19 @@ const sections = {
   `,
   Form: html`<${Form} />`,
   Editor: html`
-    <${Editor} label="Template" path="nginx.conf" value=${"# A comment\nlisten ${port};\nroot ${missing};"} error="line 3: it is missing" />
+    <${Editor}
+      label="Template"
+      path="nginx.conf"
+      value=${"# A comment\nlisten ${port};\nroot ${missing};"}
+      error="line 3: it is missing"
+    />
     <${Conflict} edit=${{ base: "a\nb\nc", value: "yours\nb\nc", theirs: "a\nb\ntheirs", resolve: notify }} />
   `,
 };
 
-const cards = Object.entries(sections).map(([title, content]) => html`<${Card} title=${title}><div class="form">${content}</div><//>`);
+const cards = Object.entries(sections).map(
+  ([title, content]) => html`<${Card} title=${title}><div class="form">${content}</div><//>`,
+);
 render(
   html`
     <main><${Page} title="Components" /><div class="gallery">${cards}</div></main>

@@ -104,6 +104,7 @@ export function startKeyboard() {
   });
   document.addEventListener("click", (event) => {
     const row = /** @type {HTMLElement} */ (event.target).closest?.(rowSelector);
-    if (row) visitedList = [...row.parentElement.children].map((other) => other.querySelector("a")?.pathname).filter(Boolean);
+    if (row)
+      visitedList = [...row.parentElement.children].map((other) => other.querySelector("a")?.pathname).filter(Boolean);
   });
 }

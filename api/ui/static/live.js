@@ -15,7 +15,8 @@ const staleSince = signal(0); // the time of the data, while the node has no lea
 
 /** connection is {status: "live" | "connecting" | "stale", since}. */
 export const connection = computed(() => {
-  if (staleSince.value || lostFor.value >= staleMs) return { status: "stale", since: staleSince.value || lostSince.value };
+  if (staleSince.value || lostFor.value >= staleMs)
+    return { status: "stale", since: staleSince.value || lostSince.value };
   return { status: lostFor.value || slowReads.value ? "connecting" : "live" };
 });
 
@@ -54,9 +55,10 @@ const store = new Store(read);
 /**
  * useData returns the answer of a path, and keeps it current.
  * @param {string | null | false} path nothing is read without one
- * @param {import("./store.js").Options & {keep?: boolean}} [options] on: the types of events that outdate it, by default all; the user's own writes
- *   outdate it too, unless the list is empty;
- *   every: milliseconds between reads of data without events; keep: return the data of the previous path until the answer comes
+ * @param {import("./store.js").Options & {keep?: boolean}} [options] on: the types of events that outdate it, by
+ *   default all; the user's own writes outdate it too, unless the list is empty;
+ *   every: milliseconds between reads of data without events; keep: return the data of the previous path until the
+ *   answer comes
  * @returns {import("./store.js").State & {reload: () => void}}
  */
 export function useData(path, options = {}) {
@@ -89,7 +91,8 @@ function receive({ data }) {
   lostSince.value = data.status === "live" ? 0 : lostSince.value || Date.now();
   if (data.status === "live") store.outdate(data);
   const rightsChanged = data.types?.some((type) => ["group", "organization", "environment"].includes(type));
-  if (rightsChanged || data.status === "refused") loadAccount().catch(() => {}); // the connection status shows a failure
+  // the connection status shows a failure
+  if (rightsChanged || data.status === "refused") loadAccount().catch(() => {});
 }
 
 /** startLive follows the organization that the signal names, while the tab is visible. */

@@ -12,7 +12,9 @@ function stored() {
   }
 }
 
-/** preferences has theme (system, light, dark), density (comfortable, compact), shortcuts, and the last organization. */
+/**
+ * preferences has theme (system, light, dark), density (comfortable, compact), shortcuts, and the last organization.
+ */
 export const preferences = signal(stored());
 
 /** setPreference changes a preference in all tabs. */

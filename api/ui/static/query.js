@@ -51,5 +51,6 @@ export function matcher(query) {
     if (Object.hasOwn(record, key)) return texts(record[key]).includes(value);
     return texts(Object.values(record)).some((text) => text.includes(key ? `${key}:${value}` : value));
   };
-  return (record) => terms.every(({ negated, key, values }) => !values.length || values.some((v) => has(record, key, v)) !== negated);
+  return (record) =>
+    terms.every(({ negated, key, values }) => !values.length || values.some((v) => has(record, key, v)) !== negated);
 }

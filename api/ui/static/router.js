@@ -27,7 +27,10 @@ export const setParams = (values) => navigate(urlWith(values), { replace: true }
 /** hasTerminal reports whether the server gives a page the policy that a terminal needs. ui.go has the same rule. */
 const hasTerminal = (path) => /^\/o\/[^/]+\/(terminal|sessions)\/[^/?]/.test(path);
 
-/** navigate shows another URL. A policy lasts as long as its document, so the way to and from a terminal loads a new one. */
+/**
+ * navigate shows another URL. A policy lasts as long as its document, so the way to and from a terminal loads a new
+ * one.
+ */
 export function navigate(to, { replace = false } = {}) {
   if (to.split("?")[0] !== location.pathname && [to, here()].some(hasTerminal)) return location.assign(to);
   if (replace || to === here()) history.replaceState(history.state, "", to);
@@ -38,7 +41,10 @@ export function navigate(to, { replace = false } = {}) {
 /** remember stores values with the current entry of the history, for Back and reload. */
 export const remember = (values) => history.replaceState({ ...history.state, ...values }, "");
 
-/** match returns the decoded parameters of a path, or null. In the pattern, ":name" is a parameter and ":name?" an optional one. */
+/**
+ * match returns the decoded parameters of a path, or null. In the pattern, ":name" is a parameter and ":name?" an
+ * optional one.
+ */
 export function match(pattern, path) {
   const wanted = pattern.split("/").filter(Boolean);
   const parts = path.split("/").filter(Boolean);

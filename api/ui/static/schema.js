@@ -6,15 +6,23 @@ export const MASK = "********";
 /** A number as JSON writes it. */
 export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
 
-/** Returns the number that JSON writes with exactly these digits, or the string if it is not a number. @param {string} text */
+/**
+ * Returns the number that JSON writes with exactly these digits, or the string if it is not a number.
+ * @param {string} text
+ */
 export function toNumber(text) {
   if (!NUMBER.test(text)) return text;
   return String(Number(text)) === text ? Number(text) : (JSON.rawJSON?.(text) ?? text);
 }
 
-/** Parses JSON, and keeps the digits of numbers. @param {string} text */
+/**
+ * Parses JSON, and keeps the digits of numbers.
+ * @param {string} text
+ */
 export function parseExact(text) {
-  return JSON.parse(text, (_, value, context = undefined) => (typeof value === "number" && context ? toNumber(context.source) : value));
+  return JSON.parse(text, (_, value, context = undefined) =>
+    typeof value === "number" && context ? toNumber(context.source) : value,
+  );
 }
 
 /** Returns a string as it is, and any other value as JSON. */
@@ -60,8 +68,10 @@ export function fieldKind(schema, value) {
   if (type === "object" && schema.properties && is("object")) return "group";
   if (type !== "array" || !items || !is("array")) return "json";
   if (fieldKind(items) === "group") return "table";
-  if (Array.isArray(items.enum) && schema.uniqueItems && (value ?? []).every((item) => items.enum.includes(item))) return "checks";
-  const fitsLine = (item) => item !== "" && item !== null && ["text", "number", "choice"].includes(fieldKind(items, item));
+  if (Array.isArray(items.enum) && schema.uniqueItems && (value ?? []).every((item) => items.enum.includes(item)))
+    return "checks";
+  const fitsLine = (item) =>
+    item !== "" && item !== null && ["text", "number", "choice"].includes(fieldKind(items, item));
   return [undefined, ...(value ?? [])].every(fitsLine) ? "lines" : "json";
 }
 
@@ -73,7 +83,12 @@ function limits(min, max) {
 
 /** Describes a schema in a few words, like "integer, 1 to 65535". */
 export function describe(schema) {
-  const words = [toText(schema?.type), limits(schema?.minimum, schema?.maximum), isSecret(schema) && "secret", schema?.final && "final"];
+  const words = [
+    toText(schema?.type),
+    limits(schema?.minimum, schema?.maximum),
+    isSecret(schema) && "secret",
+    schema?.final && "final",
+  ];
   return words.filter(Boolean).join(", ");
 }
 
@@ -81,7 +96,12 @@ function numberFault(schema, text) {
   const whole = schema.type === "integer";
   const number = Number(text);
   const bound = (name) => parseFloat(toText(schema[name]));
-  if (!NUMBER.test(text) || (whole && !Number.isInteger(number)) || number < bound("minimum") || number > bound("maximum")) {
+  if (
+    !NUMBER.test(text) ||
+    (whole && !Number.isInteger(number)) ||
+    number < bound("minimum") ||
+    number > bound("maximum")
+  ) {
     const range = limits(schema.minimum, schema.maximum);
     return `Enter a ${whole ? "whole " : ""}number${range && `, ${range}`}.`;
   }
@@ -98,10 +118,12 @@ export function fault(schema, value, required = false) {
   const text = toText(value);
   if (kind === "json") return value.$unparsed === undefined ? "" : "This is not JSON. Put strings in double quotes.";
   if (kind === "number") return numberFault(schema, text);
-  if (kind === "choice" && !schema.enum.map(toText).includes(text)) return `Choose one of ${schema.enum.map(toText).join(", ")}.`;
+  if (kind === "choice" && !schema.enum.map(toText).includes(text))
+    return `Choose one of ${schema.enum.map(toText).join(", ")}.`;
   if (kind === "text" || kind === "multiline") {
     const { length } = [...text];
-    if (length < schema.minLength || length > schema.maxLength) return `Enter ${limits(schema.minLength, schema.maxLength)} characters.`;
+    if (length < schema.minLength || length > schema.maxLength)
+      return `Enter ${limits(schema.minLength, schema.maxLength)} characters.`;
   }
   if (Array.isArray(value) && (value.length < schema.minItems || value.length > schema.maxItems)) {
     return `Enter ${limits(schema.minItems, schema.maxItems)} items.`;
@@ -110,7 +132,10 @@ export function fault(schema, value, required = false) {
   return wrong < 0 ? "" : `Item ${wrong + 1}: ${fault(schema.items, value[wrong])}`;
 }
 
-/** Returns all that is wrong with a value, [] if nothing. @returns {string[]} */
+/**
+ * Returns all that is wrong with a value, [] if nothing.
+ * @returns {string[]}
+ */
 export function validate(schema, value, required = false) {
   const faults = [fault(schema, value, required)];
   const kind = value == null ? "" : fieldKind(schema, value);
@@ -130,7 +155,9 @@ export function withoutSecrets(schema, value) {
   const kind = fieldKind(schema, value);
   if (kind === "table") return value.map((item) => withoutSecrets(schema.items, item));
   if (kind !== "group") return undefined;
-  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, withoutSecrets(schema.properties[key], part)]));
+  return Object.fromEntries(
+    Object.entries(value).map(([key, part]) => [key, withoutSecrets(schema.properties[key], part)]),
+  );
 }
 
 /** Returns a value in a form that fits a table cell. */

@@ -36,7 +36,10 @@ export const maySomewhere = (action, org) => rightsIn(org).some((right) => right
 
 const rightsIn = (org) => account.value?.rights.filter((right) => right.organization === org) ?? [];
 
-/** readEvenStale reads what the node has if it finds no leader, so that the page also opens while the cluster is in trouble. */
+/**
+ * readEvenStale reads what the node has if it finds no leader, so that the page also opens while the cluster is in
+ * trouble.
+ */
 async function readEvenStale(request) {
   try {
     return await send({ ...request, signal: AbortSignal.timeout(4000) });
@@ -73,7 +76,12 @@ export async function takeSignInLink() {
   const code = codeInAddress();
   if (!code) return;
   history.replaceState(null, "", location.href.split("#")[0]);
-  signInLink.value = await send({ method: "POST", path: "/login/code", body: { code, preview: true }, anonymous: true }).then(
+  signInLink.value = await send({
+    method: "POST",
+    path: "/login/code",
+    body: { code, preview: true },
+    anonymous: true,
+  }).then(
     ({ data }) => ({ username: data.username, code }),
     (refusal) => ({ error: refusal.message }),
   );

@@ -9,14 +9,28 @@ const FORMATS = {
   JSON: {},
 };
 
-const LENGTH = { type: "integer", pretty: "Length", default: 32, minimum: 8, maximum: 256, description: "Random letters and digits." };
+const LENGTH = {
+  type: "integer",
+  pretty: "Length",
+  default: 32,
+  minimum: 8,
+  maximum: 256,
+  description: "Random letters and digits.",
+};
 
 /** Reports whether Muster supplies the value of a form. */
 const isSupplied = (form) => ["Generated secret", "List of hosts"].includes(form.source);
 
-/** Returns the form's value for a setting. A new one begins with the `inherited` value, unless that is masked or computed. */
+/**
+ * Returns the form's value for a setting. A new one begins with the `inherited` value, unless that is masked or
+ * computed.
+ */
 export function toForm(setting, schema, inherited) {
-  const value = setting ? setting.value : toText(inherited).includes(MASK) || isTemplate(toText(inherited)) ? undefined : inherited;
+  const value = setting
+    ? setting.value
+    : toText(inherited).includes(MASK) || isTemplate(toText(inherited))
+      ? undefined
+      : inherited;
   return {
     value: value?.$setting ? undefined : value,
     reference: value?.$setting,
@@ -35,13 +49,22 @@ export function toForm(setting, schema, inherited) {
   };
 }
 
-/** Returns the schema of the form, given the schema of the setting's value. With `keys` it asks for the key, and suggests these. */
+/**
+ * Returns the schema of the form, given the schema of the setting's value. With `keys` it asks for the key, and
+ * suggests these.
+ */
 export function formSchema(form, schema, keys) {
   const withKey = Boolean(keys);
   const hasReferences = toText(form.value).includes('"$setting"'); // the schema describes the value that a host gets
   const typed = !hasReferences && (schema.type || schema.enum);
   const secret = !hasReferences && (form.secret || (withKey && isSecret(schema)));
-  const value = { ...(!hasReferences && schema), ...(!typed && FORMATS[form.format]), code: true, advanced: false, secret };
+  const value = {
+    ...(!hasReferences && schema),
+    ...(!typed && FORMATS[form.format]),
+    code: true,
+    advanced: false,
+    secret,
+  };
   const required = (pretty, description) => textField(pretty, { required: true, code: true, description });
   const option = (pretty, more) => ({ pretty, advanced: true, ...more });
   const source = option("Source", {
@@ -58,8 +81,12 @@ export function formSchema(form, schema, keys) {
         "A selector, such as role:web env:Prod. Muster keeps the value up to date with the list of matching hosts.",
       ),
     }),
-    ...(form.source === "Reference" && { reference: required("Other key", "Each host uses the value that this key has there.") }),
-    ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
+    ...(form.source === "Reference" && {
+      reference: required("Other key", "Each host uses the value that this key has there."),
+    }),
+    ...(form.source === "Link" && {
+      link: required("Link", "The path of another setting: organizations/NAME/settings/KEY."),
+    }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
     ...(hasValue && {
       value: { ...value, pretty: form.source === "Link" ? "Value if the link's target is missing" : "Value" },
@@ -67,7 +94,11 @@ export function formSchema(form, schema, keys) {
     source,
     ...(!typed && hasValue && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
     ...(!isSupplied(form) && {
-      secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }),
+      secret: option("Secret", {
+        type: "boolean",
+        description: "Masked on screens, in plans and in logs.",
+        advanced: !withKey,
+      }),
     }),
     final: option("Final", { type: "boolean", description: "More specific levels cannot override it." }),
   });

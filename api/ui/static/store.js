@@ -21,7 +21,11 @@ class Entry {
   #running = false;
   #abort = new AbortController();
 
-  /** @param {Store} store @param {string} path @param {Options} options */
+  /**
+   * @param {Store} store
+   * @param {string} path
+   * @param {Options} options
+   */
   constructor(store, path, options) {
     this.store = store;
     this.path = path;
@@ -61,7 +65,11 @@ class Entry {
     let retry;
     this.#forced = false;
     try {
-      const answer = await this.store.read(this.path, { ...this.options, etag: this.state.etag, signal: this.#abort.signal });
+      const answer = await this.store.read(this.path, {
+        ...this.options,
+        etag: this.state.etag,
+        signal: this.#abort.signal,
+      });
       this.#position = answer.position ?? wanted;
       retry = answer.stale;
       if (answer.status !== 304) this.#publish({ data: answer.data, etag: answer.etag });

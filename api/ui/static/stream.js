@@ -6,8 +6,9 @@ const silenceMs = 40_000; // the server sends a line every 15 s
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Stream follows one organization, and posts {status, position, types} to its ports. The status is "live", "lost" or "refused".
- * A message without types means that anything may have changed. One follows each connect, so no cursor can be too old.
+ * Stream follows one organization, and posts {status, position, types} to its ports. The status is "live", "lost" or
+ * "refused". A message without types means that anything may have changed. One follows each connect, so no cursor can
+ * be too old.
  */
 class Stream {
   ports = new Set();
@@ -70,8 +71,8 @@ class Stream {
   }
 
   /**
-   * #poll serves users who see a part of the organization. It waits for their hosts to change; other data follows when the wait ends.
-   * A wait for each visible answer would use up the six connections of the browser.
+   * #poll serves users who see a part of the organization. It waits for their hosts to change; other data follows when
+   * the wait ends. A wait for each visible answer would use up the six connections of the browser.
    */
   async #poll() {
     for (let wait = ""; ; await sleep(250)) {

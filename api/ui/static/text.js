@@ -29,7 +29,9 @@ export function duration(ms) {
 /** clock returns the local time of day: 14:02. */
 export const clock = (time) => new Date(time).toTimeString().slice(0, 5);
 
-/** timeText is relative up to one day, and a date after that. The form "age" omits "ago"; "clock" gives the time of day. */
+/**
+ * timeText is relative up to one day, and a date after that. The form "age" omits "ago"; "clock" gives the time of day.
+ */
 export function timeText(time, now, form = "") {
   const date = new Date(time);
   const age = now - date.getTime();
@@ -44,8 +46,8 @@ export function timeText(time, now, form = "") {
 }
 
 /**
- * shellWord quotes a word for a POSIX shell. Backslashes stand outside the quotes, because fish reads them inside. Control characters are
- * spelled out, because a terminal obeys them when they are pasted.
+ * shellWord quotes a word for a POSIX shell. Backslashes stand outside the quotes, because fish reads them inside.
+ * Control characters are spelled out, because a terminal obeys them when they are pasted.
  */
 export function shellWord(word) {
   if (word !== "--" && /^[\w@%+=:,./-]+$/.test(word)) return word;
@@ -57,7 +59,10 @@ export function shellWord(word) {
 /** OFF is the value of a flag that turns something off, as in --locked=false. */
 export const OFF = Symbol("off");
 
-/** flags returns the flags of a command line, each after a space. Empty values are omitted, and true gives the flag alone. */
+/**
+ * flags returns the flags of a command line, each after a space. Empty values are omitted, and true gives the flag
+ * alone.
+ */
 function flags(values) {
   const spelled = { q: "-l", f: "-f", application: "--app" };
   const argument = (value) => (value === true ? "" : value === OFF ? "=false" : ` ${shellWord(value)}`);
@@ -81,26 +86,34 @@ export function command(...words) {
 /** commandOf returns the command that manages a kind of object, such as "app" for "application". */
 export const commandOf = (kind) => ({ application: "app", environment: "env" })[kind] ?? kind;
 
-/** definitionCommand returns a command for an application, platform or distribution, which `owner` names as {org, KIND: name}. */
+/**
+ * definitionCommand returns a command for an application, platform or distribution, which `owner` names as
+ * {org, KIND: name}.
+ */
 export function definitionCommand(verb, { org, ...owner }, values = {}) {
   const [[kind, name]] = Object.entries(owner);
   return command(commandOf(kind), verb, name, { ...values, org });
 }
 
-/** apiCommand returns the command line for a request that has no command of its own. `fields` are the strings of its body. */
+/**
+ * apiCommand returns the command line for a request that has no command of its own. `fields` are the strings of its
+ * body.
+ */
 export function apiCommand(method, path, fields = {}, values = {}) {
   const given = Object.entries(fields).filter(([, value]) => value);
   return command("api", method, path.slice(1), ...given.map(([key, value]) => ({ field: `${key}=${value}` })), values);
 }
 
 /** withFlags adds flags to a command line, before its "--" if it has one. */
-export const withFlags = (line, values) => line.replace(/^('[^']*'|\\.|[^'\\])*?(?= -- |$)/, (head) => head + flags(values));
+export const withFlags = (line, values) =>
+  line.replace(/^('[^']*'|\\.|[^'\\])*?(?= -- |$)/, (head) => head + flags(values));
 
 /** csv returns rows of values as CSV. Text that a spreadsheet would run as a formula gets a leading apostrophe. */
 export function csv(rows) {
   const field = (value) => {
     // In many languages, a spreadsheet also begins a cell at a semicolon.
-    const text = typeof value === "number" ? String(value) : String(value ?? "").replace(/(^|;)([ "]*[=+\-@\t\r])/g, "$1'$2");
+    const text =
+      typeof value === "number" ? String(value) : String(value ?? "").replace(/(^|;)([ "]*[=+\-@\t\r])/g, "$1'$2");
     return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
   };
   return rows.map((row) => row.map(field).join(",") + "\n").join("");

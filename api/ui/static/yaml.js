@@ -1,4 +1,5 @@
-// YAML for documents of the API. Only what JSON calls a number is one, and it keeps its digits: 3.10 stays 3.10, and 0644 is a string.
+// YAML for documents of the API. Only what JSON calls a number is one, and it keeps its digits: 3.10 stays 3.10, and
+// 0644 is a string.
 import { parse, stringify } from "./vendor/yaml.js";
 import { NUMBER, toNumber, typeOf } from "./schema.js";
 
@@ -15,7 +16,10 @@ const customTags = (tags) => [exactNumber, ...tags.filter(({ tag }) => !/:(int|f
 /** Returns a value as YAML. */
 export const toYAML = (value) => stringify(value, { customTags, lineWidth: 0, compat: "core" });
 
-/** Returns {value}, or {error} with the line of the first fault. @param {string} text */
+/**
+ * Returns {value}, or {error} with the line of the first fault.
+ * @param {string} text
+ */
 export function fromYAML(text) {
   try {
     const value = parse(text, { customTags, logLevel: "error" });

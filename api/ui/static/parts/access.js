@@ -25,7 +25,11 @@ export const groupLabel = (name) => (name === "auditors" ? "deployers" : name);
 /** RootWarning warns if the members of a group can run their own code as root. */
 export const RootWarning = ({ group }) =>
   rootGroups.includes(group) &&
-  html`<p class="notice drift">Members of ${group} can run anything as root on these hosts. For read-only access, choose readonly.</p>`;
+  html`
+    <p class="notice drift">
+      Members of ${group} can run anything as root on these hosts. For read-only access, choose readonly.
+    </p>
+  `;
 
 /** ownerColumn shows in whose name something acts, and why it has stopped. */
 export const ownerColumn = {

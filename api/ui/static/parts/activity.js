@@ -33,10 +33,14 @@ const pastTense = {
 const phrases = { "set the machine": "provisioned the machine", "set file": "edited file" };
 const phrasesOnHosts = { "created application": "installed", "deleted application": "uninstalled" };
 
-/** describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other messages stay. */
+/**
+ * describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other
+ * messages stay.
+ */
 export function describeRecord(message) {
   if (message === "code login/code") return ["signed in with a link"];
-  const [, host, file] = message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
+  const [, host, file] =
+    message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
   if (file) return ["read file", file, `on ${host}`];
   const [, request] = message.match(/^stored request \w+, which has not run yet: (.*)$/) ?? [];
   if (request) return ["requested", request];
@@ -49,7 +53,8 @@ export function describeRecord(message) {
   for (const parts = path.split("/"); parts.length > 0;) {
     const type = parts.shift();
     const single = ["instance", "machine", "platform", "distribution"].includes(type);
-    if (!["compliance", "drift", "inventory", "content"].includes(type)) levels.push({ type, name: single ? undefined : parts.shift() });
+    if (!["compliance", "drift", "inventory", "content"].includes(type))
+      levels.push({ type, name: single ? undefined : parts.shift() });
   }
   if (levels.length === 0) return [message];
   const { type, name } = levels.pop();
@@ -57,12 +62,18 @@ export function describeRecord(message) {
   const owner = levels.find((level) => level.type === "hosts") ?? levels.findLast((level) => level.name);
   const place = owner && `${{ environments: "in", hosts: "on" }[owner.type] ?? "of"} ${owner.name}`;
   const what = `${pastTense[verb] ?? verb} ${noun}`;
-  return [(owner?.type === "hosts" && phrasesOnHosts[what]) || phrases[what] || what, /^an? /.test(noun) ? undefined : name, place];
+  return [
+    (owner?.type === "hosts" && phrasesOnHosts[what]) || phrases[what] || what,
+    /^an? /.test(noun) ? undefined : name,
+    place,
+  ];
 }
 
 /** Activity lists the newest writes of an organization in words. */
 export function Activity({ org }) {
-  const records = useData(withQuery(orgPath(org, "audit", ""), { order: "newest", read: false, refused: false, limit: 8 })).data?.items;
+  const records = useData(
+    withQuery(orgPath(org, "audit", ""), { order: "newest", read: false, refused: false, limit: 8 }),
+  ).data?.items;
   const audit = orgURL(org, "audit");
   const entry = (record) => {
     const [what, name, place] = describeRecord(record.message);

@@ -19,30 +19,49 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
   const [edited, setEdited, discard] = useDraft(`${location.pathname} ${form.title}`, {}, formOf(fieldsFor(initial)));
   const value = { ...initial, ...edited };
   const setValue = (next) => setEdited(changedFields(initial, next));
-  const schema = formOf(Object.fromEntries(Object.entries(fieldsFor(value)).filter(([, field]) => field.when?.(value) ?? true)));
+  const schema = formOf(
+    Object.fromEntries(Object.entries(fieldsFor(value)).filter(([, field]) => field.when?.(value) ?? true)),
+  );
   const [newerTag, setNewerTag] = useState("");
   const built = validate(schema, value).length ? null : request(value);
   const close = () => {
     discard();
     onClose();
   };
-  const onError = (error) => error.status === 412 && send({ path: built.path }).then(({ etag }) => setNewerTag(etag), showFailure);
+  const onError = (error) =>
+    error.status === 412 && send({ path: built.path }).then(({ etag }) => setNewerTag(etag), showFailure);
   return html`
-    <${WriteDialog} ...${form} request=${built && { ...built, etag: newerTag || built.etag }} command=${built && command?.(value)}
-      onClose=${close} onDismiss=${onClose} onError=${onError}>
-      ${newerTag && html`<p class="notice drift" role="alert">Someone else has changed this. Saving replaces only the fields that you edited.</p>`}
+    <${WriteDialog}
+      ...${form}
+      request=${built && { ...built, etag: newerTag || built.etag }}
+      command=${built && command?.(value)}
+      onClose=${close}
+      onDismiss=${onClose}
+      onError=${onError}
+    >
+      ${
+        newerTag &&
+        html`
+          <p class="notice drift" role="alert">
+            Someone else has changed this. Saving replaces only the fields that you edited.
+          </p>
+        `
+      }
       <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value)}
     <//>
   `;
 }
 
 /**
- * openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values, and
- * fields may be one.
+ * openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of
+ * their values, and fields may be one.
  */
 export const openForm = (props) => openDialog(PlannedDialog, props);
 
-/** editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between both forms. */
+/**
+ * editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between
+ * both forms.
+ */
 export function editDocument({ path, query = {}, toForm = (doc) => doc, toDocument = (value) => value, ...form }) {
   return send({ path }).then(({ data, etag }) => {
     const initial = toForm(data);
@@ -61,7 +80,8 @@ export function editDocument({ path, query = {}, toForm = (doc) => doc, toDocume
 
 /** deletion returns the item of a menu that deletes the object at a path. */
 export function deletion({ verb = "Delete", what, path, ...form }) {
-  const run = () => confirmWrite({ title: `${verb} ${what}`, verb, danger: true, request: { method: "DELETE", path }, ...form });
+  const run = () =>
+    confirmWrite({ title: `${verb} ${what}`, verb, danger: true, request: { method: "DELETE", path }, ...form });
   return { label: verb, danger: true, run };
 }
 
@@ -88,7 +108,9 @@ export function DirectForm({ fields = {}, verb, submit, command, children }) {
       <${ErrorMessage} error=${error} />
       ${command && html`<details><summary>Command line</summary><${CommandLine} text=${command} /></details>`}
       <div class="form-footer">
-        <button class="btn primary" aria-disabled=${!ready} data-saving=${busy ? "Sending" : undefined}><span>${verb}</span></button>
+        <button class="btn primary" aria-disabled=${!ready} data-saving=${busy ? "Sending" : undefined}>
+          <span>${verb}</span>
+        </button>
       </div>
     </form>
   `;
@@ -105,7 +127,9 @@ export const openDirectForm = (props) => openDialog(DirectDialog, props);
 
 /** Copyable shows the values of an object under their names. It skips empty ones. */
 export const Copyable = ({ values }) =>
-  Object.entries(values).map(([name, text]) => text && html`<div class="field"><span>${name}</span><${CommandLine} text=${text} /></div>`);
+  Object.entries(values).map(
+    ([name, text]) => text && html`<div class="field"><span>${name}</span><${CommandLine} text=${text} /></div>`,
+  );
 
 const ResultDialog = ({ title, text, values, onClose }) => html`
   <${Dialog} title=${title} onClose=${onClose}>

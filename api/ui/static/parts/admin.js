@@ -7,7 +7,13 @@ import { Card, Page, Tabs } from "./page.js";
 import { Table } from "./table.js";
 import { Time } from "./time.js";
 
-const tabTitles = { quota: "General", people: "People", keys: "API keys and tokens", notifications: "Notifications", webhooks: "Webhooks" };
+const tabTitles = {
+  quota: "General",
+  people: "People",
+  keys: "API keys and tokens",
+  notifications: "Notifications",
+  webhooks: "Webhooks",
+};
 
 /** OrganizationPage is the header of a tab of the organization. */
 export function OrganizationPage({ org, tab, ...page }) {
@@ -20,7 +26,8 @@ export const textColumn = (title, field, more = {}) => ({ title, value: (row) =>
 
 /** timeColumn shows a time of each row, or else the text absent. */
 export function timeColumn(title, field, absent = "") {
-  const cell = (row) => (row[field] ? html`<${Time} value=${row[field]} />` : html`<span class="muted">${absent}</span>`);
+  const cell = (row) =>
+    row[field] ? html`<${Time} value=${row[field]} />` : html`<span class="muted">${absent}</span>`;
   return textColumn(title, field, { cell, class: "nowrap" });
 }
 
@@ -35,7 +42,8 @@ export function menuColumn(items, field = "name") {
 
 /** button returns a button for an item of a menu, and nothing for a false item. */
 export const button = (item, kind = "") =>
-  item && html`<button class="btn ${kind} ${item.danger ? "danger" : ""}" onClick=${() => item.run()}>${item.label}</button>`;
+  item &&
+  html`<button class="btn ${kind} ${item.danger ? "danger" : ""}" onClick=${() => item.run()}>${item.label}</button>`;
 
 /** buttonColumn is like menuColumn, but shows each item as a button. */
 export const buttonColumn = (items) => ({
@@ -64,7 +72,9 @@ export function Usage({ used, limit, format }) {
   const share = Math.min(used / limit, 1);
   return html`
     <div class="usage">
-      <div class="meter"><i hidden=${!used} class=${share >= 0.9 ? "error" : ""} style=${{ width: `${share * 100}%` }}></i></div>
+      <div class="meter">
+        <i hidden=${!used} class=${share >= 0.9 ? "error" : ""} style=${{ width: `${share * 100}%` }}></i>
+      </div>
       ${format(used)} of ${format(limit)}
     </div>
   `;

@@ -10,11 +10,13 @@ import { confirmWrite } from "./write.js";
 export function itemActions({ org, name, path, doc, source }, field, noun, schema, initial = {}) {
   const line = command("app", "edit", name, { org });
   // Items with different conditions or lists may share a name.
-  const namesakes = (item) => doc[field].filter((other) => other.name === item.name && other.collection === item.collection);
+  const namesakes = (item) =>
+    doc[field].filter((other) => other.name === item.name && other.collection === item.collection);
   const isUnique = (item) => item.name && namesakes(item).length === 1;
   const titleOf = (item) => `${noun} ${isUnique(item) ? item.name : doc[field].indexOf(item) + 1}`;
   const edit = (item) => {
-    const isIt = (other) => (isUnique(item) ? other.name === item.name && other.collection === item.collection : same(other, item));
+    const isIt = (other) =>
+      isUnique(item) ? other.name === item.name && other.collection === item.collection : same(other, item);
     const replaced = (list, value) => (item ? list.with(list.findIndex(isIt), value) : [...list, value]);
     openEdit({
       title: item ? `Edit ${titleOf(item)}` : `Add ${noun}`,
@@ -23,7 +25,10 @@ export function itemActions({ org, name, path, doc, source }, field, noun, schem
       schema: (value) => partForm(doc, field, typeof schema === "function" ? schema(value) : schema, item),
       command: line,
       pick: (current) => (item ? current[field]?.find(isIt) : initial),
-      toRequest: (value, current) => ({ headers: STRICT, body: { [field]: replaced(current[field] ?? [], fromPartForm(value)) } }),
+      toRequest: (value, current) => ({
+        headers: STRICT,
+        body: { [field]: replaced(current[field] ?? [], fromPartForm(value)) },
+      }),
     });
   };
   const remove = (item) =>
@@ -32,7 +37,12 @@ export function itemActions({ org, name, path, doc, source }, field, noun, schem
       verb: "Remove",
       danger: true,
       command: line,
-      request: { method: "PUT", path, etag: source.etag, body: { [field]: doc[field].filter((other) => other !== item) } },
+      request: {
+        method: "PUT",
+        path,
+        etag: source.etag,
+        body: { [field]: doc[field].filter((other) => other !== item) },
+      },
     });
   const menu = (item) => [
     { label: "Edit", run: () => edit(item) },

@@ -19,10 +19,10 @@ import { siteColumn, SiteTag } from "./site.js";
  * @property {object} [example] the flags of the command that creates the first object
  * @property {string[]} [on] the events that change its documents, if they are not only its own
  * @property {string} purpose one sentence
- * @property {any} form fields, initial, note, toForm and toDocument, as for openForm and editDocument. editFields replace fields when
- *   editing, and flags(value) returns the flags of the command that creates the object.
- * @property {{label: string, word: string, text?: string, fields?: Function, onDone?: Function}} run its button, command and effect.
- *   fields(doc) returns the fields for the request's parameters.
+ * @property {any} form fields, initial, note, toForm and toDocument, as for openForm and editDocument. editFields
+ *   replace fields when editing, and flags(value) returns the flags of the command that creates the object.
+ * @property {{label: string, word: string, text?: string, fields?: Function, onDone?: Function}} run its button,
+ *   command and effect. fields(doc) returns the fields for the request's parameters.
  * @property {import("./table.js").Column[]} columns
  * @property {Function} Header a Page
  * @property {Function} Details gets org, path and doc
@@ -62,8 +62,16 @@ function actionsOf(org, kind, doc) {
     });
   return [
     { label: run.label, run: start },
-    { label: "Edit", run: () => editDocument({ ...form, fields, title: `Edit ${name}`, path, command: () => line("edit") }) },
-    deletion({ what: `${noun} ${name}`, path, command: line("delete"), onDone: () => navigate(orgURL(org, `${noun}s`)) }),
+    {
+      label: "Edit",
+      run: () => editDocument({ ...form, fields, title: `Edit ${name}`, path, command: () => line("edit") }),
+    },
+    deletion({
+      what: `${noun} ${name}`,
+      path,
+      command: line("delete"),
+      onDone: () => navigate(orgURL(org, `${noun}s`)),
+    }),
   ];
 }
 
@@ -95,11 +103,20 @@ function All({ org, kind }) {
   ];
   const example = lineOf(kind, "create", "NAME", { ...kind.example, org });
   return html`
-    <${kind.Header} org=${org} tab="${noun}s" command=${lineOf(kind, "list", "", { org })}>${button(adding, "primary")}<//>
-    <${List} source=${source} noun=${noun} columns=${columns}
-      empty=${html`<${EmptyState} text=${kind.purpose} command=${example}>${button(adding)}<//>`} />
+    <${kind.Header} org=${org} tab="${noun}s" command=${lineOf(kind, "list", "", { org })}>
+      ${button(adding, "primary")}
+    <//>
+    <${List}
+      source=${source}
+      noun=${noun}
+      columns=${columns}
+      empty=${html`<${EmptyState} text=${kind.purpose} command=${example}>${button(adding)}<//>`}
+    />
   `;
 }
 
-/** Collection shows all objects of a kind, or the one with a name. @param {{org: string, kind: Kind, name?: string}} props */
+/**
+ * Collection shows all objects of a kind, or the one with a name.
+ * @param {{org: string, kind: Kind, name?: string}} props
+ */
 export const Collection = (props) => html`<${props.name ? One : All} ...${props} />`;

@@ -9,7 +9,10 @@ import { usePicture } from "./thumbnail.js";
 const maxText = 256 * 1024;
 const retryMs = 3000;
 
-/** Reads the console until the signal aborts. A hidden tab does not read, so that it holds none of the browser's few connections. */
+/**
+ * Reads the console until the signal aborts. A hidden tab does not read, so that it holds none of the browser's few
+ * connections.
+ */
 async function follow(path, signal, onText, onError) {
   const pause = () => new Promise((resolve) => setTimeout(resolve, retryMs));
   let after = "";
@@ -44,7 +47,9 @@ export function SerialConsole({ path, state }) {
   useLayoutEffect(() => void (atEnd.current && element.current.scrollTo(0, element.current.scrollHeight)), [text]);
   const scrolled = ({ target }) => (atEnd.current = target.scrollHeight - target.scrollTop - target.clientHeight < 24);
   return html`
-    <pre class="console" ref=${element} tabindex="0" role="group" aria-label="Serial console" onScroll=${scrolled}>${text || "No output yet."}</pre>
+    <pre class="console" ref=${element} tabindex="0" role="group" aria-label="Serial console" onScroll=${scrolled}>
+      ${text || "No output yet."}
+    </pre>
     ${error && html`<p class="form-footer muted">${sentence(error.message)}</p>`}
   `;
 }
@@ -70,7 +75,9 @@ function Remote({ path, onEnd }) {
       Object.assign(connection, { scaleViewport: true, background: "none" });
       connection.addEventListener("connect", () => setSession(connection));
       connection.addEventListener("disconnect", ended);
-      connection.addEventListener("credentialsrequired", () => connection.sendCredentials({ password: prompt("VNC password") ?? "" }));
+      connection.addEventListener("credentialsrequired", () =>
+        connection.sendCredentials({ password: prompt("VNC password") ?? "" }),
+      );
     };
     import("../vendor/novnc.js").then(connect, () => dispatchEvent(new Event("muster:outdated")));
     return () => {
@@ -96,11 +103,14 @@ export function Display({ path }) {
   const [{ connected, reason }, setState] = useState({ connected: false, reason: "" });
   const screen = useData(!connected && `${path}screen`, { as: "blob", reveal: true, on: ["machine"] });
   const picture = usePicture(screen.data);
-  if (connected) return html`<${Remote} path="${path}vnc/ws" onEnd=${(why) => setState({ connected: false, reason: why })} />`;
+  if (connected)
+    return html`<${Remote} path="${path}vnc/ws" onEnd=${(why) => setState({ connected: false, reason: why })} />`;
   return html`
     <div class="console display">${picture && html`<img src=${picture} alt="The screen of the machine" />`}</div>
     <div class="form-footer">
-      <span class="muted grow" role="status">${reason || sentence(screen.error?.message) || "This is a picture. Connect to use keyboard and mouse."}</span>
+      <span class="muted grow" role="status">
+        ${reason || sentence(screen.error?.message) || "This is a picture. Connect to use keyboard and mouse."}
+      </span>
       <button class="btn" onClick=${screen.reload}>Refresh</button>
       <button class="btn primary" onClick=${() => setState({ connected: true, reason: "" })}>Connect</button>
     </div>

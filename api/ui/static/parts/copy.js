@@ -1,7 +1,10 @@
 import { html, useRef, useState } from "../vendor/preact.js";
 import { Icon } from "./icon.js";
 
-/** CopyButton copies a string, or what a function returns. Without TLS there is no clipboard API, so it selects the text and copies that. */
+/**
+ * CopyButton copies a string, or what a function returns. Without TLS there is no clipboard API, so it selects the text
+ * and copies that.
+ */
 export function CopyButton({ text, label }) {
   const [result, setResult] = useState("");
   const holder = useRef(null);
@@ -15,7 +18,13 @@ export function CopyButton({ text, label }) {
     setTimeout(() => setResult(""), 3000);
   }
   return html`
-    <button type="button" class="btn quiet ${label ? "" : "s"}" aria-label=${result || label || "Copy"} aria-live="polite" onClick=${copy}>
+    <button
+      type="button"
+      class="btn quiet ${label ? "" : "s"}"
+      aria-label=${result || label || "Copy"}
+      aria-live="polite"
+      onClick=${copy}
+    >
       <${Icon} name=${result === "Copied" ? "check" : "copy"} />${result || label}
     </button>
     <span class="visually-hidden verbatim" aria-hidden="true" ref=${holder}></span>
@@ -36,4 +45,5 @@ async function copyText(text, holder) {
 }
 
 /** CommandLine shows a command to copy. */
-export const CommandLine = ({ text }) => html`<div class="command"><code tabindex="0">${text}</code><${CopyButton} text=${text} /></div>`;
+export const CommandLine = ({ text }) =>
+  html`<div class="command"><code tabindex="0">${text}</code><${CopyButton} text=${text} /></div>`;

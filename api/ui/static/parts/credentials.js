@@ -10,11 +10,14 @@ import { openDirectForm } from "./admin-form.js";
 export const newPassword = (label) => textField(label, { secret: true, required: true, minLength: 8 });
 
 /**
- * changeLogin asks for fields and the user's own password, and sends the request that changes how an account logs in. request is
- * a function of the fields' values. onDone runs after the dialog has closed.
+ * changeLogin asks for fields and the user's own password, and sends the request that changes how an account logs in.
+ * request is a function of the fields' values. onDone runs after the dialog has closed.
  */
 export function changeLogin({ fields = {}, request, onDone = undefined, ...form }) {
-  const own = textField("Your password", { secret: true, description: "If your account has none, you must have signed in just now." });
+  const own = textField("Your password", {
+    secret: true,
+    description: "If your account has none, you must have signed in just now.",
+  });
   openDirectForm({
     ...form,
     fields: { own, ...fields },
@@ -38,11 +41,16 @@ export function clientName(description = "") {
 /** Sessions lists the sessions below the path of an account. end returns the action that ends one of them. */
 export function Sessions({ path, end, actions }) {
   const client = ({ current, description }) => html`
-    <span title=${description}>${clientName(description)}</span> ${current && html`<span class="tag on">This session</span>`}
+    <span title=${description}>${clientName(description)}</span> ${
+      current && html`<span class="tag on">This session</span>`
+    }
   `;
   const columns = [
     { title: "Client", cell: client },
-    { title: "Login", value: ({ method, mfa }) => (method === "oidc" ? "Provider" : "Password") + (mfa ? ", second factor" : "") },
+    {
+      title: "Login",
+      value: ({ method, mfa }) => (method === "oidc" ? "Provider" : "Password") + (mfa ? ", second factor" : ""),
+    },
     textColumn("Address", "address", { class: "mono nowrap" }),
     timeColumn("Began", "created"),
     timeColumn("Last use", "lastUsed"),
@@ -50,10 +58,21 @@ export function Sessions({ path, end, actions }) {
     end && buttonColumn((session) => [end(session)]),
   ];
   const source = useData(`${path}/sessions/`, { on: ["user"] });
-  return html`<${TableCard} title="Sessions" source=${source} columns=${columns} actions=${actions} empty="Not signed in anywhere." />`;
+  return html`
+    <${TableCard}
+      title="Sessions"
+      source=${source}
+      columns=${columns}
+      actions=${actions}
+      empty="Not signed in anywhere."
+    />
+  `;
 }
 
-/** Identities lists the linked logins below the path of an account. unlink returns the command that removes one by its id. */
+/**
+ * Identities lists the linked logins below the path of an account. unlink returns the command that removes one by its
+ * id.
+ */
 export function Identities({ path, unlink, actions }) {
   const remove = ({ uuid, subject }) => {
     const request = () => ({ method: "DELETE", path: `${path}/identities/${uuid}` });
@@ -67,5 +86,13 @@ export function Identities({ path, unlink, actions }) {
     buttonColumn(remove),
   ];
   const source = useData(`${path}/identities/`, { on: ["user"] });
-  return html`<${TableCard} title="Identities" source=${source} columns=${columns} actions=${actions} empty="No identity provider is linked." />`;
+  return html`
+    <${TableCard}
+      title="Identities"
+      source=${source}
+      columns=${columns}
+      actions=${actions}
+      empty="No identity provider is linked."
+    />
+  `;
 }

@@ -1,4 +1,5 @@
-// The list and the page of a definition: an application, a platform or a distribution. All three have files and parameters.
+// The list and the page of a definition: an application, a platform or a distribution. All three have files and
+// parameters.
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
@@ -20,7 +21,10 @@ import { confirmWrite } from "./write.js";
 /** Returns the URL of the hosts that have an application, platform, environment or the like. */
 export const usageURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
 
-/** Lists the definitions of a kind. `adding` overrides the form that adds one, and `onAdd` replaces it. `tabs` follows the heading. */
+/**
+ * Lists the definitions of a kind. `adding` overrides the form that adds one, and `onAdd` replaces it. `tabs` follows
+ * the heading.
+ */
 export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tabs }) {
   const source = useData(orgPath(org, `${kind}s`, ""), { on: [kind] });
   const usage = useData(withQuery(orgPath(org, "hosts", ""), { group: kind, limit: 1 }), { on: ["host"] });
@@ -49,10 +53,22 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tab
   ];
   const add =
     may("edit", org) &&
-    html`<button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>`;
-  const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(commandOf(kind), "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
+    html`
+      <button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>
+    `;
+  const empty = html`
+    <${EmptyState}
+      title="No ${kind}s yet"
+      text=${purpose}
+      command=${command(commandOf(kind), "create", { f: `${kind}.yaml`, org })}
+    >
+      ${add}
+    <//>
+  `;
   return html`
-    <${Page} title=${sentence(`${kind}s`)} command=${command(commandOf(kind), "list", { org })}>${source.data?.items.length > 0 && add}<//>
+    <${Page} title=${sentence(`${kind}s`)} command=${command(commandOf(kind), "list", { org })}>
+      ${source.data?.items.length > 0 && add}
+    <//>
     ${tabs}
     <${List} source=${source} noun=${kind} columns=${all} empty=${empty} />
   `;
@@ -61,13 +77,22 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd, tab
 /** The button that brings a definition to hosts. */
 export function AddToHosts({ org, kind, name, class: style = "btn" }) {
   if (!maySomewhere("edit", org)) return null;
-  if (kind !== "application") return html`<a class=${style} href=${withQuery(orgURL(org, "hosts", "new"), { [kind]: name })}>Add host</a>`;
-  return html`<button class=${style} onClick=${() => openScreenDialog("application-install", { org, application: name })}>Install on hosts</button>`;
+  if (kind !== "application")
+    return html`<a class=${style} href=${withQuery(orgURL(org, "hosts", "new"), { [kind]: name })}>Add host</a>`;
+  return html`
+    <button class=${style} onClick=${() => openScreenDialog("application-install", { org, application: name })}>
+      Install on hosts
+    </button>
+  `;
 }
 
 function Siblings({ org, kind, name: current }) {
   const all = useData(orgPath(org, `${kind}s`, ""), { on: [kind] }).data?.items ?? [{ name: current }];
-  return html`<${MenuItems} items=${all.map(({ name }) => ({ label: name, href: orgURL(org, `${kind}s`, name), current: name === current }))} />`;
+  return html`
+    <${MenuItems}
+      items=${all.map(({ name }) => ({ label: name, href: orgURL(org, `${kind}s`, name), current: name === current }))}
+    />
+  `;
 }
 
 function actionsOf({ org, kind, name, path, doc }) {
@@ -89,31 +114,52 @@ function actionsOf({ org, kind, name, path, doc }) {
       path: `${path}/thumb`,
       command: apiCommand("POST", `${path}/thumb`, {}, { upload: "picture.png" }),
     });
-  return named.toSpliced(-1, 0, { label: "Upload picture", run: picture, refused }, { label: sentence(action), run: lock });
+  return named.toSpliced(
+    -1,
+    0,
+    { label: "Upload picture", run: picture, refused },
+    { label: sentence(action), run: lock },
+  );
 }
 
 /**
- * The page of a definition. `tabs` maps each tab to its file in screens/, which gets org, kind, name, the API's path, the document as
- * doc and source, the flags that name it on the command line, and whether it is writable. So does `Note`, beside the title.
+ * The page of a definition. `tabs` maps each tab to its file in screens/, which gets org, kind, name, the API's path,
+ * the document as doc and source, the flags that name it on the command line, and whether it is writable. So does
+ * `Note`, beside the title.
  */
 export function DefinitionPage({ org, kind, name, tab, tabs, Note }) {
   const path = orgPath(org, `${kind}s`, name);
   const source = useDocument(path, { on: [kind, "setting"] });
   const doc = source.data;
   const current = Object.hasOwn(tabs, tab) ? tab : Object.keys(tabs)[0];
-  const props = { org, kind, name, path, doc, source, flags: { [kind]: name, org }, writable: may("edit", org) && !doc?.locked };
+  const props = {
+    org,
+    kind,
+    name,
+    path,
+    doc,
+    source,
+    flags: { [kind]: name, org },
+    writable: may("edit", org) && !doc?.locked,
+  };
   const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: orgURL(org, `${kind}s`, name, id) }));
   const line =
     current === "settings"
       ? command("setting", "list", props.flags)
       : definitionCommand(["images", "machines"].includes(current) ? current : "show", props.flags);
   const note = html`
-    ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
+    ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${
+      doc?.locked && html`<span class="tag">Locked</span>`
+    }
     <${SiteTag} site=${doc?.site} /> ${doc && Note && html`<${Note} ...${props} />`}
   `;
   return html`
-    <${Page} title=${name} note=${note} siblings=${html`<${Siblings} ...${props} />`}
-      command=${current === "hosts" ? command("host", "list", term(kind, name), { org }) : line}>
+    <${Page}
+      title=${name}
+      note=${note}
+      siblings=${html`<${Siblings} ...${props} />`}
+      command=${current === "hosts" ? command("host", "list", term(kind, name), { org }) : line}
+    >
       ${doc && html`<${AddToHosts} ...${props} />`}
       ${doc && may("edit", org) && html`<${Menu} items=${actionsOf(props)} />`}
     <//>
@@ -129,5 +175,6 @@ export const menuColumn = (itemsOf) => ({
   title: "",
   class: "num",
   width: 56,
-  cell: (row) => html`<${Menu} class="btn quiet s" name="Actions for ${row.name ?? "this row"}" items=${itemsOf(row)} />`,
+  cell: (row) =>
+    html`<${Menu} class="btn quiet s" name="Actions for ${row.name ?? "this row"}" items=${itemsOf(row)} />`,
 });

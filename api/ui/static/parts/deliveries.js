@@ -16,7 +16,10 @@ export const pausedColumn = {
 };
 
 const columns = [
-  { title: "Result", cell: ({ error }) => html`<${Status} kind=${error ? "error" : "ok"}>${error ? "Failed" : "Succeeded"}<//>` },
+  {
+    title: "Result",
+    cell: ({ error }) => html`<${Status} kind=${error ? "error" : "ok"}>${error ? "Failed" : "Succeeded"}<//>`,
+  },
   timeColumn("Time", "timestamp"),
   textColumn("Event", "kind", { class: "mono" }),
   textColumn("Object", "object"),
@@ -32,9 +35,27 @@ export function Deliveries({ path, actions }) {
   const { items, failing, disabled, error, waiting } = source.data ?? {};
   const rows = items?.toSorted((a, b) => Number(!a.error) - Number(!b.error));
   return html`
-    ${disabled && html`<p class="notice error">Delivery is disabled because it failed for several days. To enable it again, edit it.</p>`}
-    ${error && html`<p class="notice drift">${failing && html`Failures started <${Time} value=${failing} />: `}${error}</p>`}
-    <${TableCard} title="Deliveries" note=${waiting > 0 && `${count(waiting, "event")} waiting`} actions=${actions} source=${source} rows=${rows}
-      columns=${columns} rowKey=${(row) => row.cursor} empty="Nothing has been sent yet." />
+    ${
+      disabled &&
+      html`
+        <p class="notice error">
+          Delivery is disabled because it failed for several days. To enable it again, edit it.
+        </p>
+      `
+    }
+    ${
+      error &&
+      html`<p class="notice drift">${failing && html`Failures started <${Time} value=${failing} />: `}${error}</p>`
+    }
+    <${TableCard}
+      title="Deliveries"
+      note=${waiting > 0 && `${count(waiting, "event")} waiting`}
+      actions=${actions}
+      source=${source}
+      rows=${rows}
+      columns=${columns}
+      rowKey=${(row) => row.cursor}
+      empty="Nothing has been sent yet."
+    />
   `;
 }

@@ -16,13 +16,17 @@ export const closeDialogs = () => void (opened.value = []);
 /** Dialogs is the place of the open dialogs in the page. */
 export const Dialogs = () => opened.value;
 
-/** Dialog is a modal dialog. Without onClose the user cannot close it. The focus returns to the element that opened it. */
+/**
+ * Dialog is a modal dialog. Without onClose the user cannot close it. The focus returns to the element that opened it.
+ */
 export function Dialog({ title, onClose, wide, class: kind = "", children }) {
   const element = useRef(null);
   useLayoutEffect(() => {
     const dialog = element.current;
     dialog.showModal();
-    (dialog.querySelector("input:not([readonly]), select, textarea") ?? dialog.querySelector(".primary:not(.danger)"))?.focus();
+    (
+      dialog.querySelector("input:not([readonly]), select, textarea") ?? dialog.querySelector(".primary:not(.danger)")
+    )?.focus();
     return () => dialog.close();
   }, []);
   const closed = ({ target }) => target.isConnected && (onClose ? onClose() : target.showModal());
@@ -30,7 +34,14 @@ export function Dialog({ title, onClose, wide, class: kind = "", children }) {
     <dialog ref=${element} class="${kind} ${wide ? "wide" : ""}" aria-label=${title} onclose=${closed}>
       <div class="dialog-head">
         <h2>${title}</h2>
-        ${onClose && html`<button type="button" class="btn quiet s" aria-label="Close" onClick=${onClose}><${Icon} name="close" /></button>`}
+        ${
+          onClose &&
+          html`
+            <button type="button" class="btn quiet s" aria-label="Close" onClick=${onClose}>
+              <${Icon} name="close" />
+            </button>
+          `
+        }
       </div>
       ${children}
     </dialog>

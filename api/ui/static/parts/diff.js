@@ -3,13 +3,17 @@ import { count, number } from "../text.js";
 
 const maxLines = 500;
 
-/** parseDiff returns the lines of a unified diff as {kind, before, after, text}. The kinds are "add", "del", "gap" and "". */
+/**
+ * parseDiff returns the lines of a unified diff as {kind, before, after, text}. The kinds are "add", "del", "gap" and
+ * "".
+ */
 export function parseDiff(diff) {
   const lines = [];
   let before = 0;
   let after = 0;
   const noNewline = /^\\ No newline.*\n?/gm;
-  if (diff.match(noNewline)?.length === 2) diff = diff.replace(noNewline, ""); // true of both versions, so no difference
+  // true of both versions, so no difference
+  if (diff.match(noNewline)?.length === 2) diff = diff.replace(noNewline, "");
   for (const line of diff.replace(/\n$/, "").split("\n")) {
     const hunk = line.match(/^@@ -(\d+)\S* \+(\d+)/);
     const text = line.slice(1);
@@ -53,7 +57,8 @@ function Line({ kind, before, after, text }) {
 /** Diff shows a unified diff. Other text, like the versions of a patch, is shown as it is. */
 export function Diff({ text, label = "Difference", split }) {
   const [all, setAll] = useState(false);
-  if (!/^(@@|---) /m.test(text)) return html`<pre class="diff code" tabindex="0" role="group" aria-label=${label}>${text}</pre>`;
+  if (!/^(@@|---) /m.test(text))
+    return html`<pre class="diff code" tabindex="0" role="group" aria-label=${label}>${text}</pre>`;
   const lines = parseDiff(text);
   const shown = all ? lines : lines.slice(0, maxLines);
   return html`
@@ -62,12 +67,19 @@ export function Diff({ text, label = "Difference", split }) {
     </div>
     ${
       shown.length < lines.length &&
-      html`<button type="button" class="btn quiet" onClick=${() => setAll(true)}>Show all ${count(lines.length, "line")}</button>`
+      html`
+        <button type="button" class="btn quiet" onClick=${() => setAll(true)}>
+          Show all ${count(lines.length, "line")}
+        </button>
+      `
     }
   `;
 }
 
-/** DiffBox is a Diff with the names of both versions, counts, and a choice of layout. Its children are additional buttons. */
+/**
+ * DiffBox is a Diff with the names of both versions, counts, and a choice of layout. Its children are additional
+ * buttons.
+ */
 export function DiffBox({ text, label, from = "expected", to = "actual", children }) {
   const [split, setSplit] = useState(false);
   const lines = parseDiff(text);
@@ -78,7 +90,9 @@ export function DiffBox({ text, label, from = "expected", to = "actual", childre
         <span class="removed">− ${from}</span><span class="added grow">+ ${to}</span>
         <span>${count(total("add"), "line")} added, ${number(total("del"))} removed</span>
         ${children}
-        <button type="button" class="link" onClick=${() => setSplit(!split)}>${split ? "Unified" : "Side by side"}</button>
+        <button type="button" class="link" onClick=${() => setSplit(!split)}>
+          ${split ? "Unified" : "Side by side"}
+        </button>
       </header>
       <${Diff} text=${text} label=${label} split=${split} />
     </div>

@@ -17,9 +17,10 @@ export const Discard = ({ edit }) =>
   edit.dirty && html`<button type="button" class="btn quiet" onClick=${edit.discard}>Discard draft</button>`;
 
 /**
- * A dialog with a form, its draft and its plan. Without `pick` it creates something: it posts to `path`. With `pick` it edits the part
- * that this function takes from the document at `path`, and saves it if nobody else has changed that part.
- * `toRequest(value, document)` overrides parts of the request. `schema` and `command` may be functions of the value.
+ * A dialog with a form, its draft and its plan. Without `pick` it creates something: it posts to `path`. With `pick` it
+ * edits the part that this function takes from the document at `path`, and saves it if nobody else has changed that
+ * part. `toRequest(value, document)` overrides parts of the request. `schema` and `command` may be functions of the
+ * value.
  */
 export function EditDialog({ title, path, pick, initial = {}, schema, toRequest, command, verb, onDone, onClose }) {
   const source = useDocument(pick && path);
@@ -39,15 +40,30 @@ export function EditDialog({ title, path, pick, initial = {}, schema, toRequest,
   };
   const fields = (errors) => html`
     <${SchemaForm} schema=${schemaOf(value)} value=${value} onChange=${edit.set} errors=${errors} />
-    ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
+    ${
+      edit.conflict &&
+      html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`
+    }
   `;
   if (source.loading) return null;
   if (!known)
-    return html`<${Dialog} title=${title} onClose=${onClose}><${ErrorMessage} error=${source.error ?? "This no longer exists."} /><//>`;
+    return html`
+      <${Dialog} title=${title} onClose=${onClose}>
+        <${ErrorMessage} error=${source.error ?? "This no longer exists."} />
+      <//>
+    `;
   return html`
     <${Dialog} title=${title} wide=${edit.conflict} onClose=${onClose}>
-      <${WriteForm} request=${request} verb=${verb ?? (pick ? "Save" : "Add")} command=${resolve(command, value)} fields=${fields}
-        buttons=${html`<${Discard} edit=${edit} />`} onDone=${done} onError=${source.reload} onCancel=${onClose} />
+      <${WriteForm}
+        request=${request}
+        verb=${verb ?? (pick ? "Save" : "Add")}
+        command=${resolve(command, value)}
+        fields=${fields}
+        buttons=${html`<${Discard} edit=${edit} />`}
+        onDone=${done}
+        onError=${source.reload}
+        onCancel=${onClose}
+      />
     <//>
   `;
 }
@@ -69,7 +85,8 @@ export function upload(path, content) {
 /** Lets the user choose a file, and shows the plan of uploading it. */
 export function chooseUpload({ path, ...props }) {
   const input = Object.assign(document.createElement("input"), { type: "file" });
-  input.onchange = () => confirmWrite({ verb: "Upload", text: input.files[0].name, request: upload(path, input.files[0]), ...props });
+  input.onchange = () =>
+    confirmWrite({ verb: "Upload", text: input.files[0].name, request: upload(path, input.files[0]), ...props });
   input.click();
 }
 

@@ -14,7 +14,8 @@ const THEME = {
   ".cm-collapsedLines::before, .cm-collapsedLines::after": { display: "none" },
   ".cm-deletedChunk": { background: "var(--error-soft)" },
   ".cm-changedLine": { background: "var(--add-soft) !important" },
-  ".cm-lintRange-error": { backgroundImage: "none", textDecoration: "underline wavy var(--error)" }, // the policy forbids data: URLs
+  // the policy forbids data: URLs
+  ".cm-lintRange-error": { backgroundImage: "none", textDecoration: "underline wavy var(--error)" },
   ".cm-template, .cm-template *": { color: "var(--accent)", fontWeight: 600 },
   ".cm-line:has(.cm-lintRange-error, .cm-lintPoint-error)": { background: "var(--error-soft)" },
 };
@@ -59,10 +60,18 @@ function diagnostics(doc, error, number = Number(error?.match(/line (\d+)/)?.[1]
 }
 
 /**
- * Edits a string; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line` gives another or 0.
- * With `original` it marks the differences from that text.
+ * Edits a string; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line`
+ * gives another or 0. With `original` it marks the differences from that text.
  * CodeMirror runs in a shadow root, because only there it needs no style element, which the policy forbids.
- * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string, line?: number, original?: string}} props
+ * @param {{
+ *   value: string,
+ *   label: string,
+ *   onChange?: (text: string) => void,
+ *   path?: string,
+ *   error?: string,
+ *   line?: number,
+ *   original?: string
+ * }} props
  */
 export function Editor({ value, label, onChange, path = "", error, line, original }) {
   const [cm, setLibrary] = useState(null);
@@ -85,7 +94,9 @@ export function Editor({ value, label, onChange, path = "", error, line, origina
     const extensions = [
       cm.basicSetup,
       colors(cm),
-      original === undefined ? [] : cm.unifiedMergeView({ original, mergeControls: false, gutter: false, collapseUnchanged: {} }),
+      original === undefined
+        ? []
+        : cm.unifiedMergeView({ original, mergeControls: false, gutter: false, collapseUnchanged: {} }),
       language(cm, path, value),
       crlf ? cm.EditorState.lineSeparator.of("\r\n") : [],
       cm.EditorState.readOnly.of(!onChange),

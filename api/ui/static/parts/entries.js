@@ -18,7 +18,8 @@ const isTemplate = (value) => typeof value === "string" && /^[$<]|\$\{/.test(val
 function fieldOf(schema, values) {
   const description = schema.description && sentence(schema.description.replaceAll("`", ""));
   const field = { ...schema, description, code: true };
-  if (values.some(isTemplate) && !values.some((value) => typeof value === "object")) return { type: "string", description, code: true };
+  if (values.some(isTemplate) && !values.some((value) => typeof value === "object"))
+    return { type: "string", description, code: true };
   if (!schema.type || Array.isArray(schema.type)) field.type = "string";
   if (schema.items) field.items = fieldOf(schema.items, values.flat());
   if (schema.properties) {
@@ -45,7 +46,9 @@ const choice = (pretty, options) => ({
 
 /** Returns the form of an entry. `collection` is undefined for a plugin, whose schema only the machine knows. */
 function entryForm(collection, entry) {
-  const plugin = { collection: textField("Collection", { required: true, code: true, description: "Like plugin.motd." }) };
+  const plugin = {
+    collection: textField("Collection", { required: true, code: true, description: "Like plugin.motd." }),
+  };
   return formOf({
     ...(collection ? {} : plugin),
     name: textField("Name", { required: true }),
@@ -54,7 +57,12 @@ function entryForm(collection, entry) {
       pretty: "Attributes",
       description: `${collection?.description ?? "As a JSON object."} Strings may use settings, like \${port}.`,
     },
-    verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Use the strings as they are, not as templates." },
+    verbatim: {
+      type: "boolean",
+      pretty: "Verbatim",
+      advanced: true,
+      description: "Use the strings as they are, not as templates.",
+    },
     place: choice("Place", {
       Default: undefined,
       "Before packages": "before-packages",
@@ -70,7 +78,9 @@ function entryForm(collection, entry) {
 /** Returns the itemActions for the entries of a collection, or of plugins. */
 function entryActions(definition, collection) {
   const schema = (entry) => entryForm(collection, entry);
-  return itemActions(definition, "resources", collection?.noun ?? "plugin resource", schema, { collection: collection?.name ?? "plugin." });
+  return itemActions(definition, "resources", collection?.noun ?? "plugin resource", schema, {
+    collection: collection?.name ?? "plugin.",
+  });
 }
 
 /** Returns the items of a menu that add an entry. */
@@ -95,7 +105,12 @@ export function Entries({ definition, collections }) {
       title: `Move ${entry.name} up`,
       verb: "Move",
       command: command("app", "edit", name, { org }),
-      request: { method: "PUT", path, etag: source.etag, body: { resources: doc.resources.toSpliced(at, 1).toSpliced(at - 1, 0, entry) } },
+      request: {
+        method: "PUT",
+        path,
+        etag: source.etag,
+        body: { resources: doc.resources.toSpliced(at, 1).toSpliced(at - 1, 0, entry) },
+      },
     });
   const menu = (entry) => {
     const at = doc.resources.indexOf(entry);
@@ -108,12 +123,21 @@ export function Entries({ definition, collections }) {
     { title: "Collection", value: (entry) => entry.collection, class: "truncate", width: "14%" },
     { title: "Attributes", value: summary, class: "mono truncate" },
     conditionColumn(doc.resources),
-    { title: "Handling", value: (entry) => [entry.drift, entry.risky && "risky"].filter(Boolean).join(", "), width: "14%" },
+    {
+      title: "Handling",
+      value: (entry) => [entry.drift, entry.risky && "risky"].filter(Boolean).join(", "),
+      width: "14%",
+    },
     writable && menuColumn(menu),
   ];
   return html`
     <${Card} title="Other resources" note=${doc.resources.length}>
-      <${Table} label="resources" rows=${doc.resources} rowKey=${(entry) => `${entry.collection}/${entry.name}`} columns=${columns} />
+      <${Table}
+        label="resources"
+        rows=${doc.resources}
+        rowKey=${(entry) => `${entry.collection}/${entry.name}`}
+        columns=${columns}
+      />
     <//>
   `;
 }

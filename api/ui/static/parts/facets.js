@@ -3,7 +3,14 @@ import { term, toggleValue, valuesOf } from "../query.js";
 import { param, urlWith } from "../router.js";
 import { number } from "../text.js";
 
-/** @typedef {{key: string, title: string, values: {value: string, count: number}[], label?: (value: string) => any}} Facet */
+/**
+ * @typedef {{
+ *   key: string,
+ *   title: string,
+ *   values: {value: string, count: number}[],
+ *   label?: (value: string) => any
+ * }} Facet
+ */
 
 const shortList = 8;
 
@@ -16,11 +23,17 @@ function Group({ facet: { key, title, values, label = String } }) {
   const query = param("q");
   const chosen = valuesOf(query, key);
   // A chosen value stays without matches, so that it can be turned off.
-  const absent = chosen.filter((value) => !values.some((item) => item.value === value)).map((value) => ({ value, count: 0 }));
+  const absent = chosen
+    .filter((value) => !values.some((item) => item.value === value))
+    .map((value) => ({ value, count: 0 }));
   const items = [...values, ...absent];
   const shown = items.filter((item, i) => all || i < shortList || chosen.includes(item.value));
   const link = ({ value, count }) => html`
-    <a key=${value} href=${urlWith({ q: toggleValue(query, key, value) })} aria-current=${chosen.includes(value) || undefined}>
+    <a
+      key=${value}
+      href=${urlWith({ q: toggleValue(query, key, value) })}
+      aria-current=${chosen.includes(value) || undefined}
+    >
       <span class="truncate">${label(value)}</span><span class="num">${number(count)}</span>
     </a>
   `;
@@ -29,12 +42,17 @@ function Group({ facet: { key, title, values, label = String } }) {
     <div>
       <h2>${title}</h2>
       ${shown.map(link)}
-      ${shown.length < items.length && html`<button class="link" onClick=${() => setAll(true)}>Show all ${items.length}</button>`}
+      ${
+        shown.length < items.length &&
+        html`<button class="link" onClick=${() => setAll(true)}>Show all ${items.length}</button>`
+      }
     </div>
   `;
 }
 
 /** Facets shows values with their counts. A click writes the value into the query of the URL. */
 export const Facets = ({ facets }) => html`
-  <nav class="facets" aria-label="Filters">${facets.map((facet) => html`<${Group} key=${facet.key} facet=${facet} />`)}</nav>
+  <nav class="facets" aria-label="Filters">
+    ${facets.map((facet) => html`<${Group} key=${facet.key} facet=${facet} />`)}
+  </nav>
 `;

@@ -37,15 +37,26 @@ export function FactReview({ org, doc }) {
     ${
       review?.id &&
       html`
-      <div class="stack">
-        <p>It would receive ${secrets}${review.roles.length > 0 && `, and join the roles ${review.roles.join(", ")}`}.</p>
-        <${Table} label="Reported facts" rows=${review.claims} columns=${columns} />
-        <div class="row">
-          <button class="btn" onClick=${decide("approve", "Approve", `The machine receives ${secrets}.`)}>Approve facts</button>
-          ${review.state === "waiting" && html`<button class="btn" onClick=${decide("reject", "Reject", "The host keeps its earlier facts.")}>Reject facts</button>`}
+        <div class="stack">
+          <p>
+            It would receive ${secrets}${review.roles.length > 0 && `, and join the roles ${review.roles.join(", ")}`}.
+          </p>
+          <${Table} label="Reported facts" rows=${review.claims} columns=${columns} />
+          <div class="row">
+            <button class="btn" onClick=${decide("approve", "Approve", `The machine receives ${secrets}.`)}>
+              Approve facts
+            </button>
+            ${
+              review.state === "waiting" &&
+              html`
+                <button class="btn" onClick=${decide("reject", "Reject", "The host keeps its earlier facts.")}>
+                  Reject facts
+                </button>
+              `
+            }
+          </div>
         </div>
-      </div>
-    `
+      `
     }
   `;
 }

@@ -1,8 +1,8 @@
 import { html } from "../vendor/preact.js";
 
 /**
- * Field is a labeled control: a select if it has options (texts, or {value, label}), a textarea if it is multiline, else an input.
- * onInput gets the value. Other properties go to the control.
+ * Field is a labeled control: a select if it has options (texts, or {value, label}), a textarea if it is multiline,
+ * else an input. onInput gets the value. Other properties go to the control.
  */
 export function Field({ label, help, value, onInput, options, multiline, ...rest }) {
   const note = help && html`<small>${help}</small>`;

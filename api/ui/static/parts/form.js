@@ -6,8 +6,8 @@ const HINTS = { lines: "One per line.", json: "As JSON." };
 
 /**
  * The fields for a value with a JSON Schema. Parts of the value that the schema does not name are kept.
- * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for choices,
- * `numbered` to show the order of checked items, `clear` for the label of a button that removes an object.
+ * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for
+ * choices, `numbered` to show the order of checked items, `clear` for the label of a button that removes an object.
  * Each message of the server in `errors` appears at the field that it names, else below the form.
  * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
  */
@@ -23,24 +23,45 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
   const messages = own ? [own] : (errors ?? []);
   const help = toText(schema.description) || HINTS[kind];
   if (kind === "group" || kind === "table") {
-    const parts = html`<${kind === "group" ? Group : Items} schema=${schema} value=${value} onChange=${onChange} errors=${messages} />`;
+    const parts = html`
+      <${kind === "group" ? Group : Items} schema=${schema} value=${value} onChange=${onChange} errors=${messages} />
+    `;
     if (!label) return parts;
-    return html`<fieldset class="entries">
-      <legend>${label}</legend>
-      ${help && html`<small>${help}</small>`}${parts}
-      ${schema.clear && html`<div><button type="button" class="btn s" onClick=${() => onChange(undefined)}>${toText(schema.clear)}</button></div>`}
-    </fieldset>`;
+    return html`
+      <fieldset class="entries">
+        <legend>${label}</legend>
+        ${help && html`<small>${help}</small>`}${parts}
+        ${
+          schema.clear &&
+          html`
+            <div>
+              <button type="button" class="btn s" onClick=${() => onChange(undefined)}>${toText(schema.clear)}</button>
+            </div>
+          `
+        }
+      </fieldset>
+    `;
   }
   const change = (next) => {
     setTouched(true);
     onChange(next);
   };
-  const attributes = { id, "aria-describedby": `${id}-notes`, "aria-invalid": messages.length > 0, "aria-required": required || undefined };
-  return html`<div class="entry entry-${kind} ${schema.half ? "half" : ""}">
-    <label for=${id}>${label}</label>
-    <${controls[kind]} schema=${schema} value=${value} onChange=${change} label=${label} attributes=${attributes} />
-    <div id="${id}-notes" class="entry-notes"><${Faults} messages=${messages} />${help && html`<small>${help}</small>`}</div>
-  </div>`;
+  const attributes = {
+    id,
+    "aria-describedby": `${id}-notes`,
+    "aria-invalid": messages.length > 0,
+    "aria-required": required || undefined,
+  };
+  return html`
+    <div class="entry entry-${kind} ${schema.half ? "half" : ""}">
+      <label for=${id}>${label}</label>
+      <${controls[kind]} schema=${schema} value=${value} onChange=${change} label=${label} attributes=${attributes} />
+      <div id="${id}-notes" class="entry-notes">
+        <${Faults} messages=${messages} />
+        ${help && html`<small>${help}</small>`}
+      </div>
+    </div>
+  `;
 }
 
 function Faults({ messages }) {
@@ -53,15 +74,17 @@ function Group({ schema, value, onChange, errors }) {
   const errorsOf = (key) => errors.filter((message) => named(message) === key);
   const field = (key) => {
     const part = schema.properties[key];
-    return html`<${Field}
-      key=${key}
-      schema=${isSecret(schema) ? { ...part, secret: true } : part}
-      label=${toText(part.pretty ?? part.title ?? key)}
-      value=${propertyOf(value, key)}
-      required=${isRequired(schema, key)}
-      errors=${errorsOf(key)}
-      onChange=${(next) => onChange({ ...value, [key]: next })}
-    />`;
+    return html`
+      <${Field}
+        key=${key}
+        schema=${isSecret(schema) ? { ...part, secret: true } : part}
+        label=${toText(part.pretty ?? part.title ?? key)}
+        value=${propertyOf(value, key)}
+        required=${isRequired(schema, key)}
+        errors=${errorsOf(key)}
+        onChange=${(next) => onChange({ ...value, [key]: next })}
+      />
+    `;
   };
   const advanced = keys.filter((key) => schema.properties[key].advanced && !isRequired(schema, key));
   const wrong = advanced.some((key) => errorsOf(key).length > 0);
@@ -69,14 +92,16 @@ function Group({ schema, value, onChange, errors }) {
     if (details && wrong) details.open = true;
   };
   return html` ${keys.filter((key) => !advanced.includes(key)).map(field)}
-    ${
-      advanced.length > 0 &&
-      html`<details ref=${openIfWrong}>
+  ${
+    advanced.length > 0 &&
+    html`
+      <details ref=${openIfWrong}>
         <summary>Advanced</summary>
         <div class="entries">${advanced.map(field)}</div>
-      </details>`
-    }
-    <${Faults} messages=${errorsOf(undefined)} />`;
+      </details>
+    `
+  }
+  <${Faults} messages=${errorsOf(undefined)} />`;
 }
 
 /** A list of objects, each named by the property that is marked with `index`. */
@@ -87,17 +112,26 @@ function Items({ schema, value, onChange, errors }) {
   const noun = toText(pretty) || "Item";
   const row = (item, i) => {
     const name = toText(propertyOf(item, index)) || `${noun} ${i + 1}`;
-    return html`<div class="entry-item" role="group" aria-label=${name}>
-      <div class="row">
-        <b class="grow truncate">${name}</b>
-        <button type="button" class="btn quiet s" aria-label=${`Remove ${name}`} onClick=${() => onChange(items.toSpliced(i, 1))}>
-          Remove
-        </button>
+    return html`
+      <div class="entry-item" role="group" aria-label=${name}>
+        <div class="row">
+          <b class="grow truncate">${name}</b>
+          <button
+            type="button"
+            class="btn quiet s"
+            aria-label=${`Remove ${name}`}
+            onClick=${() => onChange(items.toSpliced(i, 1))}
+          >
+            Remove
+          </button>
+        </div>
+        <${Field} schema=${schema.items} value=${item} onChange=${(next) => onChange(items.with(i, next))} />
       </div>
-      <${Field} schema=${schema.items} value=${item} onChange=${(next) => onChange(items.with(i, next))} />
-    </div>`;
+    `;
   };
   return html` ${items.map(row)}
-    <div><button type="button" class="btn s" onClick=${() => onChange([...items, {}])}>Add ${noun.toLowerCase()}</button></div>
-    <${Faults} messages=${errors} />`;
+  <div>
+    <button type="button" class="btn s" onClick=${() => onChange([...items, {}])}>Add ${noun.toLowerCase()}</button>
+  </div>
+  <${Faults} messages=${errors} />`;
 }

@@ -3,7 +3,10 @@ import { formOf, textField } from "../schema.js";
 import { command, count } from "../text.js";
 import { openEdit } from "./edit-form.js";
 
-/** gatesTexts returns a sentence for each gate. @param {import("../../types.js").Gates} gates */
+/**
+ * gatesTexts returns a sentence for each gate.
+ * @param {import("../../types.js").Gates} gates
+ */
 export function gatesTexts({ approvalAbove, maxHosts, windows } = {}) {
   const texts = [
     approvalAbove === 0 && "Approval for every change",
@@ -22,7 +25,9 @@ const fields = {
     description:
       "Requires approval when one person changes more than this many hosts in an hour. 0 also covers sessions. Leave it empty for no approval.",
   },
-  maxHosts: textField("Hosts in progress", { description: "How many hosts may change at a time across all rollouts, such as 5 or 25%." }),
+  maxHosts: textField("Hosts in progress", {
+    description: "How many hosts may change at a time across all rollouts, such as 5 or 25%.",
+  }),
   windows: {
     type: "array",
     items: { type: "string" },
@@ -40,8 +45,13 @@ export function editGates(org, { name, path }) {
     pick: ({ gates }) => gates ?? {},
     toRequest: (gates) => ({ body: { gates } }),
     command: ({ approvalAbove, maxHosts, windows = [] }) =>
-      command("env", "gates", name, { "approval-above": approvalAbove, "max-hosts": maxHosts }, ...windows.map((window) => ({ window })), {
-        org,
-      }),
+      command(
+        "env",
+        "gates",
+        name,
+        { "approval-above": approvalAbove, "max-hosts": maxHosts },
+        ...windows.map((window) => ({ window })),
+        { org },
+      ),
   });
 }

@@ -27,8 +27,8 @@ export async function readHosts(org, query, most = Infinity) {
 }
 
 /**
- * useHostRows reads the rows from an offset on. While hold is set they keep their places and only their cells change; changed then counts
- * the rows that would move. initial is the order of an earlier visit.
+ * useHostRows reads the rows from an offset on. While hold is set they keep their places and only their cells change;
+ * changed then counts the rows that would move. initial is the order of an earlier visit.
  */
 export function useHostRows(org, query, hold, initial) {
   const path = fleetPath(org, { ...query, limit });
@@ -60,7 +60,10 @@ export function useHostRows(org, query, hold, initial) {
   };
 }
 
-/** useSelection holds either chosen rows, or all hosts of the query but chosen ones. readRange returns the rows between two indexes. */
+/**
+ * useSelection holds either chosen rows, or all hosts of the query but chosen ones. readRange returns the rows between
+ * two indexes.
+ */
 export function useSelection(query, readRange) {
   const none = { all: false, chosen: new Map() };
   const [{ all, chosen }, set] = useState(none);

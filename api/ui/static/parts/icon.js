@@ -21,9 +21,12 @@ const paths = {
   audit: sheet,
   reports: "M2.5 13.5h11M4.5 11V8M8 11V3M11.5 11V6",
   file: sheet,
-  organization: circle(6, 5.5, 2.3) + "M2 13c.3-2.4 1.8-3.7 4-3.7s3.7 1.3 4 3.7M10.5 3.5a2.2 2.2 0 0 1 0 4M11.7 9.7c1.3.5 2.1 1.6 2.3 3.3",
+  organization:
+    circle(6, 5.5, 2.3) +
+    "M2 13c.3-2.4 1.8-3.7 4-3.7s3.7 1.3 4 3.7M10.5 3.5a2.2 2.2 0 0 1 0 4M11.7 9.7c1.3.5 2.1 1.6 2.3 3.3",
   users: circle(8, 5.2, 2.5) + "M3.5 13.5c.3-2.6 2-4 4.5-4s4.2 1.4 4.5 4",
-  cluster: circle(8, 3.5, 1.7) + circle(3.5, 11.5, 1.7) + circle(12.5, 11.5, 1.7) + "M7.2 5l-2.8 5M8.8 5l2.8 5M5.2 11.5h5.6",
+  cluster:
+    circle(8, 3.5, 1.7) + circle(3.5, 11.5, 1.7) + circle(12.5, 11.5, 1.7) + "M7.2 5l-2.8 5M8.8 5l2.8 5M5.2 11.5h5.6",
   search: circle(7, 7, 4.3) + "M10.2 10.2l3.3 3.3",
   close: "m4.5 4.5 7 7m0-7-7 7",
   check: "m3.5 8.5 3 3 6-7",
@@ -38,7 +41,8 @@ const paths = {
 };
 
 /** Icon decorates a word. Screen readers skip it. */
-export const Icon = ({ name }) => html`<svg class="i" viewBox="0 0 16 16" aria-hidden="true"><path d=${paths[name]} /></svg>`;
+export const Icon = ({ name }) =>
+  html`<svg class="i" viewBox="0 0 16 16" aria-hidden="true"><path d=${paths[name]} /></svg>`;
 
 /** Brand is the logo with the product's name. */
 export const Brand = () => html`

@@ -17,7 +17,9 @@ import { openScreenDialog } from "./screen.js";
 /** useStateAnnouncement announces changes in the number of hosts that need attention. */
 function useStateAnnouncement({ total, states }) {
   const exceptions = ["failed", "drifted", "offline"].filter((state) => states[state]);
-  const text = total && (exceptions.map((state) => `${count(states[state], "host")} ${state}`).join(", ") || "No host needs attention");
+  const text =
+    total &&
+    (exceptions.map((state) => `${count(states[state], "host")} ${state}`).join(", ") || "No host needs attention");
   const said = useRef(undefined);
   useEffect(() => {
     if (text && said.current) announce("fleet", text);
@@ -41,19 +43,25 @@ function Sidebar({ onClose }) {
   const link = ({ label, href }) => html`
     <a key=${label} href=${href} aria-current=${label === route.value.section ? "page" : undefined} onClick=${onClose}>
       <${Icon} name=${label.toLowerCase()} />${label}
-      ${counts[label] > 0 && html`<span class="count ${needsAttention(label) ? "drift" : ""}">${number(counts[label])}</span>`}
+      ${
+        counts[label] > 0 &&
+        html`<span class="count ${needsAttention(label) ? "drift" : ""}">${number(counts[label])}</span>`
+      }
     </a>
   `;
   return html`
     <nav class="sidebar" aria-label="Main">
       <${Brand} />${groups.Fleet?.map(link)}
-      ${["Configure", "Operate", "Provision"].map((name) => groups[name] && html`<h2>${name}</h2>${groups[name].map(link)}`)}
+      ${["Configure", "Operate", "Provision"].map(
+        (name) => groups[name] && html`<h2>${name}</h2>${groups[name].map(link)}`,
+      )}
       ${groups.Administer && html`<div class="foot">${groups.Administer.map(link)}</div>`}
     </nav>
   `;
 }
 
-const Drawer = ({ onClose }) => html`<${Dialog} class="drawer" title="Menu" onClose=${onClose}><${Sidebar} onClose=${onClose} /><//>`;
+const Drawer = ({ onClose }) =>
+  html`<${Dialog} class="drawer" title="Menu" onClose=${onClose}><${Sidebar} onClose=${onClose} /><//>`;
 
 /** Breadcrumbs opens the siblings of each part: organizations, screens, and what the screen offers. */
 function Breadcrumbs() {
@@ -72,7 +80,11 @@ function Breadcrumbs() {
     section && menu(section, sections(organization.value)),
     ...[...crumbs, { label: title, siblings }].filter((part) => part?.label && part.label !== section).map(crumb),
   ];
-  return html`<nav aria-label="Breadcrumbs"><ol class="crumbs">${parts.filter(Boolean).map((part) => html`<li>${part}</li>`)}</ol></nav>`;
+  return html`
+    <nav aria-label="Breadcrumbs">
+      <ol class="crumbs">${parts.filter(Boolean).map((part) => html`<li>${part}</li>`)}</ol>
+    </nav>
+  `;
 }
 
 function Topbar() {
@@ -93,15 +105,24 @@ function Topbar() {
       ${
         command &&
         html`
-        <${Popover} class="btn quiet" label="Show as command">
-          <p class="small muted">To get this page in a terminal, run:</p>
-          <${CommandLine} text=${command} />
-        <//>
-      `
+          <${Popover} class="btn quiet" label="Show as command">
+            <p class="small muted">To get this page in a terminal, run:</p>
+            <${CommandLine} text=${command} />
+          <//>
+        `
       }
-      <button class="search" onClick=${() => openScreenDialog("palette")}><${Icon} name="search" />Search<kbd aria-hidden="true">/</kbd></button>
-      <span class="live ${status}" role="status">${{ live: "Live", connecting: "Connecting" }[status] ?? `Stale: as of ${clock(since)}`}</span>
-      <${Menu} class="avatar" label=${html`<span data-initials=${username.slice(0, 2)}></span>`} name="Signed in as ${username}" items=${accountItems} />
+      <button class="search" onClick=${() => openScreenDialog("palette")}>
+        <${Icon} name="search" />Search<kbd aria-hidden="true">/</kbd>
+      </button>
+      <span class="live ${status}" role="status">
+        ${{ live: "Live", connecting: "Connecting" }[status] ?? `Stale: as of ${clock(since)}`}
+      </span>
+      <${Menu}
+        class="avatar"
+        label=${html`<span data-initials=${username.slice(0, 2)}></span>`}
+        name="Signed in as ${username}"
+        items=${accountItems}
+      />
     </header>
   `;
 }
@@ -109,12 +130,20 @@ function Topbar() {
 function StaleNotice() {
   const { status, since } = connection.value;
   if (status !== "stale") return null;
-  return html`<p class="notice drift">The cluster is not responding. The data below is from ${clock(since)}. The page keeps trying.</p>`;
+  return html`
+    <p class="notice drift">
+      The cluster is not responding. The data below is from ${clock(since)}. The page keeps trying.
+    </p>
+  `;
 }
 
 function CopyNotice() {
   if (!account.value.clusterIsCopy) return null;
-  return html`<p class="notice drift">This cluster is a restored copy. Changes reach no machines, and hosts appear offline because no agent reports here.</p>`;
+  return html`
+    <p class="notice drift">
+      This cluster is a restored copy. Changes reach no machines, and hosts appear offline because no agent reports here.
+    </p>
+  `;
 }
 
 /** Layout puts the navigation around a screen. */

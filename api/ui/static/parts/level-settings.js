@@ -17,11 +17,13 @@ export const settingText = (setting) =>
   setting.property ||
   (setting.hosts ? `${count(setting.value?.length ?? 0, "host")}: ${setting.hosts}` : brief(setting.value));
 
-const about = (parameter) => [parameter?.name !== parameter?.key && parameter.name, parameter?.description].filter(Boolean).join(" · ");
+const about = (parameter) =>
+  [parameter?.name !== parameter?.key && parameter.name, parameter?.description].filter(Boolean).join(" · ");
 
 /** The marks after the key of a secret, or of a setting whose value comes from elsewhere. */
 export function Marks({ secret, linked }) {
-  const mark = (icon, word) => html`<span class="mark" role="img" aria-label=${word} title=${word}><${Icon} name=${icon} /></span>`;
+  const mark = (icon, word) =>
+    html`<span class="mark" role="img" aria-label=${word} title=${word}><${Icon} name=${icon} /></span>`;
   return html`${secret && mark("lock", "Secret")}${linked && mark("link", "Linked")}`;
 }
 
@@ -33,7 +35,10 @@ export const SettingButtons = ({ level }) =>
     <a class="btn" href=${urlWith({ ...closed, add: "1" })}>Add setting</a>
   `;
 
-/** The settings of one level, and the form of the selected one. With `withDefaults` the parameters that are not set have rows, too. */
+/**
+ * The settings of one level, and the form of the selected one. With `withDefaults` the parameters that are not set have
+ * rows, too.
+ */
 export function LevelSettings({ level, parameters, withDefaults, children }) {
   const source = useDocument(`${level.path}/settings/`, onSettings);
   const own = source.data?.items;
@@ -41,14 +46,23 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   const rows = own && [...own, ...unset].sort((a, b) => a.key.localeCompare(b.key));
   const name = param("key");
   const keyCell = (row) => html`
-    <a class="name" href=${urlWith({ ...closed, key: row.key })} aria-current=${row.key === name || undefined}>${row.key}</a>
-    <${Marks} secret=${hasSecrets(row.schema)} linked=${row.link || row.property || row.hosts || row.value?.$setting} /> ${row.schema?.final && html`<span class="tag">Final</span>`}
+    <a class="name" href=${urlWith({ ...closed, key: row.key })} aria-current=${row.key === name || undefined}>
+      ${row.key}
+    </a>
+    <${Marks}
+      secret=${hasSecrets(row.schema)}
+      linked=${row.link || row.property || row.hosts || row.value?.$setting}
+    /> ${row.schema?.final && html`<span class="tag">Final</span>`}
     ${row.sealed && html`<span class="tag">Sealed</span>`} ${row.generated && html`<span class="tag">Generated</span>`}
     ${row.problem && html`<span class="tag error" title=${row.problem}>Out of date</span>`}
   `;
   const valueCell = (row) => {
     if (!unset.includes(row)) return html`<span class="effective">${settingText(row)}</span>`;
-    return html`<span class="muted">${["", MASK].includes(row.value ?? "") ? "Not set" : html`<code>${brief(row.value)}</code> by default`}</span>`;
+    return html`
+      <span class="muted">
+        ${["", MASK].includes(row.value ?? "") ? "Not set" : html`<code>${brief(row.value)}</code> by default`}
+      </span>
+    `;
   };
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "24%" },
@@ -61,8 +75,11 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
     },
   ];
   const empty = html`
-    <${EmptyState} title="No settings here" text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."
-      command=${level.writable && levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })}>
+    <${EmptyState}
+      title="No settings here"
+      text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."
+      command=${level.writable && levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })}
+    >
       ${level.writable && !param("add") && html`<a class="btn primary" href=${urlWith({ add: "1" })}>Add setting</a>`}
     <//>
   `;
@@ -71,7 +88,16 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   return html`
     <div class=${open ? "cols aside" : ""}>
       <div class="stack">
-        <div class="level-settings"><${List} source=${source} rows=${rows} noun="setting" columns=${columns} rowKey=${(row) => row.key} empty=${empty} /></div>
+        <div class="level-settings">
+          <${List}
+            source=${source}
+            rows=${rows}
+            noun="setting"
+            columns=${columns}
+            rowKey=${(row) => row.key}
+            empty=${empty}
+          />
+        </div>
         ${children}
       </div>
       ${open && html`<${Screen} key=${level.path + name} file="setting-form" props=${form} />`}

@@ -12,7 +12,10 @@ export const defaultText = ({ generate, value }) => (generate ? `generated, ${ge
 /** The button in a form that adds an application to the organization. onDone gets its name. */
 export function AddFromLibrary({ org, onDone }) {
   const open = () => openScreenDialog("application-add", { org, onDone });
-  return may("edit", org) && html`<p><button type="button" class="link" onClick=${open}>Add application from the library</button></p>`;
+  return (
+    may("edit", org) &&
+    html`<p><button type="button" class="link" onClick=${open}>Add application from the library</button></p>`
+  );
 }
 
 /** The tabs above the organization's applications and the library. */

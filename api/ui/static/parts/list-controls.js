@@ -16,13 +16,16 @@ export const NoMatches = () => html`
 export const SelectionBar = ({ size, onClear, children }) => html`
   <div class="selection-bar" role="group" aria-label="Selection">
     <b role="status">${number(size)} selected</b>${children}
-    <button class="btn s quiet end" aria-label="Clear selection" data-escape onClick=${onClear}><${Icon} name="close" /></button>
+    <button class="btn s quiet end" aria-label="Clear selection" data-escape onClick=${onClear}>
+      <${Icon} name="close" />
+    </button>
   </div>
 `;
 
 /** SortAgain offers the new order of a list whose rows are held in place. */
 export const SortAgain = ({ changed, onClick }) =>
-  changed > 0 && html`<button class="btn s sort-again" onClick=${onClick}>${count(changed, "row")} changed, sort again</button>`;
+  changed > 0 &&
+  html`<button class="btn s sort-again" onClick=${onClick}>${count(changed, "row")} changed, sort again</button>`;
 
 /** toCSV returns the columns that have values as CSV. */
 export function toCSV(rows, columns) {

@@ -11,10 +11,15 @@ import { columnKey, defaultKey, Table } from "./table.js";
 
 const pageSize = 200;
 
-/** filterRows returns the rows that match. A column without a title must not get the empty key, which is the key of plain words. */
+/**
+ * filterRows returns the rows that match. A column without a title must not get the empty key, which is the key of
+ * plain words.
+ */
 function filterRows(rows, columns, query) {
   const matches = matcher(query);
-  return rows.filter((row) => matches(Object.fromEntries(columns.map((column) => [columnKey(column) || "actions", column.value?.(row)]))));
+  return rows.filter((row) =>
+    matches(Object.fromEntries(columns.map((column) => [columnKey(column) || "actions", column.value?.(row)]))),
+  );
 }
 
 function sortRows(rows, columns, sort) {
@@ -32,20 +37,24 @@ function facetOf(column, rows, columns, query) {
   return { key, title: column.title, values: values.sort((a, b) => a.value.localeCompare(b.value)) };
 }
 
-/** useSteadyOrder keeps the order of rows while the pointer is over them; new rows go to the end. Another view has a new order. */
+/**
+ * useSteadyOrder keeps the order of rows while the pointer is over them; new rows go to the end. Another view has a new
+ * order.
+ */
 export function useSteadyOrder(rows, rowKey, view) {
   const [hover, setHover] = useState(false);
   const held = useRef(undefined);
-  if (!hover || held.current.view !== view) held.current = { view, places: new Map(rows.map((row, i) => [rowKey(row), i])) };
+  if (!hover || held.current.view !== view)
+    held.current = { view, places: new Map(rows.map((row, i) => [rowKey(row), i])) };
   const place = (row) => held.current.places.get(rowKey(row)) ?? held.current.places.size;
   const steady = hover ? rows.toSorted((a, b) => place(a) - place(b)) : rows;
   return { steady, moved: steady.filter((row, i) => row !== rows[i]).length, setHover };
 }
 
 /**
- * List filters and sorts rows in the page, by the parameters q and sort of the URL. source is the result of useData; rows default to its
- * items. With actions, a function that returns buttons for the selected rows, rows can be selected. body replaces the table. filters replaces the query
- * field, for a list that the server filters.
+ * List filters and sorts rows in the page, by the parameters q and sort of the URL. source is the result of useData;
+ * rows default to its items. With actions, a function that returns buttons for the selected rows, rows can be selected.
+ * body replaces the table. filters replaces the query field, for a list that the server filters.
  */
 export function List({
   source,
@@ -70,19 +79,36 @@ export function List({
   const selected = found.filter(isSelected);
   const toggle = (key) => setKeys((old) => (old.includes(key) ? old.filter((other) => other !== key) : [...old, key]));
   const checkbox = (row) => html`
-    <input type="checkbox" aria-label="Select ${columns[0].value?.(row)}" checked=${isSelected(row)} onClick=${() => toggle(rowKey(row))} />
+    <input
+      type="checkbox"
+      aria-label="Select ${columns[0].value?.(row)}"
+      checked=${isSelected(row)}
+      onClick=${() => toggle(rowKey(row))}
+    />
   `;
   const withBoxes = [actions && { title: "Selected", hiddenTitle: true, class: "select", cell: checkbox }, ...columns];
-  body ??= (shown) => html`<${Table} rows=${shown} columns=${withBoxes} rowKey=${rowKey} sort=${sort} isCurrent=${isSelected} />`;
+  body ??= (shown) =>
+    html`<${Table} rows=${shown} columns=${withBoxes} rowKey=${rowKey} sort=${sort} isCurrent=${isSelected} />`;
 
   const error = html`<${ErrorMessage} error=${source?.error} />`;
   const toolbar = html`
     <div class="toolbar ${filters ? "with-fields" : ""}">
-      ${filters ?? html`<${QueryField} label="Filter ${noun}s" value=${query} onChange=${(q) => setParams({ q })} suggestions=${facetTerms(facets)} />`}
+      ${
+        filters ??
+        html`
+          <${QueryField}
+            label="Filter ${noun}s"
+            value=${query}
+            onChange=${(q) => setParams({ q })}
+            suggestions=${facetTerms(facets)}
+          />
+        `
+      }
       <${CopyButton} label="Copy as CSV" text=${() => toCSV(found, columns)} />
     </div>
   `;
-  if (rows?.length === 0 && !query && empty) return html`${filters && toolbar}${error}<section class="card">${empty}</section>`;
+  if (rows?.length === 0 && !query && empty)
+    return html`${filters && toolbar}${error}<section class="card">${empty}</section>`;
   return html`
     ${toolbar}${error}
     <div class=${facets.length ? "with-facets" : ""}>
@@ -90,15 +116,21 @@ export function List({
       <section class="card list" onPointerEnter=${() => setHover(true)} onPointerLeave=${() => setHover(false)}>
         <${SortAgain} changed=${moved} onClick=${() => setHover(false)} />
         ${rows && found.length === 0 ? html`<${NoMatches} />` : body(steady.slice(0, limit))}
-        ${found.length > limit ? html`<button class="more" onClick=${() => setLimit(limit + pageSize)}>Show more</button>` : children}
+        ${
+          found.length > limit
+            ? html`<button class="more" onClick=${() => setLimit(limit + pageSize)}>Show more</button>`
+            : children
+        }
         ${
           selected.length > 0 &&
           html`
-          <${SelectionBar} size=${selected.length} onClear=${() => setKeys([])}>
-            <button class="link" onClick=${() => setKeys(found.map(rowKey))}>Select all ${number(found.length)}</button>
-            ${actions(selected)}
-          <//>
-        `
+            <${SelectionBar} size=${selected.length} onClear=${() => setKeys([])}>
+              <button class="link" onClick=${() => setKeys(found.map(rowKey))}>
+                Select all ${number(found.length)}
+              </button>
+              ${actions(selected)}
+            <//>
+          `
         }
       </section>
     </div>

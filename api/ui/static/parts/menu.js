@@ -12,7 +12,9 @@ export function Popover({ label, name, class: buttonClass = "btn", children }) {
   const toggle = (event) => setOpen(event.newState === "open");
   return html`
     <button type="button" class=${buttonClass} popovertarget=${id} aria-label=${name}>${label}</button>
-    <div class="popover" popover="auto" id=${id} ref=${panel} ontoggle=${toggle} onKeyDown=${moveFocus}>${open && children}</div>
+    <div class="popover" popover="auto" id=${id} ref=${panel} ontoggle=${toggle} onKeyDown=${moveFocus}>
+      ${open && children}
+    </div>
   `;
 }
 
@@ -33,16 +35,24 @@ function moveFocus(event) {
   items.at((items.indexOf(event.target) + step) % items.length)?.focus();
 }
 
-/** MenuItems lists {label, href, run, danger, current, refused} in a Popover. refused says why an item cannot be chosen. */
+/**
+ * MenuItems lists {label, href, run, danger, current, refused} in a Popover. refused says why an item cannot be chosen.
+ */
 export function MenuItems({ items }) {
   const choose = (item) => (event) => {
     if (item.refused) return;
     event.currentTarget.closest("[popover]").hidePopover();
     item.run?.();
   };
-  const link = (item) => html`<a href=${item.href} aria-current=${item.current || undefined} onClick=${choose(item)}>${item.label}</a>`;
+  const link = (item) =>
+    html`<a href=${item.href} aria-current=${item.current || undefined} onClick=${choose(item)}>${item.label}</a>`;
   const button = (item) => html`
-    <button type="button" class=${item.danger ? "danger" : ""} aria-disabled=${Boolean(item.refused)} onClick=${choose(item)}>
+    <button
+      type="button"
+      class=${item.danger ? "danger" : ""}
+      aria-disabled=${Boolean(item.refused)}
+      onClick=${choose(item)}
+    >
       ${item.label}${item.refused && html`<small>${item.refused}</small>`}
     </button>
   `;
@@ -53,5 +63,9 @@ export function MenuItems({ items }) {
 export function Menu({ items, label, name = label ? undefined : "More actions", ...rest }) {
   items = items.filter(Boolean);
   if (items.length === 0) return null;
-  return html`<${Popover} label=${label ?? html`<${Icon} name="more" />`} name=${name} ...${rest}><${MenuItems} items=${items} /><//>`;
+  return html`
+    <${Popover} label=${label ?? html`<${Icon} name="more" />`} name=${name} ...${rest}>
+      <${MenuItems} items=${items} />
+    <//>
+  `;
 }

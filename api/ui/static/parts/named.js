@@ -1,4 +1,5 @@
-// The actions that all named objects of an organization have: applications, platforms, distributions, environments and host groups.
+// The actions that all named objects of an organization have: applications, platforms, distributions, environments and
+// host groups.
 import { orgPath, withQuery } from "../api.js";
 import { navigate } from "../router.js";
 import { formOf, textField } from "../schema.js";
@@ -11,7 +12,10 @@ export const namedFields = { name: textField("Name", { required: true }), descri
 
 const nounOf = (kind) => (kind === "hostgroup" ? "host group" : kind);
 
-/** Returns the command line that acts on an object. Host groups exist only for ComodIT and have no commands, so theirs sends the request. */
+/**
+ * Returns the command line that acts on an object. Host groups exist only for ComodIT and have no commands, so theirs
+ * sends the request.
+ */
 const lineOf = (kind, words, { method, path, fields = {} }) =>
   kind === "hostgroup" ? apiCommand(method, path, fields) : command(commandOf(kind), ...words);
 
@@ -51,7 +55,10 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       schema: formOf({ name: namedFields.name }),
       toRequest: (query) => ({ method: "PUT", query, body: undefined }),
       command: (value) =>
-        lineOf(kind, ["create", value.name, { from: name, org }], { method: "PUT", path: withQuery(`${path}/_clone`, value) }),
+        lineOf(kind, ["create", value.name, { from: name, org }], {
+          method: "PUT",
+          path: withQuery(`${path}/_clone`, value),
+        }),
     });
   const remove = () =>
     confirmDelete({

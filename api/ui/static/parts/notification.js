@@ -12,7 +12,9 @@ const announcement = signal("");
 const unannounced = new Map();
 let announceTimer;
 
-/** announce has screen readers read a message, at most every 5 s. Only the last waiting message of each topic is read. */
+/**
+ * announce has screen readers read a message, at most every 5 s. Only the last waiting message of each topic is read.
+ */
 export function announce(topic, text) {
   const flush = () => {
     announcement.value = [...unannounced.values()].join("; ");
@@ -32,13 +34,17 @@ export function useProgressAnnouncement(rollout) {
 
 /** notify shows a short text. With an organization and the id of a rollout it also shows its progress. */
 export function notify(text, org = "", id = "") {
-  notes.value = [...notes.value.filter((note) => !id || note.id !== id).slice(-2), { key: Math.random(), text, org, id }];
+  notes.value = [
+    ...notes.value.filter((note) => !id || note.id !== id).slice(-2),
+    { key: Math.random(), text, org, id },
+  ];
   announce("notification", text);
 }
 
 /**
  * write sends a request. If it causes a rollout, a notification with the title shows the progress.
- * If the server only stores it, for approval or for later, write opens that request and throws, so that no caller takes it for done.
+ * If the server only stores it, for approval or for later, write opens that request and throws, so that no caller takes
+ * it for done.
  */
 export async function write(request, title = "") {
   const Prefer = ["respond-async", request.headers?.Prefer].filter(Boolean).join(", ");
@@ -71,7 +77,12 @@ function Notification({ note }) {
   }, [expires, onItsScreen]);
   const waitsFor = rollout?.state === "running" && rollout.waiting?.find((wait) => wait.waiting.includes("offline"));
   return html`
-    <div class="notification" onPointerEnter=${() => setInUse(true)} onPointerLeave=${() => setInUse(false)} onfocusin=${() => setInUse(true)}>
+    <div
+      class="notification"
+      onPointerEnter=${() => setInUse(true)}
+      onPointerLeave=${() => setInUse(false)}
+      onfocusin=${() => setInUse(true)}
+    >
       <div class="row">
         <b class="grow">${text || inWords(rollout?.description)}</b>
         <button class="btn quiet s" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
@@ -79,14 +90,17 @@ function Notification({ note }) {
       ${
         rollout &&
         html`
-        <${ProgressBar} rollout=${rollout} />
-        <div class="row small muted">
-          <span>${sentence(rollout.state)}: ${number(finished(rollout))} of ${count(rollout.hosts, "host")}</span>
-          ${rollout.counts.failed > 0 && html`<span class="status error">${number(rollout.counts.failed)} failed</span>`}
-          <a class="link end" href=${url}>View rollout</a>
-        </div>
-        ${waitsFor && html`<p class="small muted">Waiting for the agent on ${waitsFor.host}.</p>`}
-      `
+          <${ProgressBar} rollout=${rollout} />
+          <div class="row small muted">
+            <span>${sentence(rollout.state)}: ${number(finished(rollout))} of ${count(rollout.hosts, "host")}</span>
+            ${
+              rollout.counts.failed > 0 &&
+              html`<span class="status error">${number(rollout.counts.failed)} failed</span>`
+            }
+            <a class="link end" href=${url}>View rollout</a>
+          </div>
+          ${waitsFor && html`<p class="small muted">Waiting for the agent on ${waitsFor.host}.</p>`}
+        `
       }
     </div>
   `;

@@ -26,7 +26,8 @@ function useLive(path, running, several) {
     if (!running) return;
     const abort = new AbortController();
     let timer;
-    const named = ({ host, text }) => (several ? text.replace(/[^\n]*\n|[^\n]+/g, (line) => `${nameOf(host)}: ${line}`) : text);
+    const named = ({ host, text }) =>
+      several ? text.replace(/[^\n]*\n|[^\n]+/g, (line) => `${nameOf(host)}: ${line}`) : text;
     async function poll() {
       try {
         if (!document.hidden) {
@@ -53,7 +54,11 @@ function Live({ text }) {
   const [element, atEnd] = [useRef(null), useRef(true)];
   useLayoutEffect(() => void (atEnd.current && element.current.scrollTo(0, element.current.scrollHeight)), [text]);
   const scrolled = ({ target }) => (atEnd.current = target.scrollHeight - target.scrollTop - target.clientHeight < 24);
-  return html`<pre class="code" ref=${element} tabindex="0" role="group" aria-label="Live output" onScroll=${scrolled}>${text || "No output yet."}</pre>`;
+  return html`
+    <pre class="code" ref=${element} tabindex="0" role="group" aria-label="Live output" onScroll=${scrolled}>
+      ${text || "No output yet."}
+    </pre>
+  `;
 }
 
 /** FullOutput offers the output that a host has kept as a download. Each host's own result offers it too. */
@@ -67,8 +72,12 @@ function FullOutput({ path, step, host }) {
   }
   return html`
     <div class="row wrap padded">
-      <span class="muted grow">${isPartial ? "The host has kept only the beginning of the output." : "A part of this output is omitted."}</span>
-      <button class="link" onClick=${() => download().catch(showFailure)}>Download full output of ${nameOf(host)}</button>
+      <span class="muted grow">
+        ${isPartial ? "The host has kept only the beginning of the output." : "A part of this output is omitted."}
+      </span>
+      <button class="link" onClick=${() => download().catch(showFailure)}>
+        Download full output of ${nameOf(host)}
+      </button>
     </div>
   `;
 }
@@ -81,9 +90,15 @@ function Group({ group, namesHosts = true }) {
   return html`
     <div class="result">
       <div class="row wrap padded">
-        <${Status} kind=${changeKind(state)}>${step === "command" ? sentence(state) : `${sentence(step)} ${state}`}${hosts.length > 0 && ` on ${count(hosts.length, "host")}`}<//>
+        <${Status} kind=${changeKind(state)}>
+          ${step === "command" ? sentence(state) : `${sentence(step)} ${state}`}
+          ${hosts.length > 0 && ` on ${count(hosts.length, "host")}`}
+        <//>
         <b class="anywhere">${shown.map(nameOf).join(", ")}</b>
-        ${shown.length < hosts.length && html`<button class="link" onClick=${() => setAll(true)}>and ${hosts.length - shown.length} more</button>`}
+        ${
+          shown.length < hosts.length &&
+          html`<button class="link" onClick=${() => setAll(true)}>and ${hosts.length - shown.length} more</button>`
+        }
         <span class="muted grow anywhere">${reason}</span>
         ${output && html`<${CopyButton} text=${output} />`}
       </div>
@@ -95,7 +110,8 @@ function Group({ group, namesHosts = true }) {
 
 /** useOutput reads the results of a rollout that has a check, or that has no changes and so may be a command. */
 export function useOutput(org, rollout, hosts) {
-  const executes = rollout?.waves?.check || rollout?.workflow || (hosts.length > 0 && hosts.every((row) => !row.changes?.length));
+  const executes =
+    rollout?.waves?.check || rollout?.workflow || (hosts.length > 0 && hosts.every((row) => !row.changes?.length));
   const path = rollout && executes && maySomewhere("shell", org) && orgPath(org, "rollouts", rollout.id, "output");
   const { data, error, reload } = useData(path, { ...onChanges, reveal: true });
   const groups = (data?.groups ?? []).map((group) => ({ ...group, path }));
@@ -119,7 +135,10 @@ export function Output({ org, rollout, output: { command, groups: all, error } }
     <${Card} title="Output" note=${command && html`<code class="anywhere">${command}</code>`}>
       ${running && html`<div class="result"><${Live} text=${live} /></div>`}
       ${groups.slice(0, limit).map((group) => html`<${Group} key=${group.id} group=${group} />`)}
-      ${groups.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more results</button>`}
+      ${
+        groups.length > limit &&
+        html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more results</button>`
+      }
     <//>
   `;
 }

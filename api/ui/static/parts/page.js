@@ -46,7 +46,10 @@ export const Card = ({ class: kind = "", children, ...header }) => html`
 /** Tabs links to the parts of a screen. It skips false tabs. */
 export function Tabs({ tabs, current, label = "Tabs" }) {
   const link = (tab) => html`
-    <a key=${tab.id} href=${tab.href} aria-current=${tab.id === current ? "page" : undefined}>${tab.label}${tab.badge}</a>
+    <a key=${tab.id} href=${tab.href} aria-current=${tab.id === current ? "page" : undefined}>
+      ${tab.label}
+      ${tab.badge}
+    </a>
   `;
   return html`<nav class="tabs" aria-label=${label}>${tabs.filter(Boolean).map(link)}</nav>`;
 }
@@ -54,7 +57,11 @@ export function Tabs({ tabs, current, label = "Tabs" }) {
 /** Facts shows pairs of name and value in a line. It skips those without a value. */
 export function Facts({ items }) {
   const known = items.filter((item) => item && (item[1] || item[1] === 0));
-  return html`<dl class="facts">${known.map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  return html`
+    <dl class="facts">
+      ${known.map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}
+    </dl>
+  `;
 }
 
 /** EmptyState explains a place where nothing exists yet. Its children are the first step. */

@@ -8,7 +8,10 @@ const typingMs = 250;
 const namedHosts = 3;
 const uploads = new WeakMap();
 
-/** requestKey returns a string that changes when the request does. An upload is compared by identity: keep it with useMemo. */
+/**
+ * requestKey returns a string that changes when the request does. An upload is compared by identity: keep it with
+ * useMemo.
+ */
 function requestKey(request) {
   const { body } = request;
   if ((body instanceof FormData || body instanceof Blob) && !uploads.has(body)) uploads.set(body, Math.random());
@@ -16,8 +19,9 @@ function requestKey(request) {
 }
 
 /**
- * usePlan returns {plan, error, current} of the dry run of a request. While the request changes, the last plan stays, and current is false.
- * Send the request with {plan: plan.id} in its query. After a 409, renew asks for the plan again; renewing is true until that is there.
+ * usePlan returns {plan, error, current} of the dry run of a request. While the request changes, the last plan stays,
+ * and current is false. Send the request with {plan: plan.id} in its query. After a 409, renew asks for the plan again;
+ * renewing is true until that is there.
  * @param {import("../api.js").Request | null} request
  */
 export function usePlan(request) {
@@ -30,7 +34,12 @@ export function usePlan(request) {
     let timer = setTimeout(ask, result.key ? typingMs : 0);
     async function ask() {
       try {
-        const { data } = await send({ ...request, as: undefined, query: { ...request.query, dry_run: true }, signal: abort.signal });
+        const { data } = await send({
+          ...request,
+          as: undefined,
+          query: { ...request.query, dry_run: true },
+          signal: abort.signal,
+        });
         setResult({ key, round, plan: data });
       } catch (error) {
         if (abort.signal.aborted) return;
@@ -44,7 +53,13 @@ export function usePlan(request) {
     };
   }, [key, round]);
   const { plan, error } = request ? result : {};
-  return { plan, error, current: result.key === key, renewing: result.round !== round, renew: () => setRound(round + 1) };
+  return {
+    plan,
+    error,
+    current: result.key === key,
+    renewing: result.round !== round,
+    renew: () => setRound(round + 1),
+  };
 }
 
 /** hostNames names the first of a list of ENVIRONMENT/HOST. */
@@ -54,20 +69,31 @@ function hostNames(hosts, most = namedHosts) {
 }
 
 /** ApplicationOf names the application that a step belongs to. */
-export const ApplicationOf = ({ task }) => task.application && html` <span class="muted application-of">in ${task.application}</span>`;
+export const ApplicationOf = ({ task }) =>
+  task.application && html` <span class="muted application-of">in ${task.application}</span>`;
 
 function Step(task, i) {
   // The step of a playbook has a diff for each changed file of its tree.
   const texts = task.diff?.split(/^(?=--- .*\n\+\+\+ .*\n@@ )/m);
-  const fileName = (text) => texts.length > 1 && html`<p class="remark mono">${text.match(/^[-+]{3} [ab]\/(.*)/m)?.[1]}</p>`;
-  const diff = task.diff && texts.map((text) => html`${fileName(text)}<${Diff} text=${text} label="Difference of ${task.resource}" />`);
+  const fileName = (text) =>
+    texts.length > 1 && html`<p class="remark mono">${text.match(/^[-+]{3} [ab]\/(.*)/m)?.[1]}</p>`;
+  const diff =
+    task.diff &&
+    texts.map((text) => html`${fileName(text)}<${Diff} text=${text} label="Difference of ${task.resource}" />`);
   const folded = diff && task.action === "render"; // whole files for a platform would push the button off the screen
-  const effect = [task.foreign ? `${task.effect} (not created by Muster)` : task.effect, task.detail].filter(Boolean).join(": ");
+  const effect = [task.foreign ? `${task.effect} (not created by Muster)` : task.effect, task.detail]
+    .filter(Boolean)
+    .join(": ");
   const remarks = [task.drift && `Now: ${task.drift}`, effect, task.note];
   return html`
     <li>
       <p><span class="position">${i + 1}</span>${sentence(task.description)}<${ApplicationOf} task=${task} /></p>
-      ${remarks.filter(Boolean).map((remark) => html`<p class="remark ${task.foreign && remark === effect ? "differs" : ""}">${sentence(remark)}</p>`)}
+      ${remarks
+        .filter(Boolean)
+        .map(
+          (remark) =>
+            html`<p class="remark ${task.foreign && remark === effect ? "differs" : ""}">${sentence(remark)}</p>`,
+        )}
       ${task.error && html`<p class="remark removed">Would fail: ${task.error}</p>`}
       ${folded ? html`<details><summary class="remark">Show the file</summary>${diff}</details>` : diff}
     </li>
@@ -94,7 +120,10 @@ const fails = (group) => group.tasks.some((task) => task.error);
 function groupsOf(plan) {
   const tasksOf = (host) => [...(host.machine ?? []), ...(host.changes ?? []).flatMap((change) => change.tasks)];
   const equal = Map.groupBy(plan.hosts ?? [], (host) => JSON.stringify(tasksOf(host)));
-  const groups = [...equal.values()].map((hosts) => ({ hosts: hosts.map((host) => host.host), tasks: tasksOf(hosts[0]) }));
+  const groups = [...equal.values()].map((hosts) => ({
+    hosts: hosts.map((host) => host.host),
+    tasks: tasksOf(hosts[0]),
+  }));
   const prefix = plan.operations ? "Resulting changes on " : "";
   return groups
     .filter((group) => group.tasks.length > 0)
@@ -109,7 +138,8 @@ function workflowGroupsOf(plan) {
     note: script ? `Script: ${script}` : reason,
     error,
   });
-  const tasksOf = ({ webhook, operations }) => (webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task));
+  const tasksOf = ({ webhook, operations }) =>
+    webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task);
   const equal = Map.groupBy(plan.operations ?? [], (entry) => JSON.stringify([entry.step, tasksOf(entry)]));
   return [...equal.values()].map((entries) => {
     const stage = entries[0].step && `Stage ${entries[0].step.replace("/", ", ")}`;
@@ -118,9 +148,14 @@ function workflowGroupsOf(plan) {
   });
 }
 
-/** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */
+/**
+ * affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move
+ * does.
+ */
 export function affectedHosts(plan) {
-  const spared = [plan.skipped, plan.missed, plan.refused].flatMap((groups) => groups ?? []).flatMap((group) => group.hosts);
+  const spared = [plan.skipped, plan.missed, plan.refused]
+    .flatMap((groups) => groups ?? [])
+    .flatMap((group) => group.hosts);
   return plan.selected ? plan.selected.length - spared.length : (plan.count ?? 0);
 }
 
@@ -156,38 +191,84 @@ export function Plan({ plan }) {
   const [shown, setShown] = useState(5);
   if (!plan?.dryRun) return null;
   if (plan.untried)
-    return html`<div class="plan"><p class="muted">This request takes effect immediately. The server cannot preview it.</p></div>`;
+    return html`
+      <div class="plan"><p class="muted">This request takes effect immediately. The server cannot preview it.</p></div>
+    `;
   const hosts = affectedHosts(plan) - (plan.observed ?? 0);
   const effect = plan.effect ?? "will change";
   const groups = [...workflowGroupsOf(plan), ...groupsOf(plan)];
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
-  const foreign = new Set(groups.flatMap((group) => group.tasks).flatMap((task) => (task.foreign ? task.resource : [])));
-  const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
+  const foreign = new Set(
+    groups.flatMap((group) => group.tasks).flatMap((task) => (task.foreign ? task.resource : [])),
+  );
+  const exception = (kind, word) => (group) =>
+    html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
     <div class="plan">
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
-      ${plan.observed > 0 && html`<p class="muted">${count(plan.observed, "observed host")} will only be compared with the desired state.</p>`}
-      ${foreign.size > 0 && html`<p class="differs anywhere">This overwrites what Muster did not create: ${[...foreign].join(", ")}</p>`}
+      ${
+        plan.observed > 0 &&
+        html`
+          <p class="muted">${count(plan.observed, "observed host")} will only be compared with the desired state.</p>
+        `
+      }
+      ${
+        foreign.size > 0 &&
+        html`<p class="differs anywhere">This overwrites what Muster did not create: ${[...foreign].join(", ")}</p>`
+      }
       ${plan.siteWarnings?.map((warning) => html`<p class="differs">${sentence(warning)}.</p>`)}
       ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${plan.machines?.map(({ host, effect }) => html`<p class="differs">${host}: ${effect}.</p>`)}
-      ${plan.newSecrets?.map(({ name, hosts }) => html`<p class="differs">New secrets: ${hostNames(hosts)} ${hosts.length === 1 ? "receives" : "receive"} ${name}</p>`)}
+      ${plan.newSecrets?.map(
+        ({ name, hosts }) =>
+          html`
+            <p class="differs">
+              New secrets: ${hostNames(hosts)} ${hosts.length === 1 ? "receives" : "receive"} ${name}
+            </p>
+          `,
+      )}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.offboarding?.map((report) => html`<${Screen} file="offboarding" props=${{ report }} />`)}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.missed?.map(exception("removed", "Skips"))}
       ${plan.skipped?.map(exception("muted", "Skips"))}
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}
       ${[...risks].map((risk) => html`<p class="remark differs">${risk}</p>`)}
-      ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
+      ${[...warnings].map(([reason, same]) =>
+        exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }),
+      )}
       ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.title} ...${group} first=${i === 0} />`)}
-      ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}
-      ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown. Asked ${plan.asked ?? 0} of ${count(plan.count, "host")} what is on their machines.</p>`}
-      ${!plan.id && html`<p class="differs">This plan is too large to lock in, so hosts may also receive later edits.</p>`}
-      ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you don't have permission to see will change, too.</p>`}
+      ${
+        groups.length > shown &&
+        html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`
+      }
+      ${
+        plan.leftOut > 0 &&
+        html`
+          <p class="muted">
+            The steps of ${count(
+              plan.leftOut,
+              "more host",
+            )} are not shown. Asked ${plan.asked ?? 0} of ${count(plan.count, "host")} what is on their machines.
+          </p>
+        `
+      }
+      ${
+        !plan.id &&
+        html`<p class="differs">This plan is too large to lock in, so hosts may also receive later edits.</p>`
+      }
+      ${
+        plan.noAccessToAllResources &&
+        html`<p class="differs">Hosts that you don't have permission to see will change, too.</p>`
+      }
       ${
         plan.selected?.length > 1 &&
-        html`<details><summary>All ${count(plan.selected.length, "selected host")}</summary><p>${hostNames(plan.selected, 10_000)}</p></details>`
+        html`
+          <details>
+            <summary>All ${count(plan.selected.length, "selected host")}</summary>
+            <p>${hostNames(plan.selected, 10_000)}</p>
+          </details>
+        `
       }
     </div>
   `;

@@ -21,10 +21,12 @@ export function PlaybookCoverage({ path, name }) {
   if (!coverage) return null;
   const tasks = ([kind, words]) =>
     coverage[kind].count > 0 &&
-    html`<details>
-      <summary>${count(coverage[kind].count, "task")} ${words}</summary>
-      <ul>${coverage[kind].tasks?.map((task) => html`<li class="mono anywhere">${task}</li>`)}</ul>
-    </details>`;
+    html`
+      <details>
+        <summary>${count(coverage[kind].count, "task")} ${words}</summary>
+        <ul>${coverage[kind].tasks?.map((task) => html`<li class="mono anywhere">${task}</li>`)}</ul>
+      </details>
+    `;
   return html`
     <div class="padded">
       <h3>Playbook ${name}</h3>
@@ -34,11 +36,15 @@ export function PlaybookCoverage({ path, name }) {
   `;
 }
 
-/** PlaybookDiffs shows the drifted files of a playbook. Each reading is audited, so it is repeated only when version changes. */
+/**
+ * PlaybookDiffs shows the drifted files of a playbook. Each reading is audited, so it is repeated only when version
+ * changes.
+ */
 export function PlaybookDiffs({ path, name, version }) {
   const { data, error, reload } = useData(withQuery(statePath(path, name), { diff: true }), { on: [] });
   useLayoutEffect(() => reload, [version]);
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
-  const file = ({ path, diff }) => html`<h4 class="mono">${path}</h4><${DiffBox} text=${diff} label="Difference of ${path}" />`;
+  const file = ({ path, diff }) =>
+    html`<h4 class="mono">${path}</h4><${DiffBox} text=${diff} label="Difference of ${path}" />`;
   return data?.status[name].diffs?.map(file) ?? null;
 }

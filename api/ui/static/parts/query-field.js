@@ -14,9 +14,13 @@ function divide(query) {
 }
 
 /** queryOf joins tags and text. A key whose value is not typed yet is omitted. */
-const queryOf = ({ tags, text }) => [...tags, ...splitQuery(text).filter((term) => parseTerm(term).values.length)].join(" ");
+const queryOf = ({ tags, text }) =>
+  [...tags, ...splitQuery(text).filter((term) => parseTerm(term).values.length)].join(" ");
 
-/** QueryField edits a query. suggestions are whole terms, or keys with their colon; suggestPath names a route that has more. */
+/**
+ * QueryField edits a query. suggestions are whole terms, or keys with their colon; suggestPath names a route that has
+ * more.
+ */
 export function QueryField({
   value,
   onChange,
@@ -26,11 +30,15 @@ export function QueryField({
   placeholder = "Filter by name, key:value or -key:value",
 }) {
   const [draft, setDraft] = useState(() => divide(value));
-  const [active, setActive] = useState(null); // the index of the chosen suggestion; -1 for none, null while they are closed
+  // the index of the chosen suggestion; -1 for none, null while they are closed
+  const [active, setActive] = useState(null);
   const input = useRef(null);
   const { tags, text } = queryOf(draft) === value ? draft : divide(value);
   const typed = text.match(/-?(\S*)$/)[1];
-  const found = useData(active !== null && typed && suggestPath && withQuery(suggestPath, { q: typed }), { on: [], keep: true });
+  const found = useData(active !== null && typed && suggestPath && withQuery(suggestPath, { q: typed }), {
+    on: [],
+    keep: true,
+  });
   const known = new Set([...(found.data?.items.map((item) => item.value) ?? []), ...suggestions]);
   const fits = (term) => term !== typed && !tags.includes(term) && term.toLowerCase().includes(typed.toLowerCase());
   const offered = active !== null && typed ? [...known].filter(fits).slice(0, 8) : [];
@@ -44,7 +52,8 @@ export function QueryField({
   function type(next) {
     const termEnded = splitQuery(`${next}x`).at(-1) === "x";
     const parts = divide(next);
-    if (termEnded && parts.tags.length) update({ tags: [...tags, ...parts.tags], text: parts.text && `${parts.text} ` });
+    if (termEnded && parts.tags.length)
+      update({ tags: [...tags, ...parts.tags], text: parts.text && `${parts.text} ` });
     else update({ tags, text: next });
   }
   const accept = (term) => type(text.slice(0, -typed.length) + term + (/[:.]$/.test(term) ? "" : " "));
@@ -68,16 +77,38 @@ export function QueryField({
     </button>
   `;
   const option = (term, i) =>
-    html`<li role="option" id="suggestion-${i}" aria-selected=${i === active} onClick=${() => accept(term)}>${term}</li>`;
+    html`
+      <li role="option" id="suggestion-${i}" aria-selected=${i === active} onClick=${() => accept(term)}>${term}</li>
+    `;
   return html`
     <div class="query" role="search" aria-label=${label}>
       <${Icon} name="search" />${tags.map(tag)}
-      <input ref=${input} value=${text} placeholder=${placeholder} autocomplete="off" autocapitalize="off" spellcheck=${false}
-        role="combobox" aria-label=${label} aria-expanded=${offered.length > 0} aria-controls="suggestions"
+      <input
+        ref=${input}
+        value=${text}
+        placeholder=${placeholder}
+        autocomplete="off"
+        autocapitalize="off"
+        spellcheck=${false}
+        role="combobox"
+        aria-label=${label}
+        aria-expanded=${offered.length > 0}
+        aria-controls="suggestions"
         aria-activedescendant=${offered[active] && `suggestion-${active}`}
-        onInput=${(event) => type(event.target.value)} onKeyDown=${keyDown} onBlur=${() => setActive(null)} />
-      <ul id="suggestions" class="suggestions" role="listbox" aria-label="Suggestions" hidden=${!offered.length}
-        onMouseDown=${(event) => event.preventDefault()}>${offered.map(option)}</ul>
+        onInput=${(event) => type(event.target.value)}
+        onKeyDown=${keyDown}
+        onBlur=${() => setActive(null)}
+      />
+      <ul
+        id="suggestions"
+        class="suggestions"
+        role="listbox"
+        aria-label="Suggestions"
+        hidden=${!offered.length}
+        onMouseDown=${(event) => event.preventDefault()}
+      >
+        ${offered.map(option)}
+      </ul>
     </div>
   `;
 }

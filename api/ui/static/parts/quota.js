@@ -42,6 +42,10 @@ export function editQuota({ organization, quota }) {
 
 /** SiteTabs links the lists for cluster administrators. */
 export function SiteTabs({ current }) {
-  const tabs = ["Users", "Organizations", "Audit"].map((label) => ({ id: label.toLowerCase(), label, href: `/${label.toLowerCase()}` }));
+  const tabs = ["Users", "Organizations", "Audit"].map((label) => ({
+    id: label.toLowerCase(),
+    label,
+    href: `/${label.toLowerCase()}`,
+  }));
   return html`<${Tabs} tabs=${tabs} current=${current} />`;
 }

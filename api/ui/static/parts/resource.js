@@ -32,7 +32,8 @@ export function FileDiff({ org, env, host, resource, version }) {
   const { application, name } = parseResource(resource);
   const allowed = may("shell", org, env, host);
   const path = hostPath(org, env, host, "applications", application, "files", name, "diff");
-  const masked = useData(allowed && path, { on: [], reveal: true }); // the server masks a diff unless the query says reveal
+  // the server masks a diff unless the query says reveal
+  const masked = useData(allowed && path, { on: [], reveal: true });
   const [revealed, setRevealed] = useState({ of: "", data: undefined, error: undefined });
   useLayoutEffect(() => masked.reload, [version]);
   const isRevealed = revealed.of === path + version;
@@ -42,12 +43,17 @@ export function FileDiff({ org, env, host, resource, version }) {
       .then((answer) => setRevealed({ of: path + version, data: answer.data, error: undefined }))
       .catch((refusal) => setRevealed({ of: path + version, data: undefined, error: refusal }));
   if (!allowed)
-    return html`<p class="muted">To see the lines, you need permission to run commands on this host, because a file may contain secrets.</p>`;
+    return html`
+      <p class="muted">
+        To see the lines, you need permission to run commands on this host, because a file may contain secrets.
+      </p>
+    `;
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
   if (!data) return html`<p class="muted">Asking the agent for the file</p>`;
   if (!data.diff) return html`<p class="muted">${sentence(data.note ?? "the content is as expected")}.</p>`;
   const [first, second] = data.diff.split("\n");
-  const fromMachine = first.endsWith("(on the machine)") || (first.endsWith("/dev/null") && !second.endsWith("(on the machine)"));
+  const fromMachine =
+    first.endsWith("(on the machine)") || (first.endsWith("/dev/null") && !second.endsWith("(on the machine)"));
   const [from, to] = fromMachine ? ["actual", "expected"] : ["expected", "actual"];
   const mayReveal = data === masked.data && data.diff.includes(MASK) && may("secrets", org, env, host);
   return html`

@@ -10,9 +10,14 @@ import { Diff } from "./diff.js";
 import { Card } from "./page.js";
 
 /** The options of useData for revisions. They have no events of their own, and many kinds of objects create them. */
-export const onRevisions = { on: ["rollout", "change", "presence", "host", "setting", "application", "role", "hostgroup", "context"] };
+export const onRevisions = {
+  on: ["rollout", "change", "presence", "host", "setting", "application", "role", "hostgroup", "context"],
+};
 
-/** useTracks returns what each environment runs and what is waiting for it. The list is empty unless one has promoteFrom. */
+/**
+ * useTracks returns what each environment runs and what is waiting for it. The list is empty unless one has
+ * promoteFrom.
+ */
 export const useTracks = (org) => useData(orgPath(org, "tracks", ""), { on: [...onRevisions.on, "environment"] });
 
 /** waitingCount returns how many revisions are waiting for promotion to a track. */
@@ -21,7 +26,10 @@ export const waitingCount = ({ waiting, moreWaiting = 0 }) => waiting.length + m
 /** summaryOf returns the subject of a revision's commit, or else its title. */
 export const summaryOf = ({ commit, message, title }) => (commit && message ? message.split("\n")[0] : title);
 
-/** ChangedObjects shows a card for each object in the diff of a revision or a promotion. diff is undefined while it loads. */
+/**
+ * ChangedObjects shows a card for each object in the diff of a revision or a promotion. diff is undefined while it
+ * loads.
+ */
 export function ChangedObjects({ diff }) {
   const change = ({ name, action, diff: text, note }, i) => html`
     <${Card} key=${i} title=${sentence(name)} note=${action}>

@@ -20,7 +20,10 @@ const shortList = 20;
 
 const duration = ({ started, finished }) => took({ started, ended: finished });
 
-/** useRuns is useData for a run or a list of runs. Steps cause no events, so it also reads again each second while a run goes on. */
+/**
+ * useRuns is useData for a run or a list of runs. Steps cause no events, so it also reads again each second while a run
+ * goes on.
+ */
 export function useRuns(path) {
   const source = useData(path);
   const running = (source.data?.items ?? [source.data]).some((run) => run && isBusy(run));
@@ -31,7 +34,10 @@ export function useRuns(path) {
   return source;
 }
 
-/** isBusy reports whether a run or one of its hosts is working, as a host may be after a pause, a failure or a cancellation. */
+/**
+ * isBusy reports whether a run or one of its hosts is working, as a host may be after a pause, a failure or a
+ * cancellation.
+ */
 const isBusy = (run) => run.state === "running" || run.counts.running > 0;
 
 /** countsText describes the hosts of a run, such as "3 succeeded, 1 failed". */
@@ -53,17 +59,26 @@ function RunStep({ step, title = step.title, children }) {
       <span aria-hidden="true"><${Icon} name=${icon} /></span>
       <b class="anywhere">${title}</b>
       <span class="muted num">${[sentence(state), duration(step)].filter(Boolean).join(", ")}</span>
-      ${reason && html`<small>${sentence(reason)}</small>`} ${error && html`<small class="mono" tabindex="0">${error}</small>`} ${children}
+      ${reason && html`<small>${sentence(reason)}</small>`} ${
+        error && html`<small class="mono" tabindex="0">${error}</small>`
+      } ${children}
     </li>
   `;
 }
 
 function HostQueue({ org, queue }) {
   const { environment, host, state, reason, error, operations = [] } = queue;
-  const own = [reason, error].filter((text) => text && !operations.some((step) => text.includes(step.error || step.reason)));
+  const own = [reason, error].filter(
+    (text) => text && !operations.some((step) => text.includes(step.error || step.reason)),
+  );
   return html`
-    <${Card} title=${queue.canonicalName} note=${html`<${RunState} state=${state} />`}
-      actions=${html`<a class="link" href=${hostURL(org, environment, host)} aria-label="Open host ${host}">Open host</a>`}>
+    <${Card}
+      title=${queue.canonicalName}
+      note=${html`<${RunState} state=${state} />`}
+      actions=${html`
+        <a class="link" href=${hostURL(org, environment, host)} aria-label="Open host ${host}">Open host</a>
+      `}
+    >
       ${own.map((text) => html`<p class="padded muted">${sentence(text)}</p>`)}
       <ol class="steps">${operations.map((step) => html`<${RunStep} key=${step.position} step=${step} />`)}</ol>
     <//>
@@ -84,29 +99,56 @@ function HostQueues({ org, id, workflow, queues }) {
   const hidden = queues.length - shown.length;
   return html`
     ${shown.map((queue) => html`<${HostQueue} key=${queue.canonicalName} org=${org} queue=${queue} />`)}
-    ${hidden > 0 && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show ${count(Math.min(hidden, 100), "more host")}</button>`}
+    ${
+      hidden > 0 &&
+      html`
+        <button class="more" onClick=${() => setLimit(limit + 100)}>
+          Show ${count(Math.min(hidden, 100), "more host")}
+        </button>
+      `
+    }
     <${Output} org=${org} rollout=${rollout} output=${output} />
   `;
 }
 
 /** Stages shows the stages of a run, and the hosts of those that have started. */
 function Stages({ org, stages }) {
-  const titleOf = ({ name, workflow, webhook }) => `${name}: ${webhook ? `webhook ${webhook}` : `workflow ${workflow}`}`;
+  const titleOf = ({ name, workflow, webhook }) =>
+    `${name}: ${webhook ? `webhook ${webhook}` : `workflow ${workflow}`}`;
   const current = stages.findLast((stage) => stage.hosts);
   const link = (stage) => html`
-    <small><a class="link" href=${orgURL(org, "workflows", stage.workflow, stage.rollout)}>View the hosts of ${stage.name}</a></small>
+    <small>
+      <a class="link" href=${orgURL(org, "workflows", stage.workflow, stage.rollout)}>
+        View the hosts of ${stage.name}
+      </a>
+    </small>
   `;
-  const item = (stage) => html`<${RunStep} key=${stage.name} step=${stage} title=${titleOf(stage)}>${stage.rollout && link(stage)}<//>`;
+  const item = (stage) =>
+    html`<${RunStep} key=${stage.name} step=${stage} title=${titleOf(stage)}>${stage.rollout && link(stage)}<//>`;
   return html`
     <${Card} title="Stages"><ol class="steps">${stages.map(item)}</ol><//>
-    ${current && html`<${HostQueues} key=${current.rollout} org=${org} id=${current.rollout} workflow=${current.workflow} queues=${current.hosts} />`}
+    ${
+      current &&
+      html`
+        <${HostQueues}
+          key=${current.rollout}
+          org=${org}
+          id=${current.rollout}
+          workflow=${current.workflow}
+          queues=${current.hosts}
+        />
+      `
+    }
   `;
 }
 
 const controls = {
   pause: { label: "Pause", text: "No more steps start until you resume. Running steps finish." },
   resume: { label: "Resume", text: "The run continues where it was paused." },
-  retry: { label: "Retry", text: "Repeats the step that failed, and continues from there. Earlier steps are not repeated." },
+  retry: {
+    label: "Retry",
+    text: "Repeats the step that failed, and continues from there. Earlier steps are not repeated.",
+  },
   skip: {
     label: "Skip and continue",
     text: "Skips the host that failed or that the run is waiting for, and continues with the other hosts.",
@@ -133,7 +175,9 @@ export function Run({ org, name, run: id }) {
     { label: name, href: orgURL(org, "workflows", name) },
   ];
   const actions = Object.keys(controls).filter((action) => run?.actions?.includes(action));
-  const note = html`<span role="status">${run && html`<${StatusTag} kind=${changeKind(run.state)}>${sentence(run.state)}<//>`}</span>`;
+  const note = html`
+    <span role="status">${run && html`<${StatusTag} kind=${changeKind(run.state)}>${sentence(run.state)}<//>`}</span>
+  `;
   const facts = run && [
     ["By", run.actor],
     ["Started", html`<${Time} value=${run.created} />`],
@@ -142,7 +186,12 @@ export function Run({ org, name, run: id }) {
     !run.stages && ["Rollout", html`<a class="link mono" href=${orgURL(org, "rollouts", id)}>${id}</a>`],
   ];
   return html`
-    <${Page} title="Run of ${name}" note=${note} crumbs=${crumbs} command=${command("workflow", "history", name, id, { org })}>
+    <${Page}
+      title="Run of ${name}"
+      note=${note}
+      crumbs=${crumbs}
+      command=${command("workflow", "history", name, id, { org })}
+    >
       ${actions.map((action) => button(control(org, name, id, action)))}
     <//>
     <${ErrorMessage} error=${error} />

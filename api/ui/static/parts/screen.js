@@ -14,7 +14,8 @@ export function Screen({ file, props }) {
       setLoaded(file);
     };
     // During an upgrade the request may reach a node of another version, which does not have the file.
-    const fail = (error) => (error instanceof TypeError ? dispatchEvent(new Event("muster:outdated")) : reportError(error));
+    const fail = (error) =>
+      error instanceof TypeError ? dispatchEvent(new Event("muster:outdated")) : reportError(error);
     if (!loaded.has(file)) import(`../screens/${file}.js`).then(show, fail);
   }, [file]);
   if (crash) return html`<${ErrorMessage} error=${`This screen failed: ${crash.message}. Reload the page.`} />`;

@@ -30,7 +30,10 @@ function Author({ level, name }) {
   const { org, env, host } = level.flags;
   const log = host ? hostPath(org, env, host) : env ? orgPath(org, "environments", env) : orgPath(org);
   const object = decodeURIComponent(settingPath(level, name)).split("/").slice(3).join("/"); // within the organization
-  const { data } = useData(withQuery(`${log}/audit/`, { object, kind: "setting", order: "newest", limit: 1 }), onSettings);
+  const { data } = useData(
+    withQuery(`${log}/audit/`, { object, kind: "setting", order: "newest", limit: 1 }),
+    onSettings,
+  );
   const record = data?.items[0];
   return record && html` by ${record.username}, <${Time} value=${record.timestamp} />`;
 }
@@ -57,11 +60,30 @@ export function Origin({ level, setting, verb }) {
     <p class="origin">
       ${verb} ${setting.link || setting.property || brief(setting.value)}, set on${" "}
       <a href=${withQuery(level.url, { key: setting.key })}>${levelText(level)}</a>
-      <${Author} level=${level} name=${setting.key} />. ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`}
-      ${mayShare && html` <button type="button" class="link" onClick=${() => shareSecret(level, setting.key)}>Share</button>`}
+      <${Author} level=${level} name=${setting.key} />. ${
+        mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`
+      }
+      ${
+        mayShare &&
+        html` <button type="button" class="link" onClick=${() => shareSecret(level, setting.key)}>Share</button>`
+      }
     </p>
-    ${setting.site && html`<p class="origin">Site ${setting.site} owns this setting, and its next apply undoes edits that you make here.</p>`}
-    ${setting.sealed && html`<p class="origin">This secret is sealed in a site. If you change it here, the next <code>muster apply</code> restores the sealed value.</p>`}
+    ${
+      setting.site &&
+      html`
+        <p class="origin">
+          Site ${setting.site} owns this setting, and its next apply undoes edits that you make here.
+        </p>
+      `
+    }
+    ${
+      setting.sealed &&
+      html`
+        <p class="origin">
+          This secret is sealed in a site. If you change it here, the next <code>muster apply</code> restores the sealed value.
+        </p>
+      `
+    }
     ${setting.generated && html`<p class="origin">Muster generated it for this host.</p>`}
     ${setting.hosts && setting.value?.length > 0 && html`<pre class="code boxed">${hostLines(setting.value)}</pre>`}
     <${ErrorMessage} error=${setting.problem} />
@@ -75,8 +97,13 @@ export function LevelChoice({ levels, level }) {
   const id = ({ kind, name }) => `${kind}:${name}`;
   const schema = {
     enum: levels.map(id),
-    enumNames: levels.map(({ kind, label, name }) => (["role", "hostgroup"].includes(kind) ? `${label} ${name}` : label)),
+    enumNames: levels.map(({ kind, label, name }) =>
+      ["role", "hostgroup"].includes(kind) ? `${label} ${name}` : label,
+    ),
   };
   const choose = (chosen) => setParams({ level: chosen });
-  return levels.length > 1 && html`<${SchemaForm} label="Set at level" schema=${schema} value=${id(level)} onChange=${choose} />`;
+  return (
+    levels.length > 1 &&
+    html`<${SchemaForm} label="Set at level" schema=${schema} value=${id(level)} onChange=${choose} />`
+  );
 }

@@ -21,7 +21,8 @@ const prefixOf = (level) =>
 
 /** Opens the form that shares a secret of a level. */
 export function shareSecret(level, key) {
-  const description = "An environment, or a host as ENVIRONMENT/HOST. Anyone who can deploy there can then read the secret.";
+  const description =
+    "An environment, or a host as ENVIRONMENT/HOST. Anyone who can deploy there can then read the secret.";
   openEdit({
     title: `Share ${key}`,
     verb: "Share",
@@ -29,7 +30,10 @@ export function shareSecret(level, key) {
     schema: formOf({ with: textField("Share with", { required: true, description }) }),
     toRequest: (value) => ({ body: { setting: `${prefixOf(level)}settings/${key}`, with: value.with } }),
     command: (value) =>
-      levelCommand(level, ["secret", "share", key, { with: value.with }], { method: "POST", path: orgPath(level.flags.org, "_share") }),
+      levelCommand(level, ["secret", "share", key, { with: value.with }], {
+        method: "POST",
+        path: orgPath(level.flags.org, "_share"),
+      }),
   });
 }
 
@@ -49,12 +53,18 @@ export function isolationAction(org, { name, path }, isolated) {
       request,
       command: command("env", "edit", name, { isolated: !isolated || OFF, org }),
     });
-  return { label, run, refused: isolated && !may("admin", org) ? "Only an administrator of the organization may do this." : "" };
+  return {
+    label,
+    run,
+    refused: isolated && !may("admin", org) ? "Only an administrator of the organization may do this." : "",
+  };
 }
 
 function mayUnshare(org, { setting }) {
   const [collection, env, inner, host] = setting.split("/");
-  return collection === "environments" ? may("secrets", org, env, inner === "hosts" ? host : undefined) : may("secrets", org);
+  return collection === "environments"
+    ? may("secrets", org, env, inner === "hosts" ? host : undefined)
+    : may("secrets", org);
 }
 
 /** Lists the secrets that are shared from a level or with it. The organization lists all of them. */
@@ -73,7 +83,8 @@ export function Shares({ org, level }) {
       request: { method: "POST", path: orgPath(org, "_unshare"), body: share },
     });
   const button = (share) =>
-    mayUnshare(org, share) && html`<button type="button" class="link" onClick=${() => unshare(share)}>Stop sharing</button>`;
+    mayUnshare(org, share) &&
+    html`<button type="button" class="link" onClick=${() => unshare(share)}>Stop sharing</button>`;
   const columns = [
     { title: "Secret", value: (share) => share.setting, class: "mono truncate" },
     {
@@ -85,7 +96,12 @@ export function Shares({ org, level }) {
   ];
   return html`
     <${Card} title="Shared secrets">
-      <${Table} label="Shared secrets" rows=${rows} columns=${columns} rowKey=${(share) => `${share.setting} ${share.with}`} />
+      <${Table}
+        label="Shared secrets"
+        rows=${rows}
+        columns=${columns}
+        rowKey=${(share) => `${share.setting} ${share.with}`}
+      />
     <//>
   `;
 }

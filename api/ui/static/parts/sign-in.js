@@ -6,7 +6,10 @@ import { ErrorMessage } from "./error.js";
 import { Field } from "./field.js";
 import { Brand } from "./icon.js";
 
-/** SignInForm asks for the password, and then for a one-time code if the account needs one. known is the user who signs in again. */
+/**
+ * SignInForm asks for the password, and then for a one-time code if the account needs one. known is the user who signs
+ * in again.
+ */
 export function SignInForm({ known, children }) {
   const { oidc } = loginMethods.value;
   const [username, setUsername] = useState(known ?? "");
@@ -42,19 +45,49 @@ export function SignInForm({ known, children }) {
   return html`
     <form class="form sign-in" onSubmit=${submit}>
       ${children}
-      <${Field} label="User name" name="username" autocomplete="username" autocapitalize="off" required readonly=${Boolean(known)}
-        value=${username} onInput=${setUsername} />
-      <${Field} label="Password" name="password" type="password" autocomplete="current-password" required
-        value=${password} onInput=${setPassword} />
+      <${Field}
+        label="User name"
+        name="username"
+        autocomplete="username"
+        autocapitalize="off"
+        required
+        readonly=${Boolean(known)}
+        value=${username}
+        onInput=${setUsername}
+      />
+      <${Field}
+        label="Password"
+        name="password"
+        type="password"
+        autocomplete="current-password"
+        required
+        value=${password}
+        onInput=${setPassword}
+      />
       ${
         code !== null &&
-        html`<${Field} label="One-time code" name="code" help="The six digits of your authenticator app." inputmode="numeric"
-        autocomplete="one-time-code" required value=${code} onInput=${setCode} />`
+        html`
+          <${Field}
+            label="One-time code"
+            name="code"
+            help="The six digits of your authenticator app."
+            inputmode="numeric"
+            autocomplete="one-time-code"
+            required
+            value=${code}
+            onInput=${setCode}
+          />
+        `
       }
       <${ErrorMessage} error=${error} />
-      <button class="btn primary" aria-disabled=${busy || wait > 0}>${wait > 0 ? `Try again in ${wait} s` : "Sign in"}</button>
+      <button class="btn primary" aria-disabled=${busy || wait > 0}>
+        ${wait > 0 ? `Try again in ${wait} s` : "Sign in"}
+      </button>
       ${oidc && html`<a class="btn" href=${provider} target=${known && "_blank"}>Sign in with ${oidc}</a>`}
-      ${known && html`<button type="button" class="btn quiet" onClick=${() => signOut().catch(setError)}>Sign out</button>`}
+      ${
+        known &&
+        html`<button type="button" class="btn quiet" onClick=${() => signOut().catch(setError)}>Sign out</button>`
+      }
     </form>
   `;
 }
@@ -63,7 +96,9 @@ export function SignInForm({ known, children }) {
 const Question = ({ username }) => html`
   <div class="form sign-in">
     <h1>Sign in as ${username}?</h1>
-    <p>This link leads to the account <strong>${username}</strong>. Continue only if it is yours, because its owner can read everything that you enter.</p>
+    <p>
+      This link leads to the account <strong>${username}</strong>. Continue only if it is yours, because its owner can read everything that you enter.
+    </p>
     <button class="btn primary" onClick=${followSignInLink}>Sign in as ${username}</button>
     <button class="btn" onClick=${() => (signInLink.value = {})}>Use another account</button>
   </div>
@@ -74,7 +109,11 @@ export const SignIn = () => html`
   <main class="gate">
     <${Brand} />
     <section class="card">
-      ${signInLink.value.username ? html`<${Question} username=${signInLink.value.username} />` : html`<${SignInForm}><h1>Sign in</h1><//>`}
+      ${
+        signInLink.value.username
+          ? html`<${Question} username=${signInLink.value.username} />`
+          : html`<${SignInForm}><h1>Sign in</h1><//>`
+      }
     </section>
     ${loginMethods.value.registration && html`<a class="link" href="/register">Create an account</a>`}
   </main>
@@ -86,7 +125,9 @@ export function SignInDialog() {
   const later = ended ? undefined : () => (expiresSoon.value = false);
   return html`
     <${Dialog} class="narrow" title=${ended ? "Your session has ended" : "Your session ends soon"} onClose=${later}>
-      <${SignInForm} known=${account.value.username}><p class="muted">Sign in again to continue. Nothing that you typed is lost.</p><//>
+      <${SignInForm} known=${account.value.username}>
+        <p class="muted">Sign in again to continue. Nothing that you typed is lost.</p>
+      <//>
     <//>
   `;
 }

@@ -10,7 +10,8 @@ import { ApplicationOf } from "./plan.js";
 const shortList = 50;
 
 /** took returns how long a step, a host or a change took, or "". */
-export const took = ({ started, ended }) => (started && ended ? duration(Math.max(Date.parse(ended) - Date.parse(started), 0)) : "");
+export const took = ({ started, ended }) =>
+  started && ended ? duration(Math.max(Date.parse(ended) - Date.parse(started), 0)) : "";
 
 /** stepState returns pending, succeeded, failed, skipped or canceled. */
 export function stepState({ status, error = "" }) {
@@ -22,7 +23,9 @@ function Step(task) {
   const state = stepState(task);
   return html`
     <li class=${state}>
-      <span role="img" aria-label=${sentence(state)}><${Icon} name=${{ succeeded: "check", failed: "close" }[state] ?? "pending"} /></span>
+      <span role="img" aria-label=${sentence(state)}>
+        <${Icon} name=${{ succeeded: "check", failed: "close" }[state] ?? "pending"} />
+      </span>
       <b>${sentence(task.description)}<${ApplicationOf} task=${task} /></b>
       <span class="muted num">${task.changed === false && state === "succeeded" ? "unchanged" : took(task)}</span>
       ${task.waiting && !task.waiting.startsWith("behind task") && html`<small>${sentence(task.waiting)}</small>`}
@@ -32,7 +35,10 @@ function Step(task) {
   `;
 }
 
-/** Steps shows the steps of the change of one host at a path, with errors, output and diffs. Failed steps are always shown. */
+/**
+ * Steps shows the steps of the change of one host at a path, with errors, output and diffs. Failed steps are always
+ * shown.
+ */
 export function Steps({ path }) {
   const { data, error } = useData(`${path}?diff=true`, onChanges);
   const [all, setAll] = useState(false);
@@ -41,6 +47,9 @@ export function Steps({ path }) {
   return html`
     <${ErrorMessage} error=${error} />
     <ol class="steps">${shown.map(Step)}</ol>
-    ${shown.length < tasks.length && html`<button class="more" onClick=${() => setAll(true)}>Show all ${count(tasks.length, "step")}</button>`}
+    ${
+      shown.length < tasks.length &&
+      html`<button class="more" onClick=${() => setAll(true)}>Show all ${count(tasks.length, "step")}</button>`
+    }
   `;
 }

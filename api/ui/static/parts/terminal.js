@@ -21,9 +21,11 @@ export function openTerminal(element, options) {
     ...options,
   });
   const { parser } = terminal;
-  // Output makes no links (OSC 8). Without add-ons and window options it cannot reach the clipboard, the title or the window.
+  // Output makes no links (OSC 8). Without add-ons and window options it cannot reach the clipboard, the title or the
+  // window.
   parser.registerOscHandler(8, () => true);
-  // These sequences loop as often as their parameter says: scroll, insert and delete lines, tabulate, repeat. Billions would block the tab.
+  // These sequences loop as often as their parameter says: scroll, insert and delete lines, tabulate, repeat. Billions
+  // would block the tab.
   for (const final of "STLMIZb") parser.registerCsiHandler({ final }, ([times]) => times > maxSize);
   const fitting = new FitAddon();
   terminal.loadAddon(fitting);

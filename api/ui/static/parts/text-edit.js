@@ -9,8 +9,14 @@ export function SaveText({ edit, source, request, command, path, onDone = edit.s
   if (edit.conflict) return html`<div class="padded save-text"><${Conflict} edit=${edit} path=${path} /></div>`;
   return html`
     <div class="save-text">
-      <${WriteForm} request=${request && { ...request, etag: source.etag }} verb="Save and apply" command=${command}
-        buttons=${html`<${Discard} edit=${edit} />`} onDone=${onDone} onError=${onError} />
+      <${WriteForm}
+        request=${request && { ...request, etag: source.etag }}
+        verb="Save and apply"
+        command=${command}
+        buttons=${html`<${Discard} edit=${edit} />`}
+        onDone=${onDone}
+        onError=${onError}
+      />
     </div>
   `;
 }

@@ -1,9 +1,17 @@
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { useData } from "../live.js";
 
-const SIGNATURES = { "image/png": /^\x89PNG/, "image/jpeg": /^\xff\xd8\xff/, "image/gif": /^GIF8/, "image/webp": /^RIFF.{4}WEBP/s };
+const SIGNATURES = {
+  "image/png": /^\x89PNG/,
+  "image/jpeg": /^\xff\xd8\xff/,
+  "image/gif": /^GIF8/,
+  "image/webp": /^RIFF.{4}WEBP/s,
+};
 
-/** Returns a blob: URL for a picture of a format that cannot hold scripts, else "". @param {Blob} blob */
+/**
+ * Returns a blob: URL for a picture of a format that cannot hold scripts, else "".
+ * @param {Blob} blob
+ */
 async function pictureURL(blob) {
   const head = String.fromCharCode(...new Uint8Array(await blob.slice(0, 12).arrayBuffer()));
   const type = Object.keys(SIGNATURES).find((type) => SIGNATURES[type].test(head));

@@ -5,10 +5,20 @@ import { button, buttonColumn, TableCard, textColumn, timeColumn } from "./admin
 import { deletion, openForm } from "./admin-form.js";
 
 /**
- * Tokens lists, creates and revokes the tokens at a path, for agents or for nodes. create and revoke return command lines.
- * fields and extra are additional fields of the form and columns of the list.
+ * Tokens lists, creates and revokes the tokens at a path, for agents or for nodes. create and revoke return command
+ * lines. fields and extra are additional fields of the form and columns of the list.
  */
-export function Tokens({ path, expires, verb = "Create token", create, revoke, onCreated, fields = {}, extra = [], ...card }) {
+export function Tokens({
+  path,
+  expires,
+  verb = "Create token",
+  create,
+  revoke,
+  onCreated,
+  fields = {},
+  extra = [],
+  ...card
+}) {
   const run = () =>
     openForm({
       title: verb,
@@ -41,5 +51,13 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
   ];
   const source = useData(path, { on: ["enrolltoken"] });
   const rows = source.data?.items.filter((token) => !token.revoked);
-  return html`<${TableCard} ...${card} source=${source} rows=${rows} columns=${columns} actions=${button({ label: verb, run }, "s")} />`;
+  return html`
+    <${TableCard}
+      ...${card}
+      source=${source}
+      rows=${rows}
+      columns=${columns}
+      actions=${button({ label: verb, run }, "s")}
+    />
+  `;
 }

@@ -4,7 +4,10 @@ import { clock, number } from "../text.js";
 const dayMs = 86400_000;
 const [width, height] = [620, 84];
 
-/** TrendChart draws the number of drifted hosts in the last 24 hours. points are {time, value}, oldest first; current is the value now. */
+/**
+ * TrendChart draws the number of drifted hosts in the last 24 hours. points are {time, value}, oldest first; current is
+ * the value now.
+ */
 export function TrendChart({ points, current }) {
   const start = Date.now() - dayMs;
   const values = [...points.map((point) => point.value), current];
@@ -17,7 +20,10 @@ export function TrendChart({ points, current }) {
   const label = `Drifted hosts in the last 24 hours: between ${Math.min(...values)} and ${Math.max(...values)}, now ${current}`;
   return html`
     <figure class="plot">
-      <div><span>Drifted hosts, last 24 hours</span><span><strong class=${current ? "differs" : ""}>${number(current)}</strong> now</span></div>
+      <div>
+        <span>Drifted hosts, last 24 hours</span>
+        <span><strong class=${current ? "differs" : ""}>${number(current)}</strong> now</span>
+      </div>
       <svg viewBox="0 0 ${width} ${height}" preserveAspectRatio="none" role="img" aria-label=${label}>
         <path class="base" d="M0 ${height}H${width}" />
         <path class="area" d="${line}V${height}H${from}Z" />

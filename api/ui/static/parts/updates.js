@@ -12,16 +12,27 @@ function kindOf(row) {
   return row.security ? "Security" : "Other";
 }
 
-/** updateColumns are the columns of a pending update, after its name. installed is the field with the installed version. */
+/**
+ * updateColumns are the columns of a pending update, after its name. installed is the field with the installed version.
+ */
 export const updateColumns = (installed) => [
   { title: "Installed", class: "mono muted", value: (row) => row[installed] },
-  { title: "Offered", class: "mono", value: (row) => (row.successor ? `${row.successor} ${row.offered}` : row.offered) },
+  {
+    title: "Offered",
+    class: "mono",
+    value: (row) => (row.successor ? `${row.successor} ${row.offered}` : row.offered),
+  },
   {
     title: "Kind",
     value: kindOf,
     facet: true,
     cell: (row) =>
-      html`<${Status} kind=${row.security || row.unfinished ? "drift" : "none"}>${kindOf(row)}${row.held && row.security && ", security"}<//>`,
+      html`
+        <${Status} kind=${row.security || row.unfinished ? "drift" : "none"}>
+          ${kindOf(row)}
+          ${row.held && row.security && ", security"}
+        <//>
+      `,
   },
 ];
 
@@ -38,15 +49,25 @@ export function UpdateCounts({ org, q = "" }) {
     ["updates", "none", "ok", "up to date"],
   ].flatMap(([key, value, kind, text]) => {
     const countOf = (wanted) => facets?.[key]?.find((item) => item.value === wanted)?.count ?? 0;
-    const alsoMatching = { any: countOf("security") + countOf("unfinished"), security: countOf("unfinished") }; // as in a selector
+    // as in a selector
+    const alsoMatching = { any: countOf("security") + countOf("unfinished"), security: countOf("unfinished") };
     const hosts = countOf(value) + (alsoMatching[value] ?? 0);
     const href = hostsURL(org, `${q && `(${q}) `}${key}:${value}`);
-    return hosts ? [html`<a class="status ${kind}" href=${href}><strong>${count(hosts, "host")}</strong> ${text}</a>`] : [];
+    return hosts
+      ? [html`<a class="status ${kind}" href=${href}><strong>${count(hosts, "host")}</strong> ${text}</a>`]
+      : [];
   });
-  return html`<div class="keys">${facets && lines.length === 0 ? html`<span class="muted">No host has a machine.</span>` : lines}</div>`;
+  return html`
+    <div class="keys">
+      ${facets && lines.length === 0 ? html`<span class="muted">No host has a machine.</span>` : lines}
+    </div>
+  `;
 }
 
-/** useRefresh has the hosts of a query read their repositories. It returns whether online hosts are still at it, and a sentence about that. */
+/**
+ * useRefresh has the hosts of a query read their repositories. It returns whether online hosts are still at it, and a
+ * sentence about that.
+ */
 export function useRefresh(org, q) {
   const [{ id, error }, setStarted] = useState({});
   useEffect(() => {
@@ -57,7 +78,10 @@ export function useRefresh(org, q) {
     );
   }, [q]);
   const [done, setDone] = useState(undefined);
-  const progress = useData(id && !done && orgPath(org, "inventory", "runs", id) + "?after=1000000", { on: ["run"], every: 1000 });
+  const progress = useData(id && !done && orgPath(org, "inventory", "runs", id) + "?after=1000000", {
+    on: ["run"],
+    every: 1000,
+  });
   const run = done ?? progress.data;
   const failure = error ?? progress.error;
   const busy = Boolean(q) && !failure && (!run || (run.state === "open" && run.answered + run.offline < run.hosts));

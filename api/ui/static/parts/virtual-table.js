@@ -4,7 +4,8 @@ import { cell, headerCell } from "./table.js";
 
 const overscan = 3;
 
-const rowHeight = () => (matchMedia("(pointer: coarse)").matches ? 44 : preferences.value.density === "compact" ? 28 : 32);
+const rowHeight = () =>
+  matchMedia("(pointer: coarse)").matches ? 44 : preferences.value.density === "compact" ? 28 : 32;
 
 /** useVisibleRange returns the first and last row that the window shows of an element. */
 function useVisibleRange(element, height, onScroll) {
@@ -37,10 +38,23 @@ function useKeys(ids, reuse) {
 const Memo = ({ draw, inputs }) => useMemo(draw, inputs);
 
 /**
- * VirtualTable is a grid of total rows, of which only the visible ones and the focused one are in the document. It scrolls with the window.
- * rows start at offset. onScroll receives the first visible row. selection is optional, and comes from useSelection.
+ * VirtualTable is a grid of total rows, of which only the visible ones and the focused one are in the document. It
+ * scrolls with the window. rows start at offset. onScroll receives the first visible row. selection is optional, and
+ * comes from useSelection.
  */
-export function VirtualTable({ label, columns, rows, offset, total, sort, selection, editURL, initialFocus, onScroll, children }) {
+export function VirtualTable({
+  label,
+  columns,
+  rows,
+  offset,
+  total,
+  sort,
+  selection,
+  editURL,
+  initialFocus,
+  onScroll,
+  children,
+}) {
   const body = useRef(null);
   const height = rowHeight();
   const visible = useVisibleRange(body, height, onScroll);
@@ -53,7 +67,9 @@ export function VirtualTable({ label, columns, rows, offset, total, sort, select
   const [focused, setFocused] = useState(initialFocus);
 
   const all = rows.map((row, i) => ({ row, index: offset + i }));
-  const shown = all.filter(({ row, index }) => (index >= first - overscan && index <= last + overscan) || row.uuid === focused?.row.uuid);
+  const shown = all.filter(
+    ({ row, index }) => (index >= first - overscan && index <= last + overscan) || row.uuid === focused?.row.uuid,
+  );
   const focusInside = body.current?.contains(document.activeElement);
   const hasFocused = () => shown.some(({ row }) => row.uuid === focused?.row.uuid);
   if (focused && !hasFocused() && focusInside) {
@@ -64,13 +80,25 @@ export function VirtualTable({ label, columns, rows, offset, total, sort, select
 
   const checkbox = (row, index) => html`
     <td class="select">
-      <input type="checkbox" tabindex="-1" aria-label="Select ${row.name}" checked=${selection.has(row)}
-        onClick=${(event) => toggle.current(row, index, event.shiftKey)} />
+      <input
+        type="checkbox"
+        tabindex="-1"
+        aria-label="Select ${row.name}"
+        checked=${selection.has(row)}
+        onClick=${(event) => toggle.current(row, index, event.shiftKey)}
+      />
     </td>
   `;
   const line = (row, index, marginTop) => html`
-    <tr data-row=${row.uuid} data-edit=${editURL(row)} aria-rowindex=${index + 2} aria-selected=${selection?.has(row)}
-      tabindex=${row.uuid === tabStop ? 0 : -1} style=${{ marginTop }} onfocusin=${() => setFocused({ row, index })}>
+    <tr
+      data-row=${row.uuid}
+      data-edit=${editURL(row)}
+      aria-rowindex=${index + 2}
+      aria-selected=${selection?.has(row)}
+      tabindex=${row.uuid === tabStop ? 0 : -1}
+      style=${{ marginTop }}
+      onfocusin=${() => setFocused({ row, index })}
+    >
       ${selection && checkbox(row, index)}${columns.map((column) => cell(column, row, -1))}
     </tr>
   `;
@@ -83,18 +111,29 @@ export function VirtualTable({ label, columns, rows, offset, total, sort, select
   });
   return html`
     <div class="over-rows">${children}</div>
-    <table class="virtual" role="grid" aria-label=${label} aria-rowcount=${total + 1} aria-multiselectable=${Boolean(selection)}
-      style=${{ "--row": `${height}px` }}>
+    <table
+      class="virtual"
+      role="grid"
+      aria-label=${label}
+      aria-rowcount=${total + 1}
+      aria-multiselectable=${Boolean(selection)}
+      style=${{ "--row": `${height}px` }}
+    >
       <thead>
         <tr aria-rowindex="1">
           ${
             selection &&
             html`
-            <th class="select" scope="col">
-              <span class="visually-hidden">Selected</span>
-              <input type="checkbox" aria-label="Select all" checked=${selection.all} onClick=${selection.all ? selection.clear : selection.selectAll} />
-            </th>
-          `
+              <th class="select" scope="col">
+                <span class="visually-hidden">Selected</span>
+                <input
+                  type="checkbox"
+                  aria-label="Select all"
+                  checked=${selection.all}
+                  onClick=${selection.all ? selection.clear : selection.selectAll}
+                />
+              </th>
+            `
           }
           ${columns.map((column) => headerCell(column, sort))}
         </tr>

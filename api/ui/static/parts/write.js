@@ -10,10 +10,18 @@ import { Field } from "./field.js";
 import { write } from "./notification.js";
 import { affectedHosts, Plan, usePlan } from "./plan.js";
 
-/** Waves edits how a rollout reaches many hosts. planned is what the server would do, which includes the organization's default. */
+/**
+ * Waves edits how a rollout reaches many hosts. planned is what the server would do, which includes the organization's
+ * default.
+ */
 function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), gated, noWaves, onChange }) {
   const field = (name, label, placeholder) => html`
-    <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
+    <${Field}
+      label=${label}
+      placeholder=${placeholder}
+      value=${waves[name] ?? ""}
+      onInput=${(text) => onChange({ ...waves, [name]: text })}
+    />
   `;
   const passage = html`
     <div class="fields">
@@ -51,8 +59,9 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), ga
 
 /**
  * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
- * typeName is a string that the user must type first. onError also gets the errors of the plan. buttons are additional buttons, or a function
- * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout, and checked shows them for one host, too. known has fields that complete the plan. fields makes children that show the messages
+ * typeName is a string that the user must type first. onError also gets the errors of the plan. buttons are additional
+ * buttons, or a function that makes them of {ready, submit(query)}. noWaves hides the options of a rollout, and checked
+ * shows them for one host, too. known has fields that complete the plan. fields makes children that show the messages
  * of invalid input themselves.
  */
 export function WriteForm({
@@ -75,7 +84,9 @@ export function WriteForm({
   const [typed, setTyped] = useState("");
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
-  const { plan, error, current, renewing, renew } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
+  const { plan, error, current, renewing, renew } = usePlan(
+    request && { ...request, query: { ...request.query, ...waves } },
+  );
   // A request whose responses were all lost may have succeeded. So the next click on the same plan sends the same key.
   const attempt = useMemo(() => ({ key: randomKey() }), [plan]);
   const ready = current && !renewing && !error && !saving && (!typeName || typed === typeName);
@@ -89,8 +100,12 @@ export function WriteForm({
     setFailure(undefined);
     try {
       // An action runs on the hosts that its plan has shown, also if its query matches others by now.
-      const body = plan.selected && request.body?.q ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
-      const answer = await write({ ...request, body, key: attempt.key, query: { ...request.query, ...waves, ...query } }, title);
+      const body =
+        plan.selected && request.body?.q ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
+      const answer = await write(
+        { ...request, body, key: attempt.key, query: { ...request.query, ...waves, ...query } },
+        title,
+      );
       attempt.key = randomKey();
       await onDone?.(answer);
     } catch (refusal) {
@@ -107,7 +122,8 @@ export function WriteForm({
 
   const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
   const waits = plan?.gates?.length > 0;
-  const offersWaves = (!noWaves && plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0;
+  const offersWaves =
+    (!noWaves && plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0;
   const gated = (waits || "emergency" in waves) && maySomewhere("admin", organization.value);
   const waveFlags = Object.fromEntries(Object.entries(waves).map(([name, value]) => [name.replace("_", "-"), value]));
   return html`
@@ -115,31 +131,65 @@ export function WriteForm({
       <div class="write-body" aria-busy=${Boolean(request) && !current}>
         <div class="form">
           ${fields?.(atFields)}
-          ${children}${typeName ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />` : null}
+          ${children}
+          ${
+            typeName
+              ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />`
+              : null
+          }
         </div>
-        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`}
+        ${
+          request && !plan && !current
+            ? html`<div class="plan"><p class="muted">Computing the plan</p></div>`
+            : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`
+        }
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
-      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} noWaves=${noWaves} onChange=${setWaves} />`}
-      ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${withFlags(command, waveFlags)} /></details>`}
+      ${
+        offersWaves &&
+        html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} noWaves=${noWaves} onChange=${setWaves} />`
+      }
+      ${
+        request &&
+        command &&
+        html`<details><summary>Command line</summary><${CommandLine} text=${withFlags(command, waveFlags)} /></details>`
+      }
       <div class="form-footer">
-        <button class="btn primary ${danger ? "danger" : ""}" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined}>
+        <button
+          class="btn primary ${danger ? "danger" : ""}"
+          aria-disabled=${!ready}
+          data-saving=${saving ? "Saving" : undefined}
+        >
           <span>${verb}</span>
         </button>
         ${typeof buttons === "function" ? buttons({ ready, submit }) : buttons}
-        ${onCancel && html`<button type="button" class="btn quiet" onClick=${onCancel}>${verb.startsWith("Cancel") ? "Back" : "Cancel"}</button>`}
+        ${
+          onCancel &&
+          html`
+            <button type="button" class="btn quiet" onClick=${onCancel}>
+              ${verb.startsWith("Cancel") ? "Back" : "Cancel"}
+            </button>
+          `
+        }
       </div>
     </form>
   `;
 }
 
-/** WriteDialog is a WriteForm in a dialog, which closes when the server confirms the request. onDismiss is for Esc and the cross. */
+/**
+ * WriteDialog is a WriteForm in a dialog, which closes when the server confirms the request. onDismiss is for Esc and
+ * the cross.
+ */
 export function WriteDialog({ onClose, onDismiss = onClose, onDone, wide, ...form }) {
   const done = (answer) => {
     onClose();
     return onDone?.(answer);
   };
-  return html`<${Dialog} title=${form.title} wide=${wide} onClose=${onDismiss}><${WriteForm} ...${form} onDone=${done} onCancel=${onClose} /><//>`;
+  return html`
+    <${Dialog} title=${form.title} wide=${wide} onClose=${onDismiss}>
+      <${WriteForm} ...${form} onDone=${done} onCancel=${onClose} />
+    <//>
+  `;
 }
 
 /** confirmWrite opens a WriteDialog for a request that needs no input. text says what it does. */

@@ -18,7 +18,9 @@ export default function CommandLineLogin() {
   }
   const question = html`
     <${DirectForm} verb="Approve" submit=${submit}>
-      <p>The command line will be able to do everything that <strong>${username}</strong> can. Approve only if you have just started this command yourself.</p>
+      <p>
+        The command line will be able to do everything that <strong>${username}</strong> can. Approve only if you have just started this command yourself.
+      </p>
     <//>
   `;
   const answer = html`

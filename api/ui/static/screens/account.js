@@ -13,7 +13,9 @@ import { notify } from "../parts/notification.js";
 import { Card, Facts, Page } from "../parts/page.js";
 import { confirmWrite } from "../parts/write.js";
 
-const codeField = { code: textField("One-time code", { required: true, description: "The six digits of your authenticator app." }) };
+const codeField = {
+  code: textField("One-time code", { required: true, description: "The six digits of your authenticator app." }),
+};
 
 function changePassword() {
   const { username } = account.value;
@@ -95,7 +97,12 @@ function answers({ organization, accepted }) {
     });
   return [
     !accepted && { label: "Accept", run: accept },
-    deletion({ verb: "Decline", what: `the invitations of ${organization}`, path, command: command("account", "decline", organization) }),
+    deletion({
+      verb: "Decline",
+      what: `the invitations of ${organization}`,
+      path,
+      command: command("account", "decline", organization),
+    }),
   ];
 }
 
@@ -108,7 +115,9 @@ function Invitations() {
     buttonColumn(answers),
   ];
   const source = useData("/account/invitations/", { on: ["user"] });
-  return html`<${TableCard} title="Invitations" source=${source} columns=${columns} empty="You have no open invitation." />`;
+  return html`
+    <${TableCard} title="Invitations" source=${source} columns=${columns} empty="You have no open invitation." />
+  `;
 }
 
 function Appearance() {
@@ -133,7 +142,9 @@ export default function Account() {
   const link = oidc && !fromProvider && { label: `Link ${oidc}`, run: linkIdentity };
   return html`
     <${Page} title="Account" command=${command("account", "show")} />
-    <${Facts} items=${Object.entries({ User: username, Name: fullname, Email: email, Role: admin && "Cluster administrator" })} />
+    <${Facts}
+      items=${Object.entries({ User: username, Name: fullname, Email: email, Role: admin && "Cluster administrator" })}
+    />
     <div class="cols aside">
       <div class="stack">
         <${Card} title="Sign-in">
@@ -141,11 +152,17 @@ export default function Account() {
             ${fromProvider ? "None: you sign in through the identity provider." : "At least 8 characters."}
           <//>
           ${providerGroups && html`<${Option} title="Groups at the provider">${providerGroups.join(", ")}<//>`}
-          <${Option} title="One-time codes" action=${codes}>${totp ? "On: each sign-in needs a code." : "Off: the password is enough."}<//>
+          <${Option} title="One-time codes" action=${codes}>
+            ${totp ? "On: each sign-in needs a code." : "Off: the password is enough."}
+          <//>
         <//>
         <${Invitations} />
         <${Sessions} path="/account" end=${endSession} />
-        <${Identities} path="/account" unlink=${(id) => command("account", "unlink", id)} actions=${button(link, "s")} />
+        <${Identities}
+          path="/account"
+          unlink=${(id) => command("account", "unlink", id)}
+          actions=${button(link, "s")}
+        />
       </div>
       <${Appearance} />
     </div>

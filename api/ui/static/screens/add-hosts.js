@@ -20,7 +20,9 @@ function InstallLine({ org, token, before }) {
       <${CommandLine} text=${token.line ?? token.token} />
       ${token.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
       <p role="status">
-        <${Status} kind=${added > 0 ? "ok" : "running"}>${added > 0 ? `${count(added, "host")} added` : "Waiting for an agent to connect"}<//>
+        <${Status} kind=${added > 0 ? "ok" : "running"}>
+          ${added > 0 ? `${count(added, "host")} added` : "Waiting for an agent to connect"}
+        <//>
       </p>
     </div>
   `;
@@ -31,7 +33,12 @@ function FirstEnvironment({ org }) {
   const request = name ? { method: "POST", path: orgPath(org, "environments", ""), body: { name } } : null;
   return html`
     <${WriteForm} request=${request} verb="Create environment" command=${command("env", "create", name, { org })}>
-      <${Field} label="Environment" help="Each host belongs to an environment. There is none yet." value=${name} onInput=${setName} />
+      <${Field}
+        label="Environment"
+        help="Each host belongs to an environment. There is none yet."
+        value=${name}
+        onInput=${setName}
+      />
     <//>
   `;
 }
@@ -49,19 +56,37 @@ export function Enroll({ org }) {
   const environments = data.environments.filter((name) => may("deploy", org, name));
   const env = chosen || environments[0];
   if (!env)
-    return html`<p class="padded muted">To enroll an existing machine, ask someone who can deploy to the environment for the command.</p>`;
+    return html`
+      <p class="padded muted">
+        To enroll an existing machine, ask someone who can deploy to the environment for the command.
+      </p>
+    `;
   const request = {
     method: "POST",
     path: orgPath(org, "environments", env, "enrolltokens", ""),
     body: { uses: 0, expires: "24h", observe },
   };
   return html`
-    <${WriteForm} request=${request} verb="Create command" command=${command("token", "create", { observe, org, env })}
-      onDone=${(answer) => setCreated({ token: answer.data, before: total })}>
-      <${Field} label="Environment" help="One command installs the agent, and makes each machine a host of this environment."
-        options=${environments} value=${env} onInput=${setChosen} />
-      <${Field} type="checkbox" label="Only observe these hosts" help="Muster changes nothing on them, and reports each difference as drift."
-        value=${observe} onInput=${setObserve} />
+    <${WriteForm}
+      request=${request}
+      verb="Create command"
+      command=${command("token", "create", { observe, org, env })}
+      onDone=${(answer) => setCreated({ token: answer.data, before: total })}
+    >
+      <${Field}
+        label="Environment"
+        help="One command installs the agent, and makes each machine a host of this environment."
+        options=${environments}
+        value=${env}
+        onInput=${setChosen}
+      />
+      <${Field}
+        type="checkbox"
+        label="Only observe these hosts"
+        help="Muster changes nothing on them, and reports each difference as drift."
+        value=${observe}
+        onInput=${setObserve}
+      />
     <//>
   `;
 }
@@ -71,7 +96,9 @@ export default function AddHosts({ org, onClose }) {
   return html`
     <${Dialog} title="Add hosts" onClose=${onClose}>
       <p class="padded divided">
-        Enroll existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>provision new ones on a platform</a>.
+        Enroll existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>
+          provision new ones on a platform
+        </a>.
         Machines without a token can <a class="link" href=${orgURL(org, "hosts", "pending")}>wait to be accepted</a>.
       </p>
       <${Enroll} org=${org} />

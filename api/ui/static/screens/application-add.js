@@ -23,21 +23,35 @@ function LibraryEntry({ entry: { name, description, definition, tested, expected
     <div class="library-entry">
       <p>${sentence(description)}</p>
       <p class="muted">Tested on ${tested.join(", ")}. Expected to work on ${expected.join(", ")}.</p>
-      ${definition.parameters?.length > 0 && html`<dl tabindex="0" aria-label="Parameters of ${name}">${definition.parameters.map(row)}</dl>`}
+      ${
+        definition.parameters?.length > 0 &&
+        html`<dl tabindex="0" aria-label="Parameters of ${name}">${definition.parameters.map(row)}</dl>`
+      }
     </div>
   `;
 }
 
 function writeOf(org, entry, { name, description }) {
   if (!entry) {
-    const request = { method: "POST", path: orgPath(org, "applications", ""), body: { format: 2, name, description } }; // words:allow
+    const request = {
+      method: "POST",
+      path: orgPath(org, "applications", ""),
+      body: { format: 2, name, description }, // words:allow
+    };
     return { request, line: command("app", "create", { f: `${name}.yaml`, org }) };
   }
-  const request = { method: "POST", path: orgPath(org, "purchased", "applications", ""), body: { published: entry.uuid, name } };
+  const request = {
+    method: "POST",
+    path: orgPath(org, "purchased", "applications", ""),
+    body: { published: entry.uuid, name },
+  };
   return { request, line: command("library", "add", entry.name, { name: name !== entry.name && name, org }) };
 }
 
-/** AddApplication calls onDone with the name of the new application. initial names the library's application to start with. */
+/**
+ * AddApplication calls onDone with the name of the new application. initial names the library's application to start
+ * with.
+ */
 export default function AddApplication({ org, initial = "", onDone, onClose }) {
   const library = useDocument("/store/applications/", { on: [] });
   const [chosen, setChosen] = useState(initial);
@@ -54,7 +68,12 @@ export default function AddApplication({ org, initial = "", onDone, onClose }) {
     </button>
   `;
   const fields = (errors) => html`
-    <${SchemaForm} schema=${formOf(entry ? { name: namedFields.name } : namedFields)} value=${value} onChange=${setValue} errors=${errors} />
+    <${SchemaForm}
+      schema=${formOf(entry ? { name: namedFields.name } : namedFields)}
+      value=${value}
+      onChange=${setValue}
+      errors=${errors}
+    />
     ${entry && html`<${LibraryEntry} entry=${entry} />`}
   `;
   const done = () => {
@@ -70,7 +89,14 @@ export default function AddApplication({ org, initial = "", onDone, onClose }) {
           <${ErrorMessage} error=${library.error} />
           ${library.data?.items.map((other) => choice(other, other.name, other.description))}
         </div>
-        <${WriteForm} request=${value.name && (entry || !chosen) ? request : null} verb="Add" command=${line} fields=${fields} onDone=${done} onCancel=${onClose} />
+        <${WriteForm}
+          request=${value.name && (entry || !chosen) ? request : null}
+          verb="Add"
+          command=${line}
+          fields=${fields}
+          onDone=${done}
+          onCancel=${onClose}
+        />
       </div>
     <//>
   `;

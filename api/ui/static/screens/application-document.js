@@ -1,4 +1,5 @@
-// The tab Definition of an application. Except in ComodIT's format, it edits the whole application with its contents, beside the result on a host.
+// The tab Definition of an application. Except in ComodIT's format, it edits the whole application with its contents,
+// beside the result on a host.
 import { html, useEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath, send, STRICT, withQuery } from "../api.js";
 import { useEdit } from "../draft.js";
@@ -17,8 +18,9 @@ import DefinitionYAML from "./definition-yaml.js";
 const typingMs = 300;
 
 /**
- * Asks the server to convert between an application's YAML and its document, because only the server knows the short forms. It returns
- * {data, error, current}. While a request is under way, `current` is false and the rest is the previous result.
+ * Asks the server to convert between an application's YAML and its document, because only the server knows the short
+ * forms. It returns {data, error, current}. While a request is under way, `current` is false and the rest is the
+ * previous result.
  */
 function useConversion(org, body, delayMs = 0) {
   const [result, setResult] = useState({ data: undefined, error: undefined, key: "" });
@@ -41,11 +43,15 @@ function useConversion(org, body, delayMs = 0) {
 }
 
 function faultOf(edited, name) {
-  if (!isFormat2(edited)) return "Remove the line format: 1. This page cannot convert an application to ComodIT's format.";
+  if (!isFormat2(edited))
+    return "Remove the line format: 1. This page cannot convert an application to ComodIT's format.";
   return edited.name !== name && `Keep the name ${name}. Change the name in the menu of this page.`;
 }
 
-/** Returns the line of the text that an error's first message is about, or 0. A line of a content counts from its beginning. */
+/**
+ * Returns the line of the text that an error's first message is about, or 0. A line of a content counts from its
+ * beginning.
+ */
 function errorLine({ messages: [message], paths: [path] }, text, lines) {
   const place = path?.match(/\w+/g) ?? [];
   const line = [3, 2, 1].map((length) => lines[place.slice(0, length).join(".")]).find(Boolean) ?? 0;
@@ -58,14 +64,25 @@ function maySpill(text, stored) {
   const { value, error } = fromYAML(text);
   const parameters = (doc) => JSON.stringify([doc?.defaults, doc?.parameters]);
   return (
-    Boolean(error) || /password: (?!true|["']?\*{8}|""|["']?\$\{)/.test(text) || parameters(value) !== parameters(fromYAML(stored).value)
+    Boolean(error) ||
+    /password: (?!true|["']?\*{8}|""|["']?\$\{)/.test(text) ||
+    parameters(value) !== parameters(fromYAML(stored).value)
   );
 }
 
 /** Returns an expanded application, with only the values of its parameters. */
 function resultText(doc) {
-  const parameters = doc.parameters?.length ? Object.fromEntries(doc.parameters.map(({ key, value }) => [key, value ?? null])) : undefined;
-  return toYAML({ ...written(doc), format: undefined, name: undefined, description: undefined, compatibility: undefined, parameters });
+  const parameters = doc.parameters?.length
+    ? Object.fromEntries(doc.parameters.map(({ key, value }) => [key, value ?? null]))
+    : undefined;
+  return toYAML({
+    ...written(doc),
+    format: undefined,
+    name: undefined,
+    description: undefined,
+    compatibility: undefined,
+    parameters,
+  });
 }
 
 function Document({ definition, source, stored }) {
@@ -87,9 +104,11 @@ function Document({ definition, source, stored }) {
   const error = (refusal.text === edit.value && refusal.error) || (preview.current && preview.error);
   const refused = error?.messages?.[0];
   const faultLine = Number(expansion.error?.messages?.[0]?.match(/^line (\d+)/i)?.[1] ?? 0);
-  const line = refused && edited && !fault ? errorLine(error, edit.value, expansion.data.lines) : faultLine || undefined;
+  const line =
+    refused && edited && !fault ? errorLine(error, edit.value, expansion.data.lines) : faultLine || undefined;
   const repeated = refusal.text === edit.value && refusal.error?.status === 400; // the plan says it
-  const request = fault || !expansion.current ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: edited };
+  const request =
+    fault || !expansion.current ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: edited };
   return html`
     <${Card} class="workbench" title="${name}.yaml" actions=${html`<${CopyButton} text=${edit.value} />`}>
       <div class="panes">
@@ -99,21 +118,38 @@ function Document({ definition, source, stored }) {
             ${line > 0 && html`<span class="tag error">Error in line ${line}</span>`}
             ${choice.none && html`<span class="end truncate">The result appears once there is a host.</span>`}
           </div>
-          <${Editor} label="Definition" path="definition.yaml" value=${edit.value} onChange=${writable && edit.set} error=${fault || refused} line=${line} />
+          <${Editor}
+            label="Definition"
+            path="definition.yaml"
+            value=${edit.value}
+            onChange=${writable && edit.set}
+            error=${fault || refused}
+            line=${line}
+          />
         </div>
         ${
           !choice.none &&
-          html`<${ResultPane} choice=${choice}>
-            <${ErrorMessage} error=${!repeated && preview.error?.message} />
-            <${Editor} label="Result" path="result.yaml" value=${result} />
-          <//>`
+          html`
+            <${ResultPane} choice=${choice}>
+              <${ErrorMessage} error=${!repeated && preview.error?.message} />
+              <${Editor} label="Result" path="result.yaml" value=${result} />
+            <//>
+          `
         }
       </div>
       <${ErrorMessage} error=${edit.dirty && !edit.conflict && fault} />
       ${
         writable &&
-        html`<${SaveText} edit=${edit} source=${source} request=${request} path="definition.yaml" onError=${onError}
-          command=${command("app", "edit", name, { org })} />`
+        html`
+          <${SaveText}
+            edit=${edit}
+            source=${source}
+            request=${request}
+            path="definition.yaml"
+            onError=${onError}
+            command=${command("app", "edit", name, { org })}
+          />
+        `
       }
     <//>
   `;
@@ -124,7 +160,8 @@ export default function ApplicationDocument(definition) {
   const source = useDocument(whole && withQuery(definition.path, { contents: true }), { on: ["application"] });
   const printed = useConversion(definition.org, whole && source.data && { document: source.data });
 
-  // A save must carry the ETag of the version that the editor shows, so keep the previous pair until the new text has arrived.
+  // A save must carry the ETag of the version that the editor shows, so keep the previous pair until the new text has
+  // arrived.
   const shown = useRef(undefined);
   if (printed.current && printed.data) shown.current = { source, stored: printed.data.yaml };
   if (!whole) return html`<${DefinitionYAML} ...${definition} />`;

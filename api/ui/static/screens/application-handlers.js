@@ -20,16 +20,25 @@ const joined = (parts, word) => parts.flatMap((part, i) => (i > 0 ? [word, part]
 /** @param {import("../../types.js").Handler} handler */
 function sentenceOf(handler) {
   const causes = (handler.on ?? []).map((key) => MOMENTS.get(key) ?? html`<b>${inWords(key)}</b> changes`);
-  const steps = (handler.do ?? []).map(({ action, resource }) => html`${action} <b>${resource.replace(/^\w+:\/\//, "")}</b>`);
+  const steps = (handler.do ?? []).map(
+    ({ action, resource }) => html`${action} <b>${resource.replace(/^\w+:\/\//, "")}</b>`,
+  );
   return html`When ${causes.length > 0 ? joined(causes, " or ") : "it is run by hand"}: ${joined(steps, ", ")}`;
 }
 
 /** @param {import("../../types.js").Application} app */
 function handlerForm(app) {
-  const declared = ["file", "tree", "service"].flatMap((kind) => (app[`${kind}s`] ?? []).map(({ name }) => `${kind}://${name}`));
+  const declared = ["file", "tree", "service"].flatMap((kind) =>
+    (app[`${kind}s`] ?? []).map(({ name }) => `${kind}://${name}`),
+  );
   declared.push(...(app.resources ?? []).map(({ collection, name }) => `resource://${collection}/${name}`));
-  const resources = [...new Set([...declared, ...app.handlers.flatMap((handler) => handler.do ?? []).map((step) => step.resource)])];
-  const watched = [...declared.filter((id) => !id.startsWith("service:")), ...app.packages.map(({ name }) => `package://${name}`)];
+  const resources = [
+    ...new Set([...declared, ...app.handlers.flatMap((handler) => handler.do ?? []).map((step) => step.resource)]),
+  ];
+  const watched = [
+    ...declared.filter((id) => !id.startsWith("service:")),
+    ...app.packages.map(({ name }) => `package://${name}`),
+  ];
   const keys = new Set([
     ...app.parameters.map(({ key }) => key),
     ...(isFormat2(app) ? watched : []),
@@ -77,6 +86,8 @@ export default function Handlers(definition) {
   ];
   return html`
     <div class="tab-actions">${add("btn")}</div>
-    <${Card}><${Table} label="Handlers" rows=${doc.handlers} columns=${columns} rowKey=${(row) => doc.handlers.indexOf(row)} /><//>
+    <${Card}>
+      <${Table} label="Handlers" rows=${doc.handlers} columns=${columns} rowKey=${(row) => doc.handlers.indexOf(row)} />
+    <//>
   `;
 }

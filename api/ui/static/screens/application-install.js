@@ -13,8 +13,15 @@ export default function Install({ org, application, onClose }) {
   const { groups, items } = useData(fleetPath(org, lacking), { on: [] }).data ?? {};
   const examples = [...(groups ?? []).map(({ q }) => q), ...(items ?? []).map(({ name }) => term("name", name))];
   const description = "A selector, such as web* or env:Production. Use * for all hosts.";
-  return html`<${EditDialog} title="Install ${application}" verb="Install" path=${orgPath(org, "rollouts", "_start")} onClose=${onClose}
-    schema=${formOf({ q: textField("Hosts", { required: true, code: true, description, examples }) })}
-    toRequest=${({ q }) => ({ body: { q, action: "install", application, yes: true } })}
-    command=${({ q }) => command("app", "install", application, { q, org })} />`;
+  return html`
+    <${EditDialog}
+      title="Install ${application}"
+      verb="Install"
+      path=${orgPath(org, "rollouts", "_start")}
+      onClose=${onClose}
+      schema=${formOf({ q: textField("Hosts", { required: true, code: true, description, examples }) })}
+      toRequest=${({ q }) => ({ body: { q, action: "install", application, yes: true } })}
+      command=${({ q }) => command("app", "install", application, { q, org })}
+    />
+  `;
 }

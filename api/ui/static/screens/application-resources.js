@@ -30,10 +30,17 @@ const KINDS = [
   {
     list: "services",
     noun: "service",
-    fields: { name, enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] } },
+    fields: {
+      name,
+      enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] },
+    },
   },
   { list: "directories", noun: "directory", fields: placed },
-  { list: "trees", noun: "tree", fields: { ...placed, templates: lines("Templates", "Patterns of the files to render, like *.conf.") } },
+  {
+    list: "trees",
+    noun: "tree",
+    fields: { ...placed, templates: lines("Templates", "Patterns of the files to render, like *.conf.") },
+  },
   {
     list: "users",
     noun: "user",
@@ -55,7 +62,11 @@ const KINDS = [
     noun: "repository",
     fields: {
       name,
-      location: textField("Location", { required: true, code: true, description: "A URL, or URL SUITE COMPONENT as in sources.list." }),
+      location: textField("Location", {
+        required: true,
+        code: true,
+        description: "A URL, or URL SUITE COMPONENT as in sources.list.",
+      }),
       components: lines("Components"),
     },
   },
@@ -86,11 +97,19 @@ function Resources({ definition, kind }) {
       path: path + apiPath("trees", tree.name, "content"),
       command: definitionCommand("edit", flags, { "upload-tree": `${tree.name}=PATH` }),
     });
-  const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
+  const actions = menuColumn((row) => [
+    kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) },
+    ...menu(row),
+  ]);
   const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;
   return html`
     <${Card} title=${sentence(kind.list)} note=${rows.length} actions=${add}>
-      <${Table} label=${kind.list} rows=${rows} rowKey=${(row) => rows.indexOf(row)} columns=${[...columns, conditionColumn(rows), writable && actions]} />
+      <${Table}
+        label=${kind.list}
+        rows=${rows}
+        rowKey=${(row) => rows.indexOf(row)}
+        columns=${[...columns, conditionColumn(rows), writable && actions]}
+      />
     <//>
   `;
 }

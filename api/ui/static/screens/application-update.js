@@ -11,9 +11,11 @@ import { ErrorMessage } from "../parts/error.js";
 import { Field } from "../parts/field.js";
 import { WriteDialog } from "../parts/write.js";
 
-const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"]; // an update does not change them, or they don't count as an edit
+// an update does not change them, or they don't count as an edit
+const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"];
 
-const compared = (doc) => toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
+const compared = (doc) =>
+  toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
 
 /** Returns a copy with the library's defaults in place of the masked defaults, which cannot be compared. */
 function withDefaults(copy, { parameters = [] }) {
@@ -29,16 +31,37 @@ export default function UpdateApplication({ org, name, onClose }) {
   const theirs = useDocument(copy.data && apiPath("store", "applications", copy.data.published), { on: [] });
   const [force, setForce] = useState(false);
   const loaded = ours.data && theirs.data;
-  const request = loaded && (force || !copy.data?.edited) ? { method: "PUT", path, body: { forceUpdate: force } } : null;
+  const request =
+    loaded && (force || !copy.data?.edited) ? { method: "PUT", path, body: { forceUpdate: force } } : null;
   return html`
-    <${WriteDialog} title="Update ${name} from the library" verb="Update" wide request=${request} danger=${force} onClose=${onClose}
-      command=${command("library", "upgrade", name, { force, org })}>
+    <${WriteDialog}
+      title="Update ${name} from the library"
+      verb="Update"
+      wide
+      request=${request}
+      danger=${force}
+      onClose=${onClose}
+      command=${command("library", "upgrade", name, { force, org })}
+    >
       <${ErrorMessage} error=${copy.error ?? ours.error ?? theirs.error} />
       <p class="muted">Red lines are removed, green lines are added. Settings, the name and the drift mode stay.</p>
       <div class="entry tall">
-        ${loaded && html`<${Editor} label="Difference" path="application.yaml" original=${compared(withDefaults(ours.data, theirs.data.definition))} value=${compared(theirs.data.definition)} />`}
+        ${
+          loaded &&
+          html`
+            <${Editor}
+              label="Difference"
+              path="application.yaml"
+              original=${compared(withDefaults(ours.data, theirs.data.definition))}
+              value=${compared(theirs.data.definition)}
+            />
+          `
+        }
       </div>
-      ${copy.data?.edited && html`<${Field} type="checkbox" label="Overwrite the edits of this copy" value=${force} onInput=${setForce} />`}
+      ${
+        copy.data?.edited &&
+        html`<${Field} type="checkbox" label="Overwrite the edits of this copy" value=${force} onInput=${setForce} />`
+      }
     <//>
   `;
 }

@@ -18,7 +18,8 @@ function contents(app) {
     .join(", ");
 }
 
-const originText = (copy) => (copy ? (copy.canPull && "Update available") || (copy.edited ? "Edited" : "Up to date") : "");
+const originText = (copy) =>
+  copy ? (copy.canPull && "Update available") || (copy.edited ? "Edited" : "Up to date") : "";
 
 export default function Applications({ org }) {
   const { data } = useData(`${orgPath(org, "drift", "")}?limit=1000`, { on: ["host"] });
@@ -36,9 +37,12 @@ export default function Applications({ org }) {
       href: (app) => usageURL(org, "application", app.name, "drift"),
     },
   ];
-  const add = () => openScreenDialog("application-add", { org, onDone: (name) => navigate(orgURL(org, "applications", name)) });
+  const add = () =>
+    openScreenDialog("application-add", { org, onDone: (name) => navigate(orgURL(org, "applications", name)) });
   const purpose =
     "An application describes packages, files and services, and Muster keeps hosts that way. Take one from the library, or write your own.";
   const tabs = html`<${ApplicationTabs} org=${org} current="applications" />`;
-  return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} tabs=${tabs} />`;
+  return html`
+    <${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} tabs=${tabs} />
+  `;
 }

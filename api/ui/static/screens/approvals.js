@@ -16,7 +16,8 @@ import { ChangedObjects } from "../parts/revisions.js";
 import { Status, StatusTag } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
-const stateKind = ({ state }) => ({ waiting: "drift", scheduled: "pending", done: "ok", failed: "error" })[state] ?? "none";
+const stateKind = ({ state }) =>
+  ({ waiting: "drift", scheduled: "pending", done: "ok", failed: "error" })[state] ?? "none";
 const stateText = ({ state }) => ({ waiting: "Waiting for approval", withdrawn: "Canceled" })[state] ?? sentence(state);
 const isOpen = ({ state }) => state === "waiting" || state === "scheduled";
 
@@ -28,7 +29,12 @@ const columnsOf = (org) => [
     value: stateText,
     cell: (row) => html`<${Status} kind=${stateKind(row)}>${stateText(row)}<//>`,
   },
-  { title: "Request", class: "truncate wide", value: (row) => inWords(row.description), href: (row) => orgURL(org, "approvals", row.id) },
+  {
+    title: "Request",
+    class: "truncate wide",
+    value: (row) => inWords(row.description),
+    href: (row) => orgURL(org, "approvals", row.id),
+  },
   textColumn("Hosts", "hosts", { class: "num muted optional", width: 76 }),
   textColumn("Environment", "environments", { class: "muted truncate optional", width: 120, facet: true }),
   textColumn("By", "actor", { class: "muted truncate optional", width: 120, facet: true }),
@@ -38,7 +44,12 @@ const columnsOf = (org) => [
 function All({ org }) {
   const source = useData(orgPath(org, "requests", ""), onApprovals);
   const rows = source.data?.items.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)));
-  const empty = html`<${EmptyState} title="Nothing is waiting for approval" text="A change waits here if it needs approval or is scheduled for later." />`;
+  const empty = html`
+    <${EmptyState}
+      title="Nothing is waiting for approval"
+      text="A change waits here if it needs approval or is scheduled for later."
+    />
+  `;
   return html`
     <${Page} title="Approvals" command=${command("approval", "list", { org })} />
     <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="request" empty=${empty} />
@@ -56,7 +67,12 @@ const decisions = {
     text: "The request ends without changing anything.",
     fields: { reason: { type: "string", pretty: "Reason" } },
   },
-  withdraw: { label: "Cancel request", verb: "cancel", danger: true, text: "The request ends without changing anything." },
+  withdraw: {
+    label: "Cancel request",
+    verb: "cancel",
+    danger: true,
+    text: "The request ends without changing anything.",
+  },
 };
 
 /** decide needs no dry run, because the page shows the plan. */
@@ -76,17 +92,25 @@ function decide(org, request, action) {
 function Command({ title = "Command", command: { argv = [], script, as } }) {
   const text = [argv.map(shellWord).join(" "), script].filter(Boolean).join("\n\n");
   return html`
-    <${Card} title=${title} note="as ${as || "root"}"><pre class="code" tabindex="0" role="group" aria-label=${title}>${text}</pre><//>
+    <${Card} title=${title} note="as ${as || "root"}">
+      <pre class="code" tabindex="0" role="group" aria-label=${title}>${text}</pre>
+    <//>
   `;
 }
 
 function One({ org, id }) {
   const { data: request, error } = useData(orgPath(org, "requests", id));
   const time = (value) => value && html`<${Time} value=${value} />`;
-  const actions = (request?.actions ?? []).map((action) => ({ ...decisions[action], run: () => decide(org, request, action) }));
+  const actions = (request?.actions ?? []).map((action) => ({
+    ...decisions[action],
+    run: () => decide(org, request, action),
+  }));
   const header = html`
-    <${Page} title=${inWords(request?.description) || "Request"}
-      note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`} command=${command("approval", "show", id, { org })}>
+    <${Page}
+      title=${inWords(request?.description) || "Request"}
+      note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`}
+      command=${command("approval", "show", id, { org })}
+    >
       ${actions.map((action) => button(action, action.danger ? "" : "primary"))}
     <//>
     <${ErrorMessage} error=${error} />
@@ -100,23 +124,36 @@ function One({ org, id }) {
     ["Runs at", request.at && new Date(request.at).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" })],
     isOpen(request) ? ["Expires", time(request.expires)] : ["Ended", time(request.ended)],
     ["Approved by", request.approver],
-    ["Result", request.rollout && html`<a class="link" href=${orgURL(org, "rollouts", request.rollout)}>View rollout</a>`],
+    [
+      "Result",
+      request.rollout && html`<a class="link" href=${orgURL(org, "rollouts", request.rollout)}>View rollout</a>`,
+    ],
   ];
   return html`
     ${header}
     ${
       request &&
       html`
-      <${Facts} items=${facts} />
-      ${isOpen(request) && html`<p class="notice drift" role="status">Nothing has changed yet. ${request.reasons?.map((reason) => `${sentence(reason)}. `)}</p>`}
-      <${ErrorMessage} error=${request.error || request.planError} />
-      <div class="stack">
-        ${request.command && html`<${Command} command=${request.command} />`}
-        ${request.plan?.waves?.check && html`<${Command} title="Check" command=${{ script: request.plan.waves.check }} />`}
-        <${ChangedObjects} diff=${request.source} />
-        ${request.plan && html`<${Card}><${Plan} plan=${request.plan} /><//>`}
-      </div>
-    `
+        <${Facts} items=${facts} />
+        ${
+          isOpen(request) &&
+          html`
+            <p class="notice drift" role="status">
+              Nothing has changed yet. ${request.reasons?.map((reason) => `${sentence(reason)}. `)}
+            </p>
+          `
+        }
+        <${ErrorMessage} error=${request.error || request.planError} />
+        <div class="stack">
+          ${request.command && html`<${Command} command=${request.command} />`}
+          ${
+            request.plan?.waves?.check &&
+            html`<${Command} title="Check" command=${{ script: request.plan.waves.check }} />`
+          }
+          <${ChangedObjects} diff=${request.source} />
+          ${request.plan && html`<${Card}><${Plan} plan=${request.plan} /><//>`}
+        </div>
+      `
     }
   `;
 }

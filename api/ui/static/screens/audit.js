@@ -18,7 +18,9 @@ import { Table } from "../parts/table.js";
 
 const keys = ["actor", "action", "kind", "object", "since", "until", "read", "refused"];
 
-/** divide returns the parameters by which the server searches the whole log, and the terms that only the page can apply. */
+/**
+ * divide returns the parameters by which the server searches the whole log, and the terms that only the page can apply.
+ */
 function divide(query) {
   const filter = {};
   const rest = [];
@@ -66,9 +68,14 @@ function Record({ record }) {
   };
   return html`
     <details class="record" ontoggle=${(event) => setOpen(event.target.open)}>
-      <summary>${sentence(what)} <b>${name}</b> ${place} ${record.read && html`<span class="tag drift">Secrets read</span>`}
-        ${record.refused && html`<span class="tag drift">Refused</span>`}</summary>
-      ${open && html`<div class="stack"><${Facts} items=${Object.entries(facts)} />${record.changes?.map(ChangedObject)}</div>`}
+      <summary>
+        ${sentence(what)} <b>${name}</b> ${place} ${record.read && html`<span class="tag drift">Secrets read</span>`}
+        ${record.refused && html`<span class="tag drift">Refused</span>`}
+      </summary>
+      ${
+        open &&
+        html`<div class="stack"><${Facts} items=${Object.entries(facts)} />${record.changes?.map(ChangedObject)}</div>`
+      }
     </details>
   `;
 }
@@ -84,28 +91,51 @@ const columns = [
 export default function Audit({ org }) {
   const path = org ? orgPath(org, "audit", "") : "/audit/";
   const { filter, rest } = divide(param("q"));
-  const { data, error } = useData(withQuery(path, { ...filter, order: "newest", limit: 100, cursor: param("cursor") }), { keep: true });
+  const { data, error } = useData(
+    withQuery(path, { ...filter, order: "newest", limit: 100, cursor: param("cursor") }),
+    { keep: true },
+  );
   const matches = matcher(rest);
   const rows = data?.items.filter((record) => matches(searchable(record))) ?? [];
   const search = (q) => setParams({ q, cursor: "" });
-  const exporting = { label: "Export", run: () => download({ path: `${path}_export`, query: filter }, "audit.jsonl").catch(showFailure) };
+  const exporting = {
+    label: "Export",
+    run: () => download({ path: `${path}_export`, query: filter }, "audit.jsonl").catch(showFailure),
+  };
   const { read, refused, ...flags } = filter;
   const none = html`
-    <${EmptyState} title="No matches" text=${data?.cursor ? "Older records may match." : "No record matches this filter."}>
+    <${EmptyState}
+      title="No matches"
+      text=${data?.cursor ? "Older records may match." : "No record matches this filter."}
+    >
       ${button({ label: "Clear", run: () => search("") })}
     <//>
   `;
   return html`
-    <${Page} title="Audit" command=${command("audit", "list", { org, ...flags, secrets: read === "true", refused: refused === "true" })}>${button(exporting)}<//>
+    <${Page}
+      title="Audit"
+      command=${command("audit", "list", { org, ...flags, secrets: read === "true", refused: refused === "true" })}
+    >
+      ${button(exporting)}
+    <//>
     ${!org && html`<${SiteTabs} current="audit" />`}
     <div class="toolbar">
-      <${QueryField} label="Filter records" placeholder="Filter by text, actor:NAME, kind:setting or since:24h" value=${param("q")}
-        onChange=${search} suggestions=${[...keys.map((key) => `${key}:`), "since:24h", "read:true", "refused:true"]} />
+      <${QueryField}
+        label="Filter records"
+        placeholder="Filter by text, actor:NAME, kind:setting or since:24h"
+        value=${param("q")}
+        onChange=${search}
+        suggestions=${[...keys.map((key) => `${key}:`), "since:24h", "read:true", "refused:true"]}
+      />
       <${CopyButton} label="Copy as CSV" text=${() => toCSV(rows, columns)} />
     </div>
     <${ErrorMessage} error=${error} />
     <${Card} class="list">
-      ${data && rows.length === 0 ? none : html`<${Table} label="Records" rows=${rows} columns=${columns} rowKey=${(record) => record.cursor} />`}
+      ${
+        data && rows.length === 0
+          ? none
+          : html`<${Table} label="Records" rows=${rows} columns=${columns} rowKey=${(record) => record.cursor} />`
+      }
       ${param("cursor") && html`<a class="more" href=${urlWith({ cursor: "" })}>Newest records</a>`}
       ${data?.cursor && html`<a class="more" href=${urlWith({ cursor: data.cursor })}>Older records</a>`}
     <//>

@@ -31,18 +31,26 @@ function actionsOf(cluster, { name, voter, healthy }) {
     path: apiPath("cluster", "members", name),
     command: command("cluster", "remove", name),
   });
-  return [voter && healthy && name !== cluster.leader && { label: "Transfer leadership", run: transfer }, voters > 0 && remove];
+  return [
+    voter && healthy && name !== cluster.leader && { label: "Transfer leadership", run: transfer },
+    voters > 0 && remove,
+  ];
 }
 
 /** firstExpiry shows the certificate of a node that ends first. */
 function firstExpiry({ certificateExpires: node, apiCertificateExpires: api }) {
   const isAPI = api && (!node || api <= node);
-  return (api || node) && html`<${Time} value=${isAPI ? api : node} /> <span class="muted">${isAPI ? "API" : "between nodes"}</span>`;
+  return (
+    (api || node) &&
+    html`<${Time} value=${isAPI ? api : node} /> <span class="muted">${isAPI ? "API" : "between nodes"}</span>`
+  );
 }
 
 function Nodes({ cluster }) {
   const state = (node) => html`
-    <${Status} kind=${node.healthy ? "ok" : "error"}>${sentence(node.state)}<//> ${!node.voter && html`<span class="tag">No vote</span>`}
+    <${Status} kind=${node.healthy ? "ok" : "error"}>${sentence(node.state)}<//> ${
+      !node.voter && html`<span class="tag">No vote</span>`
+    }
     ${node.problem && html`<p class="muted small">${sentence(node.problem)}</p>`}
   `;
   const disk = ({ diskTotal, diskFree = 0 }) =>
@@ -58,16 +66,32 @@ function Nodes({ cluster }) {
     textColumn("Bus", "bus", { class: "muted" }),
     menuColumn((node) => actionsOf(cluster, node)),
   ];
-  return html`<${TableCard} title="Nodes" rows=${cluster.members ?? []} columns=${columns} empty="This node has not joined a cluster yet." />`;
+  return html`
+    <${TableCard}
+      title="Nodes"
+      rows=${cluster.members ?? []}
+      columns=${columns}
+      empty="This node has not joined a cluster yet."
+    />
+  `;
 }
 
 function JoinTokens({ cluster }) {
   const join = cluster.members?.find((node) => node.name === cluster.node)?.address;
   const line = command("server", { join, "token-file": "token" });
-  const show = ({ data }) => showOnce("Join token", { "On the new node, save this in the file token": data.token, "Then run": line });
+  const show = ({ data }) =>
+    showOnce("Join token", { "On the new node, save this in the file token": data.token, "Then run": line });
   return html`
-    <${Tokens} title="Join tokens" verb="Add node" path="/cluster/tokens" expires="1h" empty="A new node needs a token to join." onCreated=${show}
-      create=${(flags) => command("cluster", "token", "create", flags)} revoke=${(id) => command("cluster", "token", "revoke", id)} />
+    <${Tokens}
+      title="Join tokens"
+      verb="Add node"
+      path="/cluster/tokens"
+      expires="1h"
+      empty="A new node needs a token to join."
+      onCreated=${show}
+      create=${(flags) => command("cluster", "token", "create", flags)}
+      revoke=${(id) => command("cluster", "token", "revoke", id)}
+    />
   `;
 }
 
@@ -140,13 +164,23 @@ function Backup({ cluster: { backups = [], auditExport, key, ca, node } }) {
         ${local ? html`<${Target} backup=${local} />` : "This node saves no scheduled backups."}
       <//>
       <${Option} title="Backups in S3">
-        ${s3 ? html`<${Target} backup=${s3} />` : html`None. To survive the loss of all disks, set <code>backup-url</code> on all nodes.`}
+        ${
+          s3
+            ? html`<${Target} backup=${s3} />`
+            : html`None. To survive the loss of all disks, set <code>backup-url</code> on all nodes.`
+        }
       <//>
       <${Option} title="Audit export">
-        ${auditExport ? html`<${AuditExport} status=${auditExport} />` : html`Off. To keep audit records outside the cluster, set <code>audit-url</code> on all nodes.`}
+        ${
+          auditExport
+            ? html`<${AuditExport} status=${auditExport} />`
+            : html`Off. To keep audit records outside the cluster, set <code>audit-url</code> on all nodes.`
+        }
       <//>
       <${Option} title="Cluster key" action=${!key.rotating && { label: "Rotate key", run: rotateKey }}>
-        <code>${key.id}</code> ${key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`}
+        <code>${key.id}</code> ${
+          key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`
+        }
         <p>To restore on new nodes, you also need the exported cluster keys.</p>
       <//>
       <${Option} title="Certificate authority" action=${!ca.phase && { label: "Rotate CA", run: rotateCA }}>
@@ -162,7 +196,9 @@ function saveBundle() {
   openDirectForm({
     title: "Save a debug bundle",
     verb: "Save bundle",
-    children: html`<p>This takes about 5 seconds. The file has no secrets, but its logs name users, organizations and hosts.</p>`,
+    children: html`
+      <p>This takes about 5 seconds. The file has no secrets, but its logs name users, organizations and hosts.</p>
+    `,
     command: command("cluster", "debug", "bundle", "muster-bundle.tar.gz"),
     submit: () => download({ path: "/cluster/bundle" }, "muster-bundle.tar.gz"),
   });
@@ -174,17 +210,27 @@ function changeLogLevel() {
     verb: "Change level",
     fields: {
       level: { type: "string", title: "Level", enum: ["debug", "info", "warn", "error", "reset"] },
-      for: { type: "string", title: "For", description: "Then the configured level returns.", when: ({ level }) => level !== "reset" },
+      for: {
+        type: "string",
+        title: "For",
+        description: "Then the configured level returns.",
+        when: ({ level }) => level !== "reset",
+      },
     },
     initial: { level: "debug", for: "10m" },
-    request: (value) => ({ method: "PUT", path: "/cluster/loglevel", body: value.level === "reset" ? { level: "reset" } : value }),
+    request: (value) => ({
+      method: "PUT",
+      path: "/cluster/loglevel",
+      body: value.level === "reset" ? { level: "reset" } : value,
+    }),
     command: ({ level, for: time }) => command("cluster", "log-level", level, { for: level !== "reset" && time }),
   });
 }
 
 function Diagnostics() {
   const { data, error } = useData("/cluster/loglevel", { on: [], every: refreshMs });
-  const level = ({ node, level, until }) => html`<p>${node}: ${level ?? "no response"}${until && `, until ${clock(until)}`}</p>`;
+  const level = ({ node, level, until }) =>
+    html`<p>${node}: ${level ?? "no response"}${until && `, until ${clock(until)}`}</p>`;
   return html`
     <${Card} title="Diagnostics">
       <${Option} title="Log level" action=${{ label: "Change level", run: changeLogLevel }}>
@@ -210,7 +256,13 @@ function Details({ cluster }) {
     <${Facts} items=${Object.entries(facts)} />
     ${cluster.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     ${cluster.timeAheadMs > 0 && html`<p><button class="btn" onClick=${resetTime}>Reset time</button></p>`}
-    <div class="stack"><${Nodes} cluster=${cluster} /><${JoinTokens} cluster=${cluster} /><${Backup} cluster=${cluster} /><${Screen} file="login-policy" props=${{ manages: true }} /><${Diagnostics} /></div>
+    <div class="stack">
+      <${Nodes} cluster=${cluster} />
+      <${JoinTokens} cluster=${cluster} />
+      <${Backup} cluster=${cluster} />
+      <${Screen} file="login-policy" props=${{ manages: true }} />
+      <${Diagnostics} />
+    </div>
   `;
 }
 
@@ -218,7 +270,8 @@ function Details({ cluster }) {
 export default function Cluster() {
   const { data: cluster, error } = useData("/cluster", { on: [], every: refreshMs });
   const health =
-    cluster && html`<${Status} kind=${cluster.healthy ? "ok" : "error"}>${cluster.healthy ? "Healthy" : "Needs attention"}<//>`;
+    cluster &&
+    html`<${Status} kind=${cluster.healthy ? "ok" : "error"}>${cluster.healthy ? "Healthy" : "Needs attention"}<//>`;
   return html`
     <${Page} title="Cluster" note=${health} command=${command("cluster", "status")} />
     <${ErrorMessage} error=${error} />${cluster && html`<${Details} cluster=${cluster} />`}

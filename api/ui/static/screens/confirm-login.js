@@ -8,10 +8,19 @@ import { Dialog } from "../parts/dialog.js";
 import { SignInForm } from "../parts/sign-in.js";
 
 function CodeForm() {
-  const fields = { code: textField("One-time code", { required: true, description: "The six digits of your authenticator app." }) };
+  const fields = {
+    code: textField("One-time code", { required: true, description: "The six digits of your authenticator app." }),
+  };
   const submit = ({ code }) =>
-    send({ method: "POST", path: "/account/totp/_verify", body: { code: code.replaceAll(" ", "") }, anonymous: true }).then(signedIn);
-  return html`<${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "mfa", "verify")} />`;
+    send({
+      method: "POST",
+      path: "/account/totp/_verify",
+      body: { code: code.replaceAll(" ", "") },
+      anonymous: true,
+    }).then(signedIn);
+  return html`
+    <${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "mfa", "verify")} />
+  `;
 }
 
 /** The provider opens in another tab, so that this one keeps its input. */
@@ -22,7 +31,11 @@ const ProviderLink = () => html`
     </a>
     ${
       !account.value.totp &&
-      html`<p class="muted">If this keeps coming back, your provider doesn't report when you signed in. Ask an administrator for a link to set up one-time codes.</p>`
+      html`
+        <p class="muted">
+          If this keeps coming back, your provider doesn't report when you signed in. Ask an administrator for a link to set up one-time codes.
+        </p>
+      `
     }
   </div>
 `;

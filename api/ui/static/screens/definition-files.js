@@ -21,7 +21,10 @@ const filePath = (path, file) => path + apiPath("files", file.name);
 function fileSchema(kind) {
   const name = textField("Name", { required: true });
   const delimiter = {
-    ...formOf({ start: textField("Start", { default: "${", half: true }), end: textField("End", { default: "}", half: true }) }),
+    ...formOf({
+      start: textField("Start", { default: "${", half: true }),
+      end: textField("End", { default: "}", half: true }),
+    }),
     pretty: "Delimiters",
   };
   if (kind !== "application") return formOf({ name, delimiter: { ...delimiter, advanced: true } });
@@ -38,8 +41,18 @@ function fileSchema(kind) {
 
 /** The fields of a file that ComodIT's format lacks. partForm adds the rest. */
 const contentFields = {
-  verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Write the content as it is, not as a template." },
-  keepContent: { type: "boolean", pretty: "Keep content", advanced: true, description: "Write the content only if the file is missing." },
+  verbatim: {
+    type: "boolean",
+    pretty: "Verbatim",
+    advanced: true,
+    description: "Write the content as it is, not as a template.",
+  },
+  keepContent: {
+    type: "boolean",
+    pretty: "Keep content",
+    advanced: true,
+    description: "Write the content only if the file is missing.",
+  },
   validate: {
     type: "array",
     items: { type: "string" },
@@ -52,7 +65,12 @@ const contentFields = {
 function fileForm({ kind, doc }, file) {
   const { properties } = fileSchema(kind);
   const content = !file && { content: textField("Content", { multiline: true }) };
-  return partForm(doc, "files", { properties: { ...properties, ...(isFormat2(doc) && { ...content, ...contentFields }) } }, file);
+  return partForm(
+    doc,
+    "files",
+    { properties: { ...properties, ...(isFormat2(doc) && { ...content, ...contentFields }) } },
+    file,
+  );
 }
 
 /** Sends null for the fields that were emptied: the server keeps a field that is omitted. */
@@ -75,15 +93,17 @@ function editFile(definition, file) {
 }
 
 /**
- * Returns the request that renders a template. Except in ComodIT's format, it sends the application with only this file, which may have
- * many instances.
+ * Returns the request that renders a template. Except in ComodIT's format, it sends the application with only this
+ * file, which may have many instances.
  */
 function previewBody({ kind, name, doc }, file, template) {
   if (!isFormat2(doc)) {
     const owner = kind === "application" ? { application: name } : { context: kind };
     return { ...owner, template, delimiter: file.template?.delimiter ?? file.delimiter };
   }
-  return { document: written({ format: 2, name, parameters: doc.parameters, files: [{ ...file, content: template }] }) };
+  return {
+    document: written({ format: 2, name, parameters: doc.parameters, files: [{ ...file, content: template }] }),
+  };
 }
 
 /** Returns the text of a preview. Each instance of a file with `each` follows its path. */
@@ -95,14 +115,16 @@ function resultText(data, file) {
 function fileActions(definition, file) {
   const { flags, writable } = definition;
   const path = filePath(definition.path, file);
-  const download = () => Object.assign(document.createElement("a"), { href: `/api${path}/content`, download: file.name }).click();
+  const download = () =>
+    Object.assign(document.createElement("a"), { href: `/api${path}/content`, download: file.name }).click();
   const replace = () =>
     chooseUpload({
       title: `Replace ${file.name}`,
       path: `${path}/content`,
       command: definitionCommand("edit", flags, { upload: `${file.name}=PATH` }),
     });
-  const remove = () => confirmDelete({ title: `Delete file ${file.name}`, path, command: definitionCommand("edit", flags) });
+  const remove = () =>
+    confirmDelete({ title: `Delete file ${file.name}`, path, command: definitionCommand("edit", flags) });
   return [
     writable && { label: "Edit properties", run: () => editFile(definition, file) },
     writable && { label: "Upload content", run: replace },
@@ -116,7 +138,11 @@ function Syntax({ file, parameters }) {
   const { start, end } = file.template?.delimiter ?? file.delimiter ?? {};
   const variable = (key) => html`<code>${start || "${"}${key}${end || "}"}</code>`;
   const key = parameters?.find((parameter) => /^\w+$/.test(parameter.key))?.key ?? "key";
-  return html`<p class="padded small muted">${variable(key)} inserts a setting or its default, ${variable("_host.name")} the name of the host.</p>`;
+  return html`
+    <p class="padded small muted">
+      ${variable(key)} inserts a setting or its default, ${variable("_host.name")} the name of the host.
+    </p>
+  `;
 }
 
 function File({ definition, file }) {
@@ -130,7 +156,11 @@ function File({ definition, file }) {
   const absent = file.ensure === "absent";
   const choice = useHostChoice(definition, isFormat2(doc));
   const { host, none } = choice;
-  const preview = usePreview(host?.path, text !== undefined && !absent && previewBody(definition, file, text), file.version);
+  const preview = usePreview(
+    host?.path,
+    text !== undefined && !absent && previewBody(definition, file, text),
+    file.version,
+  );
   const without =
     (absent && "Hosts must not have this file. Uninstalling restores it.") ||
     (binary && "This is a binary file, which is copied unchanged. Use the menu to download or replace it.");
@@ -139,7 +169,9 @@ function File({ definition, file }) {
   const note = [file.path, owners, file.mode, conditionText(file), file.keepContent && "written only if missing"]
     .filter(Boolean)
     .join(" · ");
-  const menu = html`<${Menu} class="btn quiet s" name="Actions for ${file.name}" items=${fileActions(definition, file)} />`;
+  const menu = html`
+    <${Menu} class="btn quiet s" name="Actions for ${file.name}" items=${fileActions(definition, file)} />
+  `;
   const result = html`
     <${ResultPane} choice=${choice}>
       <${ErrorMessage} error=${preview.error?.message.replace(/^template: /, "")} />
@@ -152,9 +184,27 @@ function File({ definition, file }) {
       <div class="pane">
         <div class="pane-head">
           Template ${edit.dirty && html`<span class="tag on">Draft</span>`}
-          ${none && html`<span class="end truncate">The result appears once ${isFormat2(doc) ? "there is a host" : `a host has this ${kind}`}.</span>`}
+          ${
+            none &&
+            html`
+              <span class="end truncate">
+                The result appears once ${isFormat2(doc) ? "there is a host" : `a host has this ${kind}`}.
+              </span>
+            `
+          }
         </div>
-        ${text !== undefined && html`<${Editor} label="Template" path=${syntax} value=${text} onChange=${writable && edit.set} error=${preview.error?.message} />`}
+        ${
+          text !== undefined &&
+          html`
+            <${Editor}
+              label="Template"
+              path=${syntax}
+              value=${text}
+              onChange=${writable && edit.set}
+              error=${preview.error?.message}
+            />
+          `
+        }
       </div>
       ${!none && result}
     </div>
@@ -163,33 +213,62 @@ function File({ definition, file }) {
     <${Card} class="workbench" title=${file.name} note=${note} actions=${menu}>
       <${ErrorMessage} error=${source.error} />
       ${without ? html`<${EmptyState} text=${without} />` : panes}
-      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${definitionCommand("edit", flags, { upload: `${file.name}=PATH` })} />`}
-      ${writable && !without && !file.verbatim && !edit.dirty && html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`}
+      ${
+        writable &&
+        html`
+          <${SaveText}
+            edit=${edit}
+            source=${source}
+            request=${request}
+            path=${syntax}
+            command=${definitionCommand("edit", flags, { upload: `${file.name}=PATH` })}
+          />
+        `
+      }
+      ${
+        writable &&
+        !without &&
+        !file.verbatim &&
+        !edit.dirty &&
+        html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`
+      }
     <//>
   `;
 }
 
 export default function Files(definition) {
   const { doc, path, writable, flags } = definition;
-  const add = (style) => writable && html`<button class=${style} onClick=${() => editFile(definition)}>Add file</button>`;
+  const add = (style) =>
+    writable && html`<button class=${style} onClick=${() => editFile(definition)}>Add file</button>`;
   const selected = doc.files.find((file) => file.name === param("file")) ?? doc.files[0];
   if (!selected) {
     return html`
       <${Card}>
-        <${EmptyState} title="No files yet" text="A file is a template. Muster fills in the settings of each host."
-          command=${definitionCommand("edit", flags)}>${add("btn primary")}<//>
+        <${EmptyState}
+          title="No files yet"
+          text="A file is a template. Muster fills in the settings of each host."
+          command=${definitionCommand("edit", flags)}
+        >
+          ${add("btn primary")}
+        <//>
       <//>
     `;
   }
-  const directories = Map.groupBy(doc.files, (file) => file.path?.replace(/[^/]*$/, "") || (file.path ? "Computed paths" : "Templates"));
+  const directories = Map.groupBy(
+    doc.files,
+    (file) => file.path?.replace(/[^/]*$/, "") || (file.path ? "Computed paths" : "Templates"),
+  );
   const link = (file) => html`
     <a href=${urlWith({ file: file.name })} aria-current=${file === selected || undefined} title=${file.path}>
       <span class="truncate">${file.name}</span>
       ${file.ensure === "absent" && html`<span class="tag end">Absent</span>`}
-      ${file !== selected && readDraft(`${filePath(path, file)}/content`) && html`<span class="tag on end">Draft</span>`}
+      ${
+        file !== selected && readDraft(`${filePath(path, file)}/content`) && html`<span class="tag on end">Draft</span>`
+      }
     </a>
   `;
-  const directory = (name) => html`<div><h2 class="truncate" title=${name}>${name}</h2>${directories.get(name).map(link)}</div>`;
+  const directory = (name) =>
+    html`<div><h2 class="truncate" title=${name}>${name}</h2>${directories.get(name).map(link)}</div>`;
   return html`
     <div class="tab-actions">${add("btn")}</div>
     <div class="with-facets">

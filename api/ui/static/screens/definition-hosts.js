@@ -32,7 +32,11 @@ export default function DefinitionHosts({ org, kind, name }) {
   ];
   const all = html`<a class="link" href=${usageURL(org, kind, name)}>Open in Hosts</a>`;
   return html`
-    <${Card} title=${count(data.total, "host")} note=${data.total > data.count && `the first ${data.count}`} actions=${all}>
+    <${Card}
+      title=${count(data.total, "host")}
+      note=${data.total > data.count && `the first ${data.count}`}
+      actions=${all}
+    >
       <${Table} label="Hosts" rows=${data.items} columns=${columns} />
     <//>
   `;

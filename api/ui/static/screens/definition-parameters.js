@@ -10,7 +10,14 @@ import { defaultText } from "../parts/library.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
 
-const TYPES = { string: "Text", integer: "Whole number", number: "Number", boolean: "Yes or no", array: "List", object: "Object" };
+const TYPES = {
+  string: "Text",
+  integer: "Whole number",
+  number: "Number",
+  boolean: "Yes or no",
+  array: "List",
+  object: "Object",
+};
 const typeField = (pretty) => ({ pretty, enum: Object.keys(TYPES), enumNames: Object.values(TYPES) });
 
 /** Returns the form for the common words of a schema. Other words stay as they are. */
@@ -18,7 +25,12 @@ function builder({ type }) {
   const bounds = { minimum: { type, pretty: "Minimum", half: true }, maximum: { type, pretty: "Maximum", half: true } };
   const words = {
     string: {
-      enum: { type: "array", items: { type }, pretty: "Allowed values", description: "One per line. Leave it empty to allow any string." },
+      enum: {
+        type: "array",
+        items: { type },
+        pretty: "Allowed values",
+        description: "One per line. Leave it empty to allow any string.",
+      },
       pattern: textField("Pattern", { code: true }),
       multiline: { type: "boolean", pretty: "Several lines" },
     },
@@ -26,7 +38,10 @@ function builder({ type }) {
     number: bounds,
     array: { items: { ...formOf({ type: typeField("Type of the items") }), pretty: "" } },
   };
-  return { ...formOf({ type: typeField("Type"), ...words[type], secret: { type: "boolean", pretty: "Secret" } }), pretty: "" };
+  return {
+    ...formOf({ type: typeField("Type"), ...words[type], secret: { type: "boolean", pretty: "Secret" } }),
+    pretty: "",
+  };
 }
 
 /** Returns a schema without the words whose fields were emptied. */
@@ -46,7 +61,12 @@ const generateField = {
 function parameterForm({ schema, raw, key }, generates) {
   const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be a secret's schema
   return formOf({
-    key: textField("Key", { required: true, half: true, code: true, description: `Templates read it as \${${key || "key"}}.` }),
+    key: textField("Key", {
+      required: true,
+      half: true,
+      code: true,
+      description: `Templates read it as \${${key || "key"}}.`,
+    }),
     name: textField("Name", { default: key, half: true }),
     description: textField("Description"),
     schema: raw ? { pretty: "Schema", description: "JSON Schema, draft 2020-12." } : builder(tidy(schema)),
@@ -62,9 +82,19 @@ export default function Parameters({ path, doc, flags, writable }) {
     openEdit({
       title: parameter ? `Edit ${parameter.name}` : "Add parameter",
       path: pathOf(parameter),
-      pick: parameter && (({ key, name, description, schema, value, generate }) => ({ key, name, description, schema, value, generate })),
+      pick:
+        parameter &&
+        (({ key, name, description, schema, value, generate }) => ({
+          key,
+          name,
+          description,
+          schema,
+          value,
+          generate,
+        })),
       initial: { schema: { type: "string" } },
-      schema: (value) => (isFormat2(doc) ? allowTemplates(parameterForm(value, true), { value: parameter?.value }) : parameterForm(value)),
+      schema: (value) =>
+        isFormat2(doc) ? allowTemplates(parameterForm(value, true), { value: parameter?.value }) : parameterForm(value),
       toRequest: ({ key, name, description, schema, value, generate }) => ({
         // A secret default is absent for those who may not see it, and stays.
         body: {
@@ -84,12 +114,17 @@ export default function Parameters({ path, doc, flags, writable }) {
       path: pathOf(parameter),
       command: definitionCommand("edit", flags),
     });
-  const keyCell = (row) => (writable ? html`<button class="name" onClick=${() => edit(row)}>${row.key}</button>` : row.key);
+  const keyCell = (row) =>
+    writable ? html`<button class="name" onClick=${() => edit(row)}>${row.key}</button>` : row.key;
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "20%" },
     { title: "Type", value: (row) => describe(row.schema), class: "muted truncate", width: "18%" },
     { title: "Default", value: defaultText, class: "mono truncate", width: "20%" },
-    { title: "Description", value: (row) => row.description || (row.name === row.key ? "" : row.name), class: "muted truncate" },
+    {
+      title: "Description",
+      value: (row) => row.description || (row.name === row.key ? "" : row.name),
+      class: "muted truncate",
+    },
     writable &&
       menuColumn((row) => [
         { label: "Edit", run: () => edit(row) },
@@ -98,8 +133,13 @@ export default function Parameters({ path, doc, flags, writable }) {
   ];
   const add = (style) => writable && html`<button class=${style} onClick=${() => edit()}>Add parameter</button>`;
   const empty = html`
-    <${EmptyState} title="No parameters yet" text="A parameter declares a setting that templates use, with its type and its default."
-      command=${definitionCommand("edit", flags)}>${add("btn primary")}<//>
+    <${EmptyState}
+      title="No parameters yet"
+      text="A parameter declares a setting that templates use, with its type and its default."
+      command=${definitionCommand("edit", flags)}
+    >
+      ${add("btn primary")}
+    <//>
   `;
   return html`
     ${doc.parameters.length > 0 && html`<div class="tab-actions">${add("btn")}</div>`}

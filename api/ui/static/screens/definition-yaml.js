@@ -51,12 +51,34 @@ export default function DefinitionYAML({ org, kind, name, path, doc, source, wri
   const error = parsed.error ?? faultOf(parsed.value, shown);
   const request = error ? null : { method: "PUT", path, headers: STRICT, body: bodyOf(parsed.value, shown) };
   return html`
-    <${Card} class="workbench" title="${name}.yaml" note=${edit.dirty && "Draft"} actions=${html`<${CopyButton} text=${edit.value} />`}>
+    <${Card}
+      class="workbench"
+      title="${name}.yaml"
+      note=${edit.dirty && "Draft"}
+      actions=${html`<${CopyButton} text=${edit.value} />`}
+    >
       <div class="panes">
-        <${Editor} label="Definition" path="definition.yaml" value=${edit.value} onChange=${writable && edit.set} error=${error} />
+        <${Editor}
+          label="Definition"
+          path="definition.yaml"
+          value=${edit.value}
+          onChange=${writable && edit.set}
+          error=${error}
+        />
       </div>
       <${ErrorMessage} error=${edit.dirty && !edit.conflict && error} />
-      ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path="definition.yaml" command=${command(commandOf(kind), "edit", name, { org })} />`}
+      ${
+        writable &&
+        html`
+          <${SaveText}
+            edit=${edit}
+            source=${source}
+            request=${request}
+            path="definition.yaml"
+            command=${command(commandOf(kind), "edit", name, { org })}
+          />
+        `
+      }
     <//>
   `;
 }

@@ -13,8 +13,13 @@ const needsImage = (flavor) => flavor === "cloud-init" || flavor === "windows";
 function schemaOf(flavors, { flavor }) {
   const names = flavors.map(({ name }) => name);
   const about = sentence(flavors.find(({ name }) => name === flavor)?.description).replace(/\.$/, "");
-  const description = about ? `${about}. Its settings and templates are filled in for you.` : "You add settings and templates yourself.";
-  const image = textField("Image", { code: true, description: "The URL of a cloud image, or the name of an image on the platform." });
+  const description = about
+    ? `${about}. Its settings and templates are filled in for you.`
+    : "You add settings and templates yourself.";
+  const image = textField("Image", {
+    code: true,
+    description: "The URL of a cloud image, or the name of an image on the platform.",
+  });
   return formOf({
     ...namedFields,
     flavor: { pretty: "Flavor", enum: [...names, ""], enumNames: [...names, "None"], description },
@@ -41,7 +46,22 @@ export function distributionForm(org, flavors) {
 export default function Distributions({ org }) {
   const { data, error } = useData("/flavors/", { on: [] });
   if (!data) return html`<${ErrorMessage} error=${error} />`;
-  const columns = [{ title: "Files", value: (row) => row.files.map((file) => file.name), class: "muted truncate optional", width: "24%" }];
+  const columns = [
+    {
+      title: "Files",
+      value: (row) => row.files.map((file) => file.name),
+      class: "muted truncate optional",
+      width: "24%",
+    },
+  ];
   const purpose = "A distribution says how a new machine gets its operating system: from an image, or by an installer.";
-  return html`<${DefinitionList} org=${org} kind="distribution" purpose=${purpose} columns=${columns} adding=${distributionForm(org, data.items)} />`;
+  return html`
+    <${DefinitionList}
+      org=${org}
+      kind="distribution"
+      purpose=${purpose}
+      columns=${columns}
+      adding=${distributionForm(org, data.items)}
+    />
+  `;
 }

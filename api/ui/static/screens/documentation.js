@@ -51,8 +51,15 @@ function Details({ doc, operation: { description, parameters, requestBody, respo
   return html`
     <div class="stack">
       ${description && html`<p>${description}</p>`}
-      ${rows && html`<${Table} label="Parameters" rows=${rows} columns=${parameterColumns} rowKey=${(row) => row.in + row.name} />`}
-      ${body("Request", requestBody?.content)} ${Object.entries(responses).map(([status, answer]) => body(`Answer ${status}`, answer.content))}
+      ${
+        rows &&
+        html`
+          <${Table} label="Parameters" rows=${rows} columns=${parameterColumns} rowKey=${(row) => row.in + row.name} />
+        `
+      }
+      ${body("Request", requestBody?.content)} ${Object.entries(responses).map(([status, answer]) =>
+        body(`Answer ${status}`, answer.content),
+      )}
       <p class="muted">Errors: ${errors.join(", ")}</p>
     </div>
   `;
@@ -62,7 +69,10 @@ function Operation({ doc, method, path, name, operation }) {
   const [open, setOpen] = useState(false);
   return html`
     <details class="operation" ontoggle=${(event) => setOpen(event.target.open)}>
-      <summary><span class="tag ${methodClasses[method] ?? "on"}">${method}</span><code>${path}</code> <span class="muted">${name}</span></summary>
+      <summary>
+        <span class="tag ${methodClasses[method] ?? "on"}">${method}</span>
+        <code>${path}</code> <span class="muted">${name}</span>
+      </summary>
       ${open && html`<${Details} doc=${doc} operation=${operation} />`}
     </details>
   `;
@@ -76,7 +86,9 @@ function operationsOf(doc) {
     topic: operation.tags[0],
     operation,
   });
-  return Object.entries(doc.paths).flatMap(([path, methods]) => Object.entries(methods).map((entry) => row(path, ...entry)));
+  return Object.entries(doc.paths).flatMap(([path, methods]) =>
+    Object.entries(methods).map((entry) => row(path, ...entry)),
+  );
 }
 
 /** Documentation shows the operations of the REST API. It needs no session. */
@@ -86,7 +98,9 @@ export default function Documentation() {
   const found = doc ? operationsOf(doc).filter(({ operation: _, ...words }) => matches(words)) : [];
   const topics = [...Map.groupBy(found, (row) => row.topic)].sort(([a], [b]) => a.localeCompare(b));
   const topic = ([title, rows]) => html`
-    <${Card} key=${title} title=${title}>${rows.map((row) => html`<${Operation} key=${row.name} doc=${doc} ...${row} />`)}<//>
+    <${Card} key=${title} title=${title}>
+      ${rows.map((row) => html`<${Operation} key=${row.name} doc=${doc} ...${row} />`)}
+    <//>
   `;
   return html`
     <main class="documentation">
@@ -94,7 +108,12 @@ export default function Documentation() {
         <a class="btn" href="/api/openapi.json">OpenAPI document</a><a class="btn" href="/">Open Muster</a>
       <//>
       <div class="toolbar">
-        <${QueryField} label="Filter operations" placeholder="Filter by path, name or method:put" value=${param("q")} onChange=${(q) => setParams({ q })} />
+        <${QueryField}
+          label="Filter operations"
+          placeholder="Filter by path, name or method:put"
+          value=${param("q")}
+          onChange=${(q) => setParams({ q })}
+        />
       </div>
       <${ErrorMessage} error=${error} />
       <div class="stack">${doc && found.length === 0 ? html`<${NoMatches} />` : topics.map(topic)}</div>

@@ -11,7 +11,9 @@ function Proposal({ adoption }) {
   const diffs = adoption.diff.split(/^(?=--- .* \(described\)\n\+\+\+ .* \(adopted\)\n@@ )/m).filter(Boolean);
   return html`
     ${adoption.edits.map((edit) => html`<p class="anywhere">${sentence(edit)}.</p>`)}
-    ${diffs.map((diff) => html`<${DiffBox} text=${diff} label="Change to the desired state" from="desired" to="adopted" />`)}
+    ${diffs.map(
+      (diff) => html`<${DiffBox} text=${diff} label="Change to the desired state" from="desired" to="adopted" />`,
+    )}
   `;
 }
 
@@ -21,10 +23,16 @@ function Review({ org, env, host, resource, onAgain, onClose }) {
   const [outdated, setOutdated] = useState(false);
   const proposal = plan?.adoption.proposal;
   return html`
-    <${WriteDialog} wide title=${inWords(`adopt ${resource} from ${host}`)} verb="Adopt" onClose=${onClose}
-      request=${plan ? { ...asked, body: { resource, proposal } } : null} onError=${(refusal) => setOutdated(refusal.status === 409)}
+    <${WriteDialog}
+      wide
+      title=${inWords(`adopt ${resource} from ${host}`)}
+      verb="Adopt"
+      onClose=${onClose}
+      request=${plan ? { ...asked, body: { resource, proposal } } : null}
+      onError=${(refusal) => setOutdated(refusal.status === 409)}
       command=${command("drift", "adopt", host, resource, { accept: proposal, org, env })}
-      buttons=${outdated && html`<button type="button" class="btn" onClick=${onAgain}>Review again</button>`}>
+      buttons=${outdated && html`<button type="button" class="btn" onClick=${onAgain}>Review again</button>`}
+    >
       ${!plan && !error && html`<p class="muted">Asking the agent for the actual state</p>`}
       ${plan && html`<${Proposal} adoption=${plan.adoption} />`}
       <${ErrorMessage} error=${error} />
@@ -32,7 +40,10 @@ function Review({ org, env, host, resource, onAgain, onClose }) {
   `;
 }
 
-/** DriftAdopt shows the proposal that makes the actual state of a resource its desired state, and accepts exactly that proposal. */
+/**
+ * DriftAdopt shows the proposal that makes the actual state of a resource its desired state, and accepts exactly that
+ * proposal.
+ */
 export default function DriftAdopt(props) {
   const [round, setRound] = useState(0);
   return html`<${Review} key=${round} ...${props} onAgain=${() => setRound(round + 1)} />`;

@@ -11,7 +11,8 @@ import { Time } from "../parts/time.js";
 
 const firstRows = 5;
 
-const resourceURL = (org, { environment, host, resource }) => withQuery(hostURL(org, environment, host, "drift"), { resource });
+const resourceURL = (org, { environment, host, resource }) =>
+  withQuery(hostURL(org, environment, host, "drift"), { resource });
 
 /** revokeWaiver asks whether to end a waiver. */
 export async function revokeWaiver(org, { environment: env, host, resource, path = "" }) {
@@ -28,10 +29,12 @@ export async function revokeWaiver(org, { environment: env, host, resource, path
 /** Waivers lists the waivers of the hosts that match q. It shows nothing if there are none. */
 export default function Waivers({ org, q }) {
   const [limit, setLimit] = useState(firstRows);
-  const rows = useData(withQuery(orgPath(org, "waivers", ""), { q }), { on: ["waiver", "environment", "application"] }).data?.items;
+  const rows = useData(withQuery(orgPath(org, "waivers", ""), { q }), { on: ["waiver", "environment", "application"] })
+    .data?.items;
   if (!rows?.length) return null;
   const revoke = (row) =>
-    may("operate", org, row.environment, row.host) && html`<button class="btn s" onClick=${() => revokeWaiver(org, row)}>Revoke</button>`;
+    may("operate", org, row.environment, row.host) &&
+    html`<button class="btn s" onClick=${() => revokeWaiver(org, row)}>Revoke</button>`;
   const columns = [
     {
       title: "Resource",
@@ -42,12 +45,22 @@ export default function Waivers({ org, q }) {
     { title: "Host", class: "truncate", width: 112, value: (row) => row.host },
     { title: "Reason", class: "truncate optional", value: (row) => row.reason },
     { title: "By", class: "muted truncate optional", width: 104, value: (row) => row.by },
-    { title: "Ends", class: "num muted optional", width: 104, cell: (row) => html`<${Time} value=${row.until} form="age" />` },
+    {
+      title: "Ends",
+      class: "num muted optional",
+      width: 104,
+      cell: (row) => html`<${Time} value=${row.until} form="age" />`,
+    },
     { title: "", class: "num", width: 92, cell: revoke },
   ];
   return html`
     <${Card} title="Waivers" note=${number(rows.length)}>
-      <${Table} label="Waivers" rows=${rows.slice(0, limit)} columns=${columns} rowKey=${(row) => resourceURL(org, row)} />
+      <${Table}
+        label="Waivers"
+        rows=${rows.slice(0, limit)}
+        columns=${columns}
+        rowKey=${(row) => resourceURL(org, row)}
+      />
       ${rows.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more</button>`}
     <//>
   `;

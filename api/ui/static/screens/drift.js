@@ -28,7 +28,14 @@ async function driftCSV(org, q) {
   do {
     const { data } = await send({ path: driftPath(org, { q, group: "none", sort: "name", limit: 1000, cursor }) });
     rows.push(
-      ...data.items.map((item) => [item.environment, item.host, item.application, item.path ?? item.name, item.message, item.since]),
+      ...data.items.map((item) => [
+        item.environment,
+        item.host,
+        item.application,
+        item.path ?? item.name,
+        item.message,
+        item.since,
+      ]),
     );
     cursor = data.cursor;
   } while (cursor);
@@ -52,9 +59,18 @@ function Difference({ org, difference, opened }) {
         ${isFile && !open && html`<button class="btn s" onClick=${() => setOpen(true)}>Show diff</button>`}
         ${may("edit", org, env, host) && html`<button class="btn s" onClick=${adopt}>Adopt from ${host}</button>`}
       </div>
-      <div class="links">${hosts.map(link)}${total > hosts.length && html`<span class="muted">and ${number(total - hosts.length)} more</span>`}</div>
-      ${difference.likelyCause && html`<p class="muted anywhere">Likely cause on ${host}: ${difference.likelyCause}</p>`}
-      ${isFile && open && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${resource} version=${message} />`}
+      <div class="links">
+        ${hosts.map(link)}
+        ${total > hosts.length && html`<span class="muted">and ${number(total - hosts.length)} more</span>`}
+      </div>
+      ${
+        difference.likelyCause && html`<p class="muted anywhere">Likely cause on ${host}: ${difference.likelyCause}</p>`
+      }
+      ${
+        isFile &&
+        open &&
+        html`<${FileDiff} org=${org} env=${env} host=${host} resource=${resource} version=${message} />`
+      }
     </div>
   `;
 }
@@ -65,7 +81,13 @@ function columnsOf(org, group) {
     return html`
       <a class="expander" href=${urlWith({ open: open ? "" : item.id })} data-replace aria-expanded=${open}>
         <${Icon} name="right" /><b>${item.path ?? item.name}</b>
-        <span class="muted truncate">${group === "resource" ? `${parseResource(item.id).noun} of ${item.application}` : count(item.errors, "resource")}</span>
+        <span class="muted truncate">
+          ${
+            group === "resource"
+              ? `${parseResource(item.id).noun} of ${item.application}`
+              : count(item.errors, "resource")
+          }
+        </span>
       </a>
     `;
   };
@@ -79,7 +101,12 @@ function columnsOf(org, group) {
   return [
     { title: sentence(group), key: "name", class: "truncate", value: (item) => item.path ?? item.name, cell: toggle },
     { title: "Hosts", class: "nowrap optional", width: 100, value: (item) => item.hosts, cell: hosts },
-    { title: "Environment", class: "muted truncate optional", width: 160, cell: (item) => item.environments.join(", ") },
+    {
+      title: "Environment",
+      class: "muted truncate optional",
+      width: 160,
+      cell: (item) => item.environments.join(", "),
+    },
     {
       title: "Age",
       key: "since",
@@ -95,36 +122,52 @@ function columnsOf(org, group) {
 /** WaiveButton waives one resource on all hosts of its group. */
 function WaiveButton({ org, item }) {
   if (!item.application || !item.environments.every((env) => may("operate", org, env))) return null;
-  const waive = () => openScreenDialog("host-action", { org, action: "waive", q: item.q, preset: { resource: item.id } });
-  return html`<div class="footer-actions"><button class="btn s" onClick=${waive}>Waive on ${count(item.hosts, "host")}</button></div>`;
+  const waive = () =>
+    openScreenDialog("host-action", { org, action: "waive", q: item.q, preset: { resource: item.id } });
+  return html`
+    <div class="footer-actions">
+      <button class="btn s" onClick=${waive}>Waive on ${count(item.hosts, "host")}</button>
+    </div>
+  `;
 }
 
 function Group({ org, item, columns }) {
   const open = param("open") === item.id;
   const hidden = item.errors - item.differences.reduce((sum, difference) => sum + difference.count, 0);
   const detail = (difference, i) => html`
-    <${Difference} key=${difference.resource + difference.hosts[0].name} org=${org} difference=${difference} opened=${i < diffsShownAtOnce} />
+    <${Difference}
+      key=${difference.resource + difference.hosts[0].name}
+      org=${org}
+      difference=${difference}
+      opened=${i < diffsShownAtOnce}
+    />
   `;
   return html`
     <tr data-row tabindex="-1" class=${open ? "current" : undefined}>${columns.map((column) => cell(column, item))}</tr>
     ${
       open &&
       html`
-      <tr class="expanded">
-        <td colspan=${columns.length}>
-          ${item.differences.map(detail)}
-          ${hidden > 0 && html`<a class="more" href=${hostsURL(org, item.q)}>${count(hidden, "more difference")}: view the hosts</a>`}
-          <${WaiveButton} org=${org} item=${item} />
-        </td>
-      </tr>
-    `
+        <tr class="expanded">
+          <td colspan=${columns.length}>
+            ${item.differences.map(detail)}
+            ${
+              hidden > 0 &&
+              html`
+                <a class="more" href=${hostsURL(org, item.q)}>${count(hidden, "more difference")}: view the hosts</a>
+              `
+            }
+            <${WaiveButton} org=${org} item=${item} />
+          </td>
+        </tr>
+      `
     }
   `;
 }
 
 function NoDrift({ org, lastDrift }) {
   const { total, states } = useFleet(org);
-  const title = total > 1 && states["in-sync"] === total ? `All ${number(total)} hosts are in sync` : "No host has drifted";
+  const title =
+    total > 1 && states["in-sync"] === total ? `All ${number(total)} hosts are in sync` : "No host has drifted";
   const text = lastDrift
     ? html`Last drift: <${Time} value=${lastDrift} />.`
     : "When a machine differs from its configuration, its agent reports it here immediately.";
@@ -136,7 +179,11 @@ export default function Drift({ org }) {
   const [q, sort, group] = [param("q"), param("sort"), param("group") || "resource"];
   const [limit, setLimit] = useState(100);
   const { data, error, loading } = useData(driftPath(org, { q, sort, group, limit }), { ...onHosts, keep: true });
-  const { steady, moved, setHover } = useSteadyOrder(data?.items ?? [], (item) => item.id, [q, sort, group, loading].join());
+  const { steady, moved, setHover } = useSteadyOrder(
+    data?.items ?? [],
+    (item) => item.id,
+    [q, sort, group, loading].join(),
+  );
   const facets = hostFacets(data?.facets).filter((facet) => facet.key !== "state");
   const columns = columnsOf(org, group);
   const note = data?.errors > 0 && `${count(data.errors, "difference")} on ${count(data.hosts, "host")}`;
@@ -146,10 +193,15 @@ export default function Drift({ org }) {
     <//>
   `;
   const waivers = !error && html`<div class="stack waivers"><${Waivers} org=${org} q=${q} /></div>`;
-  if (data?.total === 0 && !q && !loading && !error) return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />${waivers}`;
+  if (data?.total === 0 && !q && !loading && !error)
+    return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />${waivers}`;
   const groupings = ["resource", "host", "environment"].map(
     (name) => html`
-      <button class="tag ${name === group ? "on" : ""}" aria-pressed=${name === group} onClick=${() => setParams({ group: name, open: "" })}>
+      <button
+        class="tag ${name === group ? "on" : ""}"
+        aria-pressed=${name === group}
+        onClick=${() => setParams({ group: name, open: "" })}
+      >
         By ${name}
       </button>
     `,
@@ -157,7 +209,9 @@ export default function Drift({ org }) {
   const table = html`
     <table>
       <thead><tr>${columns.map((column) => headerCell(column, sort))}</tr></thead>
-      <tbody>${steady.map((item) => html`<${Group} key=${item.id} org=${org} item=${item} columns=${columns} />`)}</tbody>
+      <tbody>
+        ${steady.map((item) => html`<${Group} key=${item.id} org=${org} item=${item} columns=${columns} />`)}
+      </tbody>
     </table>
   `;
   return html`

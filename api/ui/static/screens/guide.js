@@ -21,7 +21,12 @@ const example = {
   description: "A greeting, and a script that edits it to show drift",
   parameters: [{ key: "greeting", value: "Hello", schema: { type: "string" } }],
   files: [
-    { name: "greeting", path: greeting, mode: "644", content: "${greeting} from ${_host.name}.\nMuster keeps this file as it is.\n" },
+    {
+      name: "greeting",
+      path: greeting,
+      mode: "644",
+      content: "${greeting} from ${_host.name}.\nMuster keeps this file as it is.\n",
+    },
     {
       name: "edit",
       path: "/etc/muster-example/edit",
@@ -55,8 +60,14 @@ function Configure({ org, host }) {
   }
   if (applications && !exists) {
     return html`
-      <${WriteForm} key="create" verb="Create example" request=${{ method: "POST", path: orgPath(org, "applications", ""), body: example }}>
-        <p>An application says what belongs on a machine. The example has two small files in <code>/etc/muster-example</code>.</p>
+      <${WriteForm}
+        key="create"
+        verb="Create example"
+        request=${{ method: "POST", path: orgPath(org, "applications", ""), body: example }}
+      >
+        <p>
+          An application says what belongs on a machine. The example has two small files in <code>/etc/muster-example</code>.
+        </p>
       <//>
     `;
   }
@@ -66,8 +77,12 @@ function Configure({ org, host }) {
     body: { application: example.name },
   };
   return html`
-    <${WriteForm} key="install" verb="Install example" request=${exists ? request : null}
-      command=${command("app", "install", example.name, host.name, { org, env: host.environment })}>
+    <${WriteForm}
+      key="install"
+      verb="Install example"
+      request=${exists ? request : null}
+      command=${command("app", "install", example.name, host.name, { org, env: host.environment })}
+    >
       <p>Every change shows its plan first. This one installs the example on ${host.name}.</p>
     <//>
   `;
@@ -76,7 +91,8 @@ function Configure({ org, host }) {
 function CauseDrift({ org, host }) {
   const { environment: env, name } = host;
   const properties = useData(hostPath(org, env, name, "instance", ""), { on: [] }).data?.properties;
-  const simulated = properties?.find(({ key }) => key === "simulated")?.value; // the root directory of an agent, or "true" on a platform
+  // the root directory of an agent, or "true" on a platform
+  const simulated = properties?.find(({ key }) => key === "simulated")?.value;
   if (simulated) {
     const hasRoot = simulated.startsWith("/");
     const file = hasRoot ? shellWord(simulated + greeting) : `muster-dev/machines/*/root${greeting}`;
@@ -84,7 +100,11 @@ function CauseDrift({ org, host }) {
       <div class="form">
         <p>
           This machine is simulated, so it runs no script.${" "}
-          ${hasRoot ? "Edit its file:" : html`Its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:`}
+          ${
+            hasRoot
+              ? "Edit its file:"
+              : html`Its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:`
+          }
         </p>
         <${CommandLine} text=${`echo 'Someone added this line.' | tee -a ${file}`} />
         <${Status} kind="running">The agent is watching the file<//>
@@ -95,11 +115,16 @@ function CauseDrift({ org, host }) {
     confirmWrite({
       title: "Edit the file with a script",
       verb: "Run script",
-      request: { method: "PUT", path: hostPath(org, env, name, "applications", example.name, "handler", "edit", "_run") },
+      request: {
+        method: "PUT",
+        path: hostPath(org, env, name, "applications", example.name, "handler", "edit", "_run"),
+      },
       command: command("app", "run-handler", example.name, "edit", name, { org, env }),
     });
   return html`
-    <p class="padded">Edit <code>${greeting}</code> on ${name} by hand, or let the example's script add a line to it.</p>
+    <p class="padded">
+      Edit <code>${greeting}</code> on ${name} by hand, or let the example's script add a line to it.
+    </p>
     <div class="form-footer">
       <button class="btn primary" onClick=${edit}>Edit it for me</button>
       <${Status} kind="running">The agent is watching the file<//>
@@ -127,7 +152,13 @@ function Reapply({ org, host }) {
   return html`
     <div class="detail">
       <p class="row"><${HostStatus} status="drifted" /> The agent has noticed the edit.</p>
-      <${FileDiff} org=${org} env=${env} host=${name} resource="applications/example/files/greeting" version=${host.since} />
+      <${FileDiff}
+        org=${org}
+        env=${env}
+        host=${name}
+        resource="applications/example/files/greeting"
+        version=${host.since}
+      />
     </div>
     <div class="form-footer"><button class="btn primary" onClick=${reapply}>Reapply</button></div>
   `;
@@ -147,25 +178,51 @@ export default function Guide({ org }) {
   useEffect(() => void (drifted && setSeenDrift(true)), [drifted]);
 
   const leave = () => setPreference("guide", "");
-  const hostLink = host && html`<a class="link" href=${hostURL(org, host.environment, host.name)}>${host.name} is connected</a>`;
+  const hostLink =
+    host && html`<a class="link" href=${hostURL(org, host.environment, host.name)}>${host.name} is connected</a>`;
   return html`
     <div class="guide">
       <${Page} title="Get started" note="Three steps, about two minutes" command=${command("token", "create", { org })}>
-        ${host && html`<button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>${repaired ? "Go to the overview" : "Skip the guide"}</button>`}
+        ${
+          host &&
+          html`
+            <button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>
+              ${repaired ? "Go to the overview" : "Skip the guide"}
+            </button>
+          `
+        }
       <//>
       <ol class="stack">
         <${Step} position="1" title="Add a machine" done=${connected} active=${!connected} result=${hostLink}>
           <${host?.platform ? Unconnected : Enroll} org=${org} host=${host} />
         <//>
-        <${Step} position="2" title="Configure it" done=${configured} active=${connected && !configured}
-          result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}>
+        <${Step}
+          position="2"
+          title="Configure it"
+          done=${configured}
+          active=${connected && !configured}
+          result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}
+        >
           <${Configure} org=${org} host=${host} />
         <//>
-        <${Step} position="3" title="See drift, and reapply the file" done=${repaired} active=${configured && !repaired} result="The file is as expected again">
+        <${Step}
+          position="3"
+          title="See drift, and reapply the file"
+          done=${repaired}
+          active=${configured && !repaired}
+          result="The file is as expected again"
+        >
           <${drifted ? Reapply : CauseDrift} org=${org} host=${host} />
         <//>
       </ol>
-      ${!host && html`<p class="muted">No machine at hand? <a class="link" href=${orgURL(org, "hosts", "new")}>Provision one on a platform</a>.</p>`}
+      ${
+        !host &&
+        html`
+          <p class="muted">
+            No machine at hand? <a class="link" href=${orgURL(org, "hosts", "new")}>Provision one on a platform</a>.
+          </p>
+        `
+      }
     </div>
   `;
 }

@@ -13,9 +13,18 @@ function FirstOrganization() {
   const request = name ? { method: "POST", path: "/organizations/", query: { populate: true }, body: { name } } : null;
   return html`
     <${Card} class="guide" title="Create your organization">
-      <${WriteForm} request=${request} verb="Create organization" command=${command("org", "create", name, { populate: true })}
-        onDone=${loadAccount}>
-        <${Field} label="Name" help="An organization has its own hosts, applications and people." value=${name} onInput=${setName} />
+      <${WriteForm}
+        request=${request}
+        verb="Create organization"
+        command=${command("org", "create", name, { populate: true })}
+        onDone=${loadAccount}
+      >
+        <${Field}
+          label="Name"
+          help="An organization has its own hosts, applications and people."
+          value=${name}
+          onInput=${setName}
+        />
       <//>
     <//>
   `;
@@ -23,7 +32,10 @@ function FirstOrganization() {
 
 const NoOrganization = () => html`
   <${Card}>
-    <${EmptyState} title="You don't belong to an organization yet" text="Ask an administrator to invite ${account.value.username}.">
+    <${EmptyState}
+      title="You don't belong to an organization yet"
+      text="Ask an administrator to invite ${account.value.username}."
+    >
       <a class="btn primary" href="/account">View invitations</a>
     <//>
   <//>

@@ -26,7 +26,10 @@ const powerVerbs = [
 
 const waiverEnd = (text = "") => (text.includes("-") ? { until: text } : { for: text });
 
-/** argvOf returns the words of a command, or the arguments of a script. A command with more than plain words needs a shell. */
+/**
+ * argvOf returns the words of a command, or the arguments of a script. A command with more than plain words needs a
+ * shell.
+ */
 export function argvOf({ line = "", scripted = false }) {
   if (!scripted && !/^\s*[\w./-]+(\s[\w@%+=:,./\s-]*)?$/.test(line)) return ["sh", "-c", line];
   return (line.match(/("[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
@@ -47,16 +50,19 @@ const returnField = {
 };
 
 /**
- * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes the body of its
- * request from their values. Fields are made of {values, applications, installed, environments, secret}. argv returns the words after "--".
- * With follow, the screen of the rollout opens. effect replaces "will change" in the plan.
+ * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes
+ * the body of its request from their values. Fields are made of {values, applications, installed, environments,
+ * secret}. argv returns the words after "--". With follow, the screen of the rollout opens. effect replaces "will
+ * change" in the plan.
  */
 const actions = {
   "reapply-drift": {
     verb: "Reapply",
     text: "Restores the desired state of the drifted resources.",
     fields: ({ values }) =>
-      values.resource ? [] : [{ name: "all", label: "Also resources that have not drifted", type: "checkbox", optional: true }],
+      values.resource
+        ? []
+        : [{ name: "all", label: "Also resources that have not drifted", type: "checkbox", optional: true }],
     body: ({ resource, all }) => (all ? { action: "reapply" } : { resource }),
     words: ({ resource, all }) => (all ? ["host", "reapply"] : ["drift", "reapply", resource]),
   },
@@ -71,7 +77,12 @@ const actions = {
     text: "The drift stays visible, but is not enforced and does not count until the waiver ends.",
     fields: () => [
       { name: "reason", label: "Reason" },
-      { name: "until", label: "Until", placeholder: "7d", help: "The last day in UTC, like 2030-03-31, or a duration like 12h or 7d." },
+      {
+        name: "until",
+        label: "Until",
+        placeholder: "7d",
+        help: "The last day in UTC, like 2030-03-31, or a duration like 12h or 7d.",
+      },
       { name: "any", label: "Also cover later changes of the resource", type: "checkbox", optional: true },
     ],
     body: ({ until, ...rest }) => ({ ...rest, ...waiverEnd(until) }),
@@ -80,7 +91,9 @@ const actions = {
   install: {
     verb: "Install",
     title: "Install application",
-    fields: ({ applications }) => [{ name: "application", label: "Application", options: applications?.map((app) => app.name) }],
+    fields: ({ applications }) => [
+      { name: "application", label: "Application", options: applications?.map((app) => app.name) },
+    ],
     words: ({ application }) => ["app", "install", application],
   },
   remove: {
@@ -99,7 +112,11 @@ const actions = {
       const handlers = applications?.find((app) => app.name === values.application)?.handlers ?? [];
       return [
         { name: "application", label: "Application", options: installed },
-        { name: "handler", label: "Handler", options: applications && handlers.flatMap((handler) => handler.name || []) },
+        {
+          name: "handler",
+          label: "Handler",
+          options: applications && handlers.flatMap((handler) => handler.name || []),
+        },
       ];
     },
     words: ({ application, handler }) => ["app", "run-handler", application, handler],
@@ -114,17 +131,28 @@ const actions = {
         name: "line",
         label: scripted ? "Arguments" : "Command",
         class: "in mono",
-        help: scripted ? "Quote those with spaces." : "Runs once, without input. A line with pipes, quotes or variables runs in sh -c.",
+        help: scripted
+          ? "Quote those with spaces."
+          : "Runs once, without input. A line with pipes, quotes or variables runs in sh -c.",
         optional: scripted,
       },
       { name: "scripted", label: "Run a script", type: "checkbox", optional: true },
-      ...(scripted ? [{ name: "script", label: "Script", multiline: true, class: "in mono", placeholder: "#!/bin/sh" }] : []),
+      ...(scripted
+        ? [{ name: "script", label: "Script", multiline: true, class: "in mono", placeholder: "#!/bin/sh" }]
+        : []),
       { name: "as", label: "Account", placeholder: "root", optional: true },
       { name: "limit", label: "Time limit", placeholder: "30m", optional: true },
       { name: "expires", label: "Wait for offline hosts", placeholder: "10m", optional: true },
     ],
-    body: ({ line, scripted, script, ...rest }) => ({ ...rest, argv: argvOf({ line, scripted }), script: scripted ? script : undefined }),
-    words: ({ scripted, as, limit, expires }) => ["run", { script: scripted && "script.sh", as, "max-runtime": limit, expires }],
+    body: ({ line, scripted, script, ...rest }) => ({
+      ...rest,
+      argv: argvOf({ line, scripted }),
+      script: scripted ? script : undefined,
+    }),
+    words: ({ scripted, as, limit, expires }) => [
+      "run",
+      { script: scripted && "script.sh", as, "max-runtime": limit, expires },
+    ],
     argv: argvOf,
   },
   patch: {
@@ -136,11 +164,17 @@ const actions = {
         ? { name: "cve", label: "Only the fix for" }
         : { name: "security", label: "Only security updates", type: "checkbox", optional: true },
       { name: "restart", label: "Restart services that run old code", type: "checkbox", optional: true },
-      ...(values.restart ? [{ name: "except", label: "Except these services", placeholder: "mysql,php*", optional: true }] : []),
+      ...(values.restart
+        ? [{ name: "except", label: "Except these services", placeholder: "mysql,php*", optional: true }]
+        : []),
       { name: "reboot", label: "Reboot", options: rebootModes, optional: true },
       ...(values.reboot ? [returnField] : []),
     ],
-    body: (values) => ({ ...values, except: values.restart ? values.except : undefined, for: values.reboot ? values.for : undefined }),
+    body: (values) => ({
+      ...values,
+      except: values.restart ? values.except : undefined,
+      for: values.reboot ? values.for : undefined,
+    }),
     words: ({ for: timeout, except, ...flags }) => [
       "patch",
       { ...flags, except: flags.restart && except, "reboot-timeout": flags.reboot && timeout },
@@ -211,14 +245,24 @@ const actions = {
     words: () => ["host", "manage"],
   },
   upgrade: { verb: "Upgrade agent", words: () => ["agent", "upgrade"] },
-  provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["machine", "provision"] },
+  provision: {
+    verb: "Provision",
+    on: "",
+    text: "Creates a machine for each host that has none.",
+    words: () => ["machine", "provision"],
+  },
   power: {
     verb: "Change power state",
     on: "of",
     fields: () => [{ name: "verb", label: "Action", options: powerVerbs }],
     words: ({ verb }) => (verb === "off" ? ["machine", "stop", { force: true }] : ["machine", verb]),
   },
-  lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["machine", "lock"] },
+  lock: {
+    verb: "Lock",
+    on: "",
+    text: "A locked machine cannot be shut down or deleted.",
+    words: () => ["machine", "lock"],
+  },
   unlock: { verb: "Unlock", on: "", words: () => ["machine", "unlock"] },
   forget: {
     verb: "Forget machine",
@@ -243,7 +287,12 @@ const actions = {
     text: "Takes the host out of service. Muster removes it from host lists, uninstalls its applications, revokes its agent's access and deletes it. Its timeline stays available.",
     fields: () => [
       { name: "destroy", label: "Also destroy the machine and its disks", type: "checkbox", optional: true },
-      { name: "skipCleanup", label: "Skip the cleanup, and leave the applications on the machine", type: "checkbox", optional: true },
+      {
+        name: "skipCleanup",
+        label: "Skip the cleanup, and leave the applications on the machine",
+        type: "checkbox",
+        optional: true,
+      },
     ],
     body: ({ destroy, skipCleanup }) => ({ destroy: Boolean(destroy), skipCleanup: Boolean(skipCleanup) }),
     words: ({ destroy, skipCleanup }) => ["host", "retire", { destroy, "skip-cleanup": skipCleanup }],
@@ -263,7 +312,10 @@ function secretKeysIn(doc) {
   return doc.key && hasSecrets(doc.schema) ? [doc.key] : Object.values(doc).flatMap(secretKeysIn);
 }
 
-/** useSecretKeys returns the keys that a driver, a parameter or a setting marks as secret. Without org it asks for nothing. */
+/**
+ * useSecretKeys returns the keys that a driver, a parameter or a setting marks as secret. Without org it asks for
+ * nothing.
+ */
 function useSecretKeys(org, applications) {
   const useList = (...parts) => useData(org && orgPath(org, ...parts, ""), { on: [] }).data;
   const lists = [applications, useList("platforms"), useList("distributions"), useList("tree", "settings")];
@@ -283,7 +335,10 @@ function useTargets(org, q) {
   };
 }
 
-/** HostAction asks for what an action needs, and shows its plan for the hosts of the query q. preset has values that are known. */
+/**
+ * HostAction asks for what an action needs, and shows its plan for the hosts of the query q. preset has values that are
+ * known.
+ */
 export default function HostAction({ org, action, q, preset = {}, onDone, onClose }) {
   const {
     verb,
@@ -301,12 +356,19 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const [values, setValues] = useState(preset);
   const targets = useTargets(org, q);
   const reads = fieldsOf && may("view", org);
-  const applications = useData(reads && orgPath(org, "applications", ""), { on: ["application"] }).data?.items ?? (reads ? [] : undefined);
+  const applications =
+    useData(reads && orgPath(org, "applications", ""), { on: ["application"] }).data?.items ?? (reads ? [] : undefined);
   const environments = useData(action === "move" && orgPath(org), { on: ["environment"] }).data?.environments ?? [];
   const installed = targets.installed ?? applications?.map((app) => app.name);
   const secret = useSecretKeys(action === "set" && reads && org, applications).includes(values.key);
   const fields =
-    fieldsOf?.({ values, applications, installed, secret, environments: environments.filter((env) => may("edit", org, env)) }) ?? [];
+    fieldsOf?.({
+      values,
+      applications,
+      installed,
+      secret,
+      environments: environments.filter((env) => may("edit", org, env)),
+    }) ?? [];
 
   const [impatient, setImpatient] = useState(false);
   const refresh = useRefresh(org, action === "patch" && q);
@@ -329,11 +391,21 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
     "observe",
     "manage",
   ].includes(action);
-  const needsName = action === "destroy" || action === "retire" || (action === "delete" && (targets.total ?? Infinity) > 10);
-  const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "No options available" }, ...options];
+  const needsName =
+    action === "destroy" || action === "retire" || (action === "delete" && (targets.total ?? Infinity) > 10);
+  const withEmpty = (options) => [
+    { value: "", label: options.length > 0 ? "Choose" : "No options available" },
+    ...options,
+  ];
   const field = ({ optional, options, ...props }) => html`
-    <${Field} key=${props.name} ...${props} options=${options && (optional ? options : withEmpty(options))} required=${!optional}
-      value=${values[props.name] ?? ""} onInput=${(value) => setValues({ ...values, [props.name]: value })} />
+    <${Field}
+      key=${props.name}
+      ...${props}
+      options=${options && (optional ? options : withEmpty(options))}
+      required=${!optional}
+      value=${values[props.name] ?? ""}
+      onInput=${(value) => setValues({ ...values, [props.name]: value })}
+    />
   `;
   const keys = new Set(applications?.flatMap((app) => app.parameters ?? []).map(({ key }) => key));
   const offline = targets.total === 1 ? `${targets.name} is` : count(targets.offline, "host is", "hosts are");
@@ -343,21 +415,43 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
     if (follow && answer.data?.id) navigate(orgURL(org, "rollouts", answer.data.id));
   };
   return html`
-    <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
-      command=${command(...words(values, secret), { q, org }) + (tail ? ` -- ${tail}` : "")} typeName=${needsName && targets.name}
-      known=${{ effect }} checked=${action === "patch" || action === "reboot"} onDone=${done} onClose=${onClose}>
+    <${WriteDialog}
+      title=${[title, on, targets.name].filter(Boolean).join(" ")}
+      verb=${verb}
+      danger=${danger}
+      request=${request}
+      command=${command(...words(values, secret), { q, org }) + (tail ? ` -- ${tail}` : "")}
+      typeName=${needsName && targets.name}
+      known=${{ effect }}
+      checked=${action === "patch" || action === "reboot"}
+      onDone=${done}
+      onClose=${onClose}
+    >
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
-      ${action === "install" && html`<${AddFromLibrary} org=${org} onDone=${(application) => setValues({ application })} />`}
-      ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}
+      ${
+        action === "install" &&
+        html`<${AddFromLibrary} org=${org} onDone=${(application) => setValues({ application })} />`
+      }
+      ${
+        action === "set" &&
+        html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`
+      }
       ${
         refresh.text &&
         html`
-        <p class=${refresh.failed ? "notice drift" : "muted"} role="status">
-          ${refresh.text} ${waits && html`<button type="button" class="link" onClick=${() => setImpatient(true)}>Plan without waiting</button>`}
-        </p>
-      `
+          <p class=${refresh.failed ? "notice drift" : "muted"} role="status">
+            ${refresh.text} ${
+              waits &&
+              html`<button type="button" class="link" onClick=${() => setImpatient(true)}>Plan without waiting</button>`
+            }
+          </p>
+        `
       }
-      ${needsAgent && targets.offline > 0 && html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`}
+      ${
+        needsAgent &&
+        targets.offline > 0 &&
+        html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`
+      }
     <//>
   `;
 }

@@ -29,7 +29,11 @@ function useApplication(org, path, name, reads) {
   const stored = useData(reads && orgPath(org, "applications", name), { on: ["application"] });
   const expands = isFormat2(stored.data);
   const values = useData(expands && path + apiPath("applications", name, "explanations", ""));
-  const expanded = usePreview(path, values.data && { application: name, expand: true }, `${stored.etag} ${values.etag}`);
+  const expanded = usePreview(
+    path,
+    values.data && { application: name, expand: true },
+    `${stored.etag} ${values.etag}`,
+  );
   return expands ? expanded : stored;
 }
 
@@ -42,10 +46,14 @@ function Application({ org, path, name, roles, site, hasMachine, mayInspect, act
     run: () => act("handler", { application: name, handler: handler.name }),
     refused,
   }));
-  const origins = roles.map((role) => html`<a class="tag on" href=${roleURL(org, role.name)}>From role ${role.name}</a>`);
+  const origins = roles.map(
+    (role) => html`<a class="tag on" href=${roleURL(org, role.name)}>From role ${role.name}</a>`,
+  );
   const actions = html`
     <${Menu} class="btn s" label="Run handler" items=${runs} />
-    <button class="btn s" aria-label="Uninstall ${name}" onClick=${() => act("remove", { application: name })}>Uninstall</button>
+    <button class="btn s" aria-label="Uninstall ${name}" onClick=${() => act("remove", { application: name })}>
+      Uninstall
+    </button>
   `;
   const resources = ([type, list]) => html`
     <div>
@@ -56,11 +64,17 @@ function Application({ org, path, name, roles, site, hasMachine, mayInspect, act
   const playbooks = (mayInspect && data?.resources?.filter((entry) => entry.collection === "playbooks")) || [];
   const title = reads ? html`<a href=${orgURL(org, "applications", name)}>${name}</a>` : name;
   return html`
-    <${Card} title=${title} note=${data?.description} actions=${html`<${SiteTag} site=${site} />${origins}${act && actions}`}>
+    <${Card}
+      title=${title}
+      note=${data?.description}
+      actions=${html`<${SiteTag} site=${site} />${origins}${act && actions}`}
+    >
       <${ErrorMessage} error=${error} />
       ${!reads && html`<p class="padded muted">Its definition belongs to the organization, which you may not read.</p>`}
       ${data && html`<dl class="pairs">${resourcesOf(data).map(resources)}</dl>`}
-      ${playbooks.map((playbook) => html`<${PlaybookCoverage} key=${playbook.name} path=${path} name=${playbook.name} />`)}
+      ${playbooks.map(
+        (playbook) => html`<${PlaybookCoverage} key=${playbook.name} path=${path} name=${playbook.name} />`,
+      )}
     <//>
   `;
 }
@@ -77,15 +91,33 @@ export default function HostApplications({ org, env, host, path, doc, summary, a
   if (!doc.applications?.length) {
     return html`
       <${Card}>
-        <${EmptyState} title="No applications" text="An application puts packages, files and services on a host, and keeps them that way."
-          command=${command("app", "install", "APPLICATION", host, { org, env })}>
-          ${act && (refused ?? html`<button class="btn primary" onClick=${() => act("install")}>Install application</button>`)}
+        <${EmptyState}
+          title="No applications"
+          text="An application puts packages, files and services on a host, and keeps them that way."
+          command=${command("app", "install", "APPLICATION", host, { org, env })}
+        >
+          ${
+            act &&
+            (refused ?? html`<button class="btn primary" onClick=${() => act("install")}>Install application</button>`)
+          }
         <//>
       <//>
     `;
   }
   const card = (name) =>
-    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} site=${siteOf(name)}
-      hasMachine=${doc.state !== "DEFINED"} mayInspect=${mayInspect} act=${act} refused=${refused} />`;
+    html`
+      <${Application}
+        key=${name}
+        org=${org}
+        path=${path}
+        name=${name}
+        roles=${giving(name)}
+        site=${siteOf(name)}
+        hasMachine=${doc.state !== "DEFINED"}
+        mayInspect=${mayInspect}
+        act=${act}
+        refused=${refused}
+      />
+    `;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -20,7 +20,11 @@ function stateOf(change) {
 }
 
 const columns = [
-  { title: "State", width: 116, cell: (change) => html`<${Status} kind=${changeKind(stateOf(change))}>${sentence(stateOf(change))}<//>` },
+  {
+    title: "State",
+    width: 116,
+    cell: (change) => html`<${Status} kind=${changeKind(stateOf(change))}>${sentence(stateOf(change))}<//>`,
+  },
   {
     title: "Change",
     class: "truncate",
@@ -28,7 +32,12 @@ const columns = [
     href: (change) => urlWith({ change: change.orderNum }),
   },
   { title: "By", class: "muted truncate", width: 120, value: (change) => change.actor },
-  { title: "Age", class: "num muted", width: 76, cell: (change) => html`<${Time} value=${change.created} form="age" />` },
+  {
+    title: "Age",
+    class: "num muted",
+    width: 76,
+    cell: (change) => html`<${Time} value=${change.created} form="age" />`,
+  },
 ];
 
 function Detail({ org, env, host, path, act, change }) {
@@ -45,13 +54,19 @@ function Detail({ org, env, host, path, act, change }) {
     <${Card} class="sticky" title=${inWords(change.description)} actions=${whole}>
       ${change.retryAt && html`<p class="notice">Next automatic retry: <${Time} value=${change.retryAt} /></p>`}
       <${Steps} key=${changePath} path=${changePath} />
-      ${change.retryAt && button("cancel", "Cancel automatic retry", "The change stays failed until someone retries it.")}
+      ${
+        change.retryAt &&
+        button("cancel", "Cancel automatic retry", "The change stays failed until someone retries it.")
+      }
       ${
         ["pending", "running"].includes(state) &&
         !change.canceled &&
         button("cancel", "Cancel change", "A running step finishes first. The other steps never run.")
       }
-      ${["failed", "canceled"].includes(state) && button("retry", "Retry change", "Runs the steps that failed or did not run.")}
+      ${
+        ["failed", "canceled"].includes(state) &&
+        button("retry", "Retry change", "Runs the steps that failed or did not run.")
+      }
     <//>
   `;
 }
@@ -59,25 +74,43 @@ function Detail({ org, env, host, path, act, change }) {
 /** HostChanges lists the changes of a host, newest first, beside the steps of one. */
 export default function HostChanges(props) {
   const [last, setLast] = useState(pageSize);
-  const { data, error } = useData(`${props.path}/changes/?show_processed=true&last=${last}`, { ...onChanges, keep: true });
-  const chosen = useData(param("change") && `${props.path}/changes/${Number(param("change"))}`, { ...onChanges, keep: true });
+  const { data, error } = useData(`${props.path}/changes/?show_processed=true&last=${last}`, {
+    ...onChanges,
+    keep: true,
+  });
+  const chosen = useData(param("change") && `${props.path}/changes/${Number(param("change"))}`, {
+    ...onChanges,
+    keep: true,
+  });
   const changes = data?.items.toReversed() ?? [];
   const current = chosen.data ?? changes[0];
   return html`
     <${ErrorMessage} error=${error ?? chosen.error} />
     ${data?.toCome?.map((next) => html`<p class="notice">Still to come: ${next.description}, by ${next.actor}</p>`)}
-    ${data && !current && html`<${Card}><${EmptyState} title="No changes yet" text="Each change to this host appears here." /><//>`}
+    ${
+      data &&
+      !current &&
+      html`<${Card}><${EmptyState} title="No changes yet" text="Each change to this host appears here." /><//>`
+    }
     ${
       current &&
       html`
-      <div class="cols aside with-steps">
-        <${Card}>
-          <${Table} label="Changes" rows=${changes} columns=${columns} isCurrent=${(change) => change.orderNum === current.orderNum} />
-          ${changes.length >= last && html`<button class="more" onClick=${() => setLast(last * 2)}>Show older changes</button>`}
-        <//>
-        <${Detail} ...${props} change=${current} />
-      </div>
-    `
+        <div class="cols aside with-steps">
+          <${Card}>
+            <${Table}
+              label="Changes"
+              rows=${changes}
+              columns=${columns}
+              isCurrent=${(change) => change.orderNum === current.orderNum}
+            />
+            ${
+              changes.length >= last &&
+              html`<button class="more" onClick=${() => setLast(last * 2)}>Show older changes</button>`
+            }
+          <//>
+          <${Detail} ...${props} change=${current} />
+        </div>
+      `
     }
   `;
 }

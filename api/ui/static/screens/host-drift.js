@@ -15,7 +15,13 @@ import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
 import { revokeWaiver } from "./drift-waivers.js";
 
-const icons = { services: "rollouts", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
+const icons = {
+  services: "rollouts",
+  packages: "applications",
+  users: "users",
+  groups: "organization",
+  repos: "distributions",
+};
 const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
 
 /** describe joins a resource that is not in sync with its drift, if it has any. */
@@ -30,7 +36,10 @@ function describe(resource, errors) {
     found,
     notApplied,
     key: `${resource.id ?? "other"}${notApplied ? " not applied" : ""}`,
-    title: (path && ["ini", "lines", "blocks"].includes(parts.type) ? `${path}: ${parts.name}` : path) || parts.name || "Other resources",
+    title:
+      (path && ["ini", "lines", "blocks"].includes(parts.type) ? `${path}: ${parts.name}` : path) ||
+      parts.name ||
+      "Other resources",
     short: found?.differences?.join(", ") || resource.message,
   };
 }
@@ -38,7 +47,8 @@ function describe(resource, errors) {
 function Attributes({ expected, actual }) {
   const text = (value) => (typeof value === "object" ? JSON.stringify(value) : String(value ?? "–"));
   const differs = (name) => text(expected[name]) !== text(actual[name]);
-  const matters = (name) => !unlisted.includes(name) && name in actual && expected[name] !== "" && (name !== "present" || differs(name));
+  const matters = (name) =>
+    !unlisted.includes(name) && name in actual && expected[name] !== "" && (name !== "present" || differs(name));
   const names = Object.keys(expected).filter(matters);
   const line = (name) => html`
     <tr>
@@ -66,24 +76,37 @@ function Reapply({ host, path, item, online, children }) {
   const [failure, setFailure] = useState(undefined);
   const tasks = plan?.hosts.flatMap((entry) => entry.changes).flatMap((change) => change.tasks) ?? [];
   const describe = (task) =>
-    item.type === "files" ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`) : task.description;
+    item.type === "files"
+      ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`)
+      : task.description;
   const steps = tasks.map((task) => describe(task) + (task.error ? ` (would fail: ${task.error}).` : "."));
   const ready = steps.length > 0 && !renewing && !saving;
   async function reapply() {
     if (!ready) return;
     setSaving(true);
     setFailure(undefined);
-    await write({ ...request, query: { ...request.query, plan: plan.id } }, `Reapply ${item.title} on ${host}`).catch((refusal) => {
-      setFailure(refusal);
-      renew();
-    });
+    await write({ ...request, query: { ...request.query, plan: plan.id } }, `Reapply ${item.title} on ${host}`).catch(
+      (refusal) => {
+        setFailure(refusal);
+        renew();
+      },
+    );
     setSaving(false);
   }
   return html`
     <div class="footer-actions">
-      <button class="btn primary" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined} onClick=${reapply}><span>Reapply</span></button>
+      <button
+        class="btn primary"
+        aria-disabled=${!ready}
+        data-saving=${saving ? "Saving" : undefined}
+        onClick=${reapply}
+      >
+        <span>Reapply</span>
+      </button>
       ${children}
-      <span class="muted" role="status">${plan && `Plan: ${steps.join(" ") || "nothing to do."}`} ${!online && "It waits for the agent."}</span>
+      <span class="muted" role="status">
+        ${plan && `Plan: ${steps.join(" ") || "nothing to do."}`} ${!online && "It waits for the agent."}
+      </span>
       <${ErrorMessage} error=${failure ?? error} />
     </div>
   `;
@@ -101,10 +124,18 @@ function Handling({ path, found }) {
   const obstacle = rule?.note || paused;
   const exceeded = found.sync !== "WAIVED" && "It has changed again, so the waiver no longer applies. ";
   return html`
-    ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
+    ${
+      waiver &&
+      html`
+        <p class="notice anywhere">
+          ${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}
+        </p>
+      `
+    }
     ${likelyCause && html`<p class="anywhere">Likely cause: ${withCode(likelyCause)}</p>`}
     <p class="anywhere ${correction ? "removed" : "muted"}">
-      Drift mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}${obstacle && `Not corrected: ${obstacle}.`}
+      Drift mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}
+      ${obstacle && `Not corrected: ${obstacle}.`}
     </p>
   `;
 }
@@ -117,16 +148,29 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
   const isPlaybook = item.type === "playbooks";
   const reason = found?.currentState.present === false && found.currentState.reason;
   const inWords = !found || item.sync === "CANNOT_BE_CHECKED";
-  const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
+  const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), {
+    file: isFile ? name : "",
+  });
   const online = summary.agent === "online";
   const edit = isFile && may("edit", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
   const adopt =
     !isPlaybook &&
-    html`<button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>Adopt</button>`;
+    html`
+      <button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>
+        Adopt
+      </button>
+    `;
   const answers = html`
     ${adopt}
     <button class="btn" onClick=${() => act("waive", { resource: id })}>Waive</button>
-    ${found?.waiver && html`<button class="btn" onClick=${() => revokeWaiver(org, { environment: env, host, resource: id })}>Revoke waiver</button>`}
+    ${
+      found?.waiver &&
+      html`
+        <button class="btn" onClick=${() => revokeWaiver(org, { environment: env, host, resource: id })}>
+          Revoke waiver
+        </button>
+      `
+    }
   `;
   return html`
     <div class="split-detail">
@@ -136,31 +180,77 @@ function Detail({ org, env, host, path, summary, act, refusal, item }) {
           ${found && html`<span class="muted">drifted since <${Time} value=${found.since} form="clock" /></span>`}
           ${notApplied && html`<span class="tag drift">Not applied</span>`}
           <span class="links end">
-            ${id && may("view", org) && html`<a class="link" href=${definition}>View ${isFile ? `template ${name}` : `application ${application}`}</a>`}
+            ${
+              id &&
+              may("view", org) &&
+              html`
+                <a class="link" href=${definition}>
+                  View ${isFile ? `template ${name}` : `application ${application}`}
+                </a>
+              `
+            }
             ${
               others > 0 &&
-              html`<a class="link" href=${withQuery(orgURL(org, "drift"), { open: id })}>Same drift on ${count(others, "more host")}</a>`
+              html`
+                <a class="link" href=${withQuery(orgURL(org, "drift"), { open: id })}>
+                  Same drift on ${count(others, "more host")}
+                </a>
+              `
             }
           </span>
         </div>
         ${inWords && html`<p>${sentence((found ?? item).message)}</p>`}
-        ${!inWords && (reason || ["sudoers", "hostname"].includes(item.type)) && html`<p class="anywhere">${item.short}</p>`}
-        ${!inWords && isPlaybook && item.short.split(" | ").map((difference) => html`<p class="anywhere">${difference}</p>`)}
+        ${
+          !inWords &&
+          (reason || ["sudoers", "hostname"].includes(item.type)) &&
+          html`<p class="anywhere">${item.short}</p>`
+        }
+        ${
+          !inWords &&
+          isPlaybook &&
+          item.short.split(" | ").map((difference) => html`<p class="anywhere">${difference}</p>`)
+        }
         ${found && html`<${Handling} path=${path} found=${found} />`}
-        ${found && !reason && !isPlaybook && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
+        ${
+          found &&
+          !reason &&
+          !isPlaybook &&
+          html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`
+        }
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
-        ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
-        ${!inWords && isPlaybook && online && may("shell", org, env, host) && html`<${PlaybookDiffs} path=${path} name=${name} version=${item.short} />`}
+        ${
+          isFile &&
+          online &&
+          html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`
+        }
+        ${
+          !inWords &&
+          isPlaybook &&
+          online &&
+          may("shell", org, env, host) &&
+          html`<${PlaybookDiffs} path=${path} name=${name} version=${item.short} />`
+        }
       </div>
       ${act && found && summary.observed && html`<div class="footer-actions">${answers}${edit}</div>`}
-      ${act && found && !summary.observed && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}
+      ${
+        act &&
+        found &&
+        !summary.observed &&
+        html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`
+      }
       ${!act && found && may("edit", org) && html`<div class="footer-actions">${adopt}</div>`}
       ${
         act &&
         !found &&
-        html`<div class="footer-actions">
-        <button class="btn primary" disabled=${Boolean(refusal("changes"))} onClick=${() => act("reapply")}>Reapply configuration</button>${edit}${refusal("changes")}
-      </div>`
+        html`
+          <div class="footer-actions">
+            <button class="btn primary" disabled=${Boolean(refusal("changes"))} onClick=${() => act("reapply")}>
+              Reapply configuration
+            </button>
+            ${edit}
+            ${refusal("changes")}
+          </div>
+        `
       }
     </div>
   `;
@@ -193,20 +283,30 @@ export default function HostDrift(props) {
   const all =
     act &&
     drifted > 1 &&
-    html`<button class="btn s" onClick=${() => act("reapply-drift")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
+    html`
+      <button class="btn s" onClick=${() => act("reapply-drift")}><${Icon} name="undo" />Reapply all ${drifted}</button>
+    `;
   const entry = (item) => html`
     <li key=${item.key} data-row tabindex="-1">
       <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>
         <${Icon} name=${icons[item.type] ?? "file"} /><b class="truncate">${item.title.split("/").at(-1)}</b>
         <span class="muted"><${Time} value=${item.found?.since} form="age" /></span>
-        <small>${item.sync === "WAIVED" && "Waived · "}${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
+        <small>
+          ${item.sync === "WAIVED" && "Waived · "}
+          ${item.id && `${item.noun} of ${item.application}: `}
+          ${item.short}
+        </small>
       </a>
     </li>
   `;
   const source = summary.agent === "online" ? "reported live by the agent" : "as last reported by the agent";
   return html`
     ${failure}
-    <${Card} title=${drifted ? "Drifted resources" : "Resources that are not in sync"} note=${drifted > 0 && source} actions=${all}>
+    <${Card}
+      title=${drifted ? "Drifted resources" : "Resources that are not in sync"}
+      note=${drifted > 0 && source}
+      actions=${all}
+    >
       <div class="split drifted">
         <ul>${items.map(entry)}</ul>
         <${Detail} key=${current.key} ...${props} item=${current} />

@@ -19,7 +19,8 @@ const text = (value) => (typeof value === "string" ? value : JSON.stringify(valu
 
 /** flatten returns the scalars of a JSON value as {name, value}, named by their dotted paths. */
 export function flatten(value, name = "") {
-  if (value === null || typeof value !== "object" || JSON.isRawJSON?.(value)) return [{ name: name || "value", value: text(value) }];
+  if (value === null || typeof value !== "object" || JSON.isRawJSON?.(value))
+    return [{ name: name || "value", value: text(value) }];
   return Object.entries(value).flatMap(([key, part]) => flatten(part, name ? `${name}.${key}` : key));
 }
 
@@ -59,7 +60,11 @@ function Differences({ path, from, to }) {
     { title: "After", class: "mono anywhere", value: (row) => text(row.to) },
   ];
   if (!data?.differences?.length) return null;
-  return html`<${Card} title="Changed since version ${from}"><${Table} rows=${data.differences.slice(0, 200)} columns=${changes} /><//>`;
+  return html`
+    <${Card} title="Changed since version ${from}">
+      <${Table} rows=${data.differences.slice(0, 200)} columns=${changes} />
+    <//>
+  `;
 }
 
 function Document({ path, latest }) {
@@ -79,7 +84,9 @@ function Document({ path, latest }) {
     </div>
     <${ErrorMessage} error=${source.data?.error} />
     ${before && html`<${Differences} path=${path} from=${before.version} to=${version} />`}
-    <div><${List} source=${source} rows=${source.data && flatten(source.data.value)} columns=${columns} noun="value" /></div>
+    <div>
+      <${List} source=${source} rows=${source.data && flatten(source.data.value)} columns=${columns} noun="value" />
+    </div>
   `;
 }
 
@@ -117,10 +124,16 @@ export default function HostFacts({ org, path, doc, summary, act, refusal }) {
   const documents = names.flatMap((name) => readable.find((item) => item.command === name) ?? []);
   const current = documents.find((item) => item.command === (param("document") || "facts"));
   const link = (name, label, isCurrent) => html`
-    <a href=${urlWith({ document: name, version: "", q: "" })} aria-current=${isCurrent || undefined}><span class="truncate">${label}</span></a>
+    <a href=${urlWith({ document: name, version: "", q: "" })} aria-current=${isCurrent || undefined}>
+      <span class="truncate">${label}</span>
+    </a>
   `;
   const documentLink = (item) =>
-    link(item.command, nativeDocuments.includes(item.command) ? sentence(item.command) : item.command, item === current);
+    link(
+      item.command,
+      nativeDocuments.includes(item.command) ? sentence(item.command) : item.command,
+      item === current,
+    );
   return html`
     ${summary.agent === "online" && !refusal("files") && html`<${Sensors} path=${path} />`}
     <div class="with-facets">
@@ -128,12 +141,22 @@ export default function HostFacts({ org, path, doc, summary, act, refusal }) {
         <nav class="facets" aria-label="Documents">
           <div><h2>Inventory</h2>${documents.map(documentLink)}${link("-", "Properties", !current)}</div>
         </nav>
-        ${act && documents.some((item) => item.command === "commands") && html`<${RunMenu} org=${org} path=${path} doc=${doc} />`}
+        ${
+          act &&
+          documents.some((item) => item.command === "commands") &&
+          html`<${RunMenu} org=${org} path=${path} doc=${doc} />`
+        }
       </div>
       <div class="stack">
         ${
           current
-            ? html`<${Document} key=${current.command} path=${path + apiPath("inventory", "documents", current.command)} latest=${current} />`
+            ? html`
+              <${Document}
+                key=${current.command}
+                path=${path + apiPath("inventory", "documents", current.command)}
+                latest=${current}
+              />
+            `
             : html`<${Properties} path=${path} />`
         }
       </div>

@@ -15,7 +15,10 @@ function Content({ data, error }) {
   if (data === undefined) return html`<${ErrorMessage} error=${error} />`;
   if (data.includes("\0")) return html`<p class="muted">This is a binary file.</p>`;
   return html`
-    <div class="content"><pre class="code" tabindex="0">${data.slice(0, maxShown) || "(empty)"}</pre><${CopyButton} text=${data} /></div>
+    <div class="content">
+      <pre class="code" tabindex="0">${data.slice(0, maxShown) || "(empty)"}</pre>
+      <${CopyButton} text=${data} />
+    </div>
     ${data.length > maxShown && html`<p class="muted">Only the beginning is shown. Copy includes the whole file.</p>`}
   `;
 }
@@ -26,7 +29,10 @@ function Rendered({ path, file, readsMachine }) {
     <div class="row wrap">
       <h3 class="mono">${file.path}</h3>
       <span class="muted">expected content</span>
-      ${readsMachine && html`<a class="link end" href=${urlWith({ file: "machine", path: file.path })}>Read from the machine</a>`}
+      ${
+        readsMachine &&
+        html`<a class="link end" href=${urlWith({ file: "machine", path: file.path })}>Read from the machine</a>`
+      }
     </div>
     <${Content} ...${result} />
   `;
@@ -43,8 +49,15 @@ function OnMachine({ path }) {
   }
   return html`
     <form class="stack" onSubmit=${read}>
-      <${Field} label="Path" class="in mono" placeholder="/etc/hosts" required value=${param("path")} onInput=${(text) => setParams({ path: text })}
-        help="The file is shown as it is, with any secrets. The audit log records each time that you read it." />
+      <${Field}
+        label="Path"
+        class="in mono"
+        placeholder="/etc/hosts"
+        required
+        value=${param("path")}
+        onInput=${(text) => setParams({ path: text })}
+        help="The file is shown as it is, with any secrets. The audit log records each time that you read it."
+      />
       <p><button class="btn primary">Read file</button></p>
     </form>
     <${Content} ...${result} />
@@ -64,7 +77,10 @@ function Preview({ path, doc }) {
       body: { template, application },
       signal: abort.signal,
     };
-    const timer = setTimeout(() => send(request).then(setResult, (error) => abort.signal.aborted || setResult({ error })), 300);
+    const timer = setTimeout(
+      () => send(request).then(setResult, (error) => abort.signal.aborted || setResult({ error })),
+      300,
+    );
     return () => {
       clearTimeout(timer);
       abort.abort();
@@ -80,7 +96,9 @@ function Preview({ path, doc }) {
 
 /** HostFiles shows the expected content of managed files, any file of the machine, and the result of any template. */
 export default function HostFiles({ org, env, host, path, doc, summary, refusal }) {
-  const { data, loading } = useData(may("shell", org, env, host) && orgPath(org, "applications", ""), { on: ["application"] });
+  const { data, loading } = useData(may("shell", org, env, host) && orgPath(org, "applications", ""), {
+    on: ["application"],
+  });
   const readsMachine = may("shell", org, env, host) && summary.agent === "online" && !refusal("files");
   const installed = data?.items.filter((app) => doc.applications.includes(app.name)) ?? [];
   const files = installed.flatMap((app) => (app.files ?? []).map((file) => ({ ...file, application: app.name })));
@@ -92,7 +110,13 @@ export default function HostFiles({ org, env, host, path, doc, summary, refusal 
       View: Rendered,
       file,
     })),
-    readsMachine && { id: "machine", icon: "search", title: "Any file of the machine", text: "its actual content", View: OnMachine },
+    readsMachine && {
+      id: "machine",
+      icon: "search",
+      title: "Any file of the machine",
+      text: "its actual content",
+      View: OnMachine,
+    },
     { id: "template", icon: "terminal", title: "Try a template", text: "its result on this host", View: Preview },
   ].filter(Boolean);
   const current = entries.find(({ id }) => id === param("file")) ?? entries[0];
@@ -108,7 +132,9 @@ export default function HostFiles({ org, env, host, path, doc, summary, refusal 
     <${Card} title="Files" note=${refusal("files")}>
       <div class="split">
         <ul>${entries.map(item)}</ul>
-        <div class="detail"><${current.View} path=${path} doc=${doc} file=${current.file} readsMachine=${readsMachine} /></div>
+        <div class="detail">
+          <${current.View} path=${path} doc=${doc} file=${current.file} readsMachine=${readsMachine} />
+        </div>
       </div>
     <//>
   `;

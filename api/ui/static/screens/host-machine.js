@@ -34,7 +34,12 @@ const provisioning = ({ org, env, host, path }) => ({
 /** @param {import("../../types.js").MachineEntry} entry */
 function step(entry) {
   const [kind, word] = RESULTS[entry.result] ?? RESULTS.note;
-  const remarks = [word, entry.durationMs > 0 && duration(entry.durationMs), entry.attempt > 1 && `attempt ${entry.attempt}`, entry.actor];
+  const remarks = [
+    word,
+    entry.durationMs > 0 && duration(entry.durationMs),
+    entry.attempt > 1 && `attempt ${entry.attempt}`,
+    entry.actor,
+  ];
   return html`
     <li key=${entry.number}>
       <div class="row">
@@ -57,8 +62,16 @@ function AttachDialog({ org, env, host, path, kind, onClose }) {
   const { data, loading } = useData(may("view", org) && orgPath(org, `${kind}s`, ""), { on: [kind] });
   const field = textField(sentence(kind), { required: true, select: true, enum: data?.items.map(({ name }) => name) });
   if (loading) return null;
-  return html`<${EditDialog} title="Choose the ${kind} of ${host}" verb="Save" path="${path}/${kind}/" schema=${formOf({ [kind]: field })}
-    command=${(value) => command("host", "edit", host, { [kind]: value[kind], org, env })} onClose=${onClose} />`;
+  return html`
+    <${EditDialog}
+      title="Choose the ${kind} of ${host}"
+      verb="Save"
+      path="${path}/${kind}/"
+      schema=${formOf({ [kind]: field })}
+      command=${(value) => command("host", "edit", host, { [kind]: value[kind], org, env })}
+      onClose=${onClose}
+    />
+  `;
 }
 
 function Provision(props) {
@@ -68,13 +81,19 @@ function Provision(props) {
     <dt>${sentence(kind)}</dt>
     <dd>
       ${doc[kind]}
-      <button type="button" class="link" onClick=${() => openDialog(AttachDialog, { ...props, kind })}>${doc[kind] ? "Change" : "Choose"} ${kind}</button>
+      <button type="button" class="link" onClick=${() => openDialog(AttachDialog, { ...props, kind })}>
+        ${doc[kind] ? "Change" : "Choose"} ${kind}
+      </button>
     </dd>
   `;
   const write = provisioning(props);
   return html`
     <${Card} class="workbench" title="Provision a machine">
-      <${WriteForm} key="${doc.platform}/${doc.distribution}" ...${write} request=${doc.platform && doc.distribution ? write.request : null}>
+      <${WriteForm}
+        key="${doc.platform}/${doc.distribution}"
+        ...${write}
+        request=${doc.platform && doc.distribution ? write.request : null}
+      >
         <dl class="machine-choices">
           ${choice("platform")}${choice("distribution")}
           <dt>Size and network</dt>
@@ -105,8 +124,15 @@ function Actions(props) {
     });
   return html`
     <div class="tab-actions">
-      ${instance.state === "ERROR" && html`<button class="btn" onClick=${() => confirmWrite(provisioning(props))}>Provision again</button>`}
-      ${["RUNNING", "STOPPED"].includes(instance.state) && instance.synapseState !== "None" && html`<button class="btn" onClick=${image}>Create image</button>`}
+      ${
+        instance.state === "ERROR" &&
+        html`<button class="btn" onClick=${() => confirmWrite(provisioning(props))}>Provision again</button>`
+      }
+      ${
+        ["RUNNING", "STOPPED"].includes(instance.state) &&
+        instance.synapseState !== "None" &&
+        html`<button class="btn" onClick=${image}>Create image</button>`
+      }
     </div>
   `;
 }
@@ -117,8 +143,16 @@ function Consoles({ org, env, host, path, instance }) {
   const tab = (id, label) => ({ id, label, href: urlWith({ view: id }) });
   return html`
     <${Card} class="consoles">
-      <${Tabs} label="Consoles" current=${current} tabs=${[tab("serial", "Serial console"), seesScreen && tab("screen", "Screen")]} />
-      <${current === "screen" ? Display : SerialConsole} key=${instance.uuid} path="${path}/machine/" state=${`${instance.state} ${instance.waiting}`} />
+      <${Tabs}
+        label="Consoles"
+        current=${current}
+        tabs=${[tab("serial", "Serial console"), seesScreen && tab("screen", "Screen")]}
+      />
+      <${current === "screen" ? Display : SerialConsole}
+        key=${instance.uuid}
+        path="${path}/machine/"
+        state=${`${instance.state} ${instance.waiting}`}
+      />
     <//>
   `;
 }
@@ -136,14 +170,22 @@ export default function HostMachine(props) {
   }, [working]);
   const operates = instance && may("operate", org, env, host);
   if (!defined && !doc.platform) {
-    return html`<${Card}><${EmptyState} text="This machine was enrolled, not created by a platform, so Muster has no console for it." /><//>`;
+    return html`
+      <${Card}>
+        <${EmptyState} text="This machine was enrolled, not created by a platform, so Muster has no console for it." />
+      <//>
+    `;
   }
   return html`
     ${operates && html`<${Actions} ...${props} instance=${instance} />`}
     <${ErrorMessage} error=${instance?.error || timeline.error} />
     <div class=${entries.length > 0 && (defined || operates) ? "cols machine" : ""}>
       ${entries.length > 0 && html`<${Timeline} entries=${entries} />`}
-      ${defined ? html`<${Provision} ...${props} />` : operates && html`<${Consoles} ...${props} instance=${instance} />`}
+      ${
+        defined
+          ? html`<${Provision} ...${props} />`
+          : operates && html`<${Consoles} ...${props} instance=${instance} />`
+      }
     </div>
   `;
 }

@@ -28,7 +28,8 @@ function Form({ org, environments, platforms, distributions, applications }) {
   };
   const mac = param("mac"); // of an unknown machine that has booted from the network
   const [value, setValue, discard] = useDraft(orgPath(org, "hosts", "new") + (mac ? `/${mac}` : ""), initial);
-  const choice = (pretty, names, description) => textField(pretty, { enum: names, select: true, required: true, description });
+  const choice = (pretty, names, description) =>
+    textField(pretty, { enum: names, select: true, required: true, description });
   const schema = formOf({
     ...namedFields,
     env: choice("Environment", environments),
@@ -42,7 +43,9 @@ function Form({ org, environments, platforms, distributions, applications }) {
   const body = mac ? { ...entered, settings: [{ key: "mac_address", value: mac }] } : entered;
   const { name, description, platform, distribution } = body;
   const request =
-    validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
+    validate(schema, value).length > 0
+      ? null
+      : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
   const line = command("host", "create", name, {
     description,
     platform,
@@ -52,13 +55,18 @@ function Form({ org, environments, platforms, distributions, applications }) {
     org,
     env,
   });
-  const fields = (errors) => html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
+  const fields = (errors) =>
+    html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
   const done = () => {
     discard();
     navigate(hostURL(org, env, name, "machine"));
   };
   return html`
-    <${Card} class="single-form" title=${mac ? `Add a host for ${mac}` : "Describe the host"} note="Next you see the plan for its machine, and provision it.">
+    <${Card}
+      class="single-form"
+      title=${mac ? `Add a host for ${mac}` : "Describe the host"}
+      note="Next you see the plan for its machine, and provision it."
+    >
       <${WriteForm} request=${request} verb="Create host" command=${line} fields=${fields} onDone=${done} />
     <//>
   `;
@@ -86,17 +94,38 @@ function Content({ org }) {
   const names = { environments, platforms, distributions, applications };
   if (Object.values(names).includes(undefined)) return null;
   if (environments.length === 0) {
-    return html`<${Missing} org=${org} kind="environment" title="A host needs an environment" text="It groups hosts, like Production." />`;
+    return html`
+      <${Missing}
+        org=${org}
+        kind="environment"
+        title="A host needs an environment"
+        text="It groups hosts, like Production."
+      />
+    `;
   }
   if (platforms?.length === 0) {
-    return html`<${Missing} org=${org} kind="platform" form=${platformForm(org)} title="A host needs a platform"
-      text="That is where Muster creates its machine, such as a hypervisor." />`;
+    return html`
+      <${Missing}
+        org=${org}
+        kind="platform"
+        form=${platformForm(org)}
+        title="A host needs a platform"
+        text="That is where Muster creates its machine, such as a hypervisor."
+      />
+    `;
   }
   if (distributions?.length === 0) {
     return (
       flavors &&
-      html`<${Missing} org=${org} kind="distribution" form=${distributionForm(org, flavors)} title="A host also needs a distribution"
-      text="It says how the machine gets its operating system." />`
+      html`
+        <${Missing}
+          org=${org}
+          kind="distribution"
+          form=${distributionForm(org, flavors)}
+          title="A host also needs a distribution"
+          text="It says how the machine gets its operating system."
+        />
+      `
     );
   }
   return html`<${Form} org=${org} ...${names} />`;
@@ -104,7 +133,11 @@ function Content({ org }) {
 
 export default function NewHost({ org }) {
   return html`
-    <${Page} title="New host" crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]} command=${command("host", "create", "NAME", { org })} />
+    <${Page}
+      title="New host"
+      crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]}
+      command=${command("host", "create", "NAME", { org })}
+    />
     <${Content} org=${org} />
   `;
 }

@@ -14,13 +14,18 @@ import { Card, EmptyState } from "../parts/page.js";
 import { Screen } from "../parts/screen.js";
 import { chosenLevel, closed, levelText } from "../parts/setting-origin.js";
 
-const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"] };
+const onValues = {
+  on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"],
+};
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
 const isSet = (explanation) => explanation.candidates.some(({ kind }) => kind !== "default");
 const maxOpenDefaults = 5; // more defaults than this would bury the values that someone has set
 const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
 
-/** Returns the tables of a host: one for each application, its platform and its distribution, and one for the other keys. */
+/**
+ * Returns the tables of a host: one for each application, its platform and its distribution, and one for the other
+ * keys.
+ */
 function sectionsOf(org, env, host, doc) {
   const at = (...parts) => levelAt(org, "environments", env, "hosts", host, ...parts);
   const context = (noun, name, ...parts) => ({
@@ -41,7 +46,9 @@ function sectionsOf(org, env, host, doc) {
     .map((section) => ({ ...section, roles: doc.roles ?? [] }));
 }
 
-/** Returns the kinds and headings of the levels that have a value in some row, from the default to the most specific. */
+/**
+ * Returns the kinds and headings of the levels that have a value in some row, from the default to the most specific.
+ */
 function columnsOf({ noun, level, roles }, rows) {
   const used = new Set(rows.flatMap((row) => row.candidates.map((candidate) => levelOf(candidate).kind)));
   const ofMachine = noun && noun !== "Application";
@@ -65,13 +72,22 @@ function Row({ section, columns, explanation, selected }) {
     const candidate = [effective, ...candidates].find((other) => other && levelOf(other).kind === kind);
     if (!candidate) return html`<td></td>`;
     const level = levelOf(candidate);
-    const text = candidate.hidden ? "hidden" : (candidate.counts && brief(explanation.value)) || settingText(candidate) || "null";
+    const text = candidate.hidden
+      ? "hidden"
+      : (candidate.counts && brief(explanation.value)) || settingText(candidate) || "null";
     const final = candidate.counts && candidate.final && kind !== "default";
     const role = candidate.counts ? `effective${final ? " and final" : ""}` : "overridden";
     return html`
       <td class=${final ? "final" : ""} data-level=${label}>
-        <a class=${candidate.counts ? "effective" : "overridden"} href=${select(level)} tabindex="-1" title="${text} (${level.name})"
-          aria-label="${text}, ${role}">${text}</a>
+        <a
+          class=${candidate.counts ? "effective" : "overridden"}
+          href=${select(level)}
+          tabindex="-1"
+          title="${text} (${level.name})"
+          aria-label="${text}, ${role}"
+        >
+          ${text}
+        </a>
         ${kind === "role" && section.roles.length > 1 && html`<span class="level-name truncate">${level.name}</span>`}
       </td>
     `;
@@ -98,7 +114,15 @@ function Section({ org, section, first, selected, shows, onKeys }) {
   const columns = columnsOf(section, shown);
   const keyWidth = `${Math.min(Math.max(...rows.map(({ key }) => key.length), 12), 36) + 8}ch`;
   const row = (item) =>
-    html`<${Row} key=${item.key} section=${section} columns=${columns} explanation=${item} selected=${item.key === selected} />`;
+    html`
+      <${Row}
+        key=${item.key}
+        section=${section}
+        columns=${columns}
+        explanation=${item}
+        selected=${item.key === selected}
+      />
+    `;
   const { noun, name, owner } = section;
   const link = owner && may("view", org) ? html`<a href=${orgURL(org, ...owner, "parameters")}>${name}</a>` : name;
   const title = noun ? html`${noun} ${link}` : first ? "Settings" : "Other settings";
@@ -108,11 +132,23 @@ function Section({ org, section, first, selected, shows, onKeys }) {
     <${Card} title=${title} actions=${first && html`<span class="optional">The highlighted value is effective</span>`}>
       <div class="scrolls" tabindex="0" hidden=${shown.length === 0}>
         <table class="levels">
-          <thead><tr><th style=${{ width: keyWidth }}>Key</th>${columns.map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
+          <thead>
+            <tr>
+              <th style=${{ width: keyWidth }}>Key</th>
+              ${columns.map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}
+            </tr>
+          </thead>
           <tbody>${shown.map(row)}</tbody>
         </table>
       </div>
-      ${shown.length < rows.length && html`<button class="more" onClick=${() => setAll(true)}>Show ${count(rows.length - shown.length, "default")}</button>`}
+      ${
+        shown.length < rows.length &&
+        html`
+          <button class="more" onClick=${() => setAll(true)}>
+            Show ${count(rows.length - shown.length, "default")}
+          </button>
+        `
+      }
     <//>
   `;
 }
@@ -120,7 +156,10 @@ function Section({ org, section, first, selected, shows, onKeys }) {
 function Form({ org, env, host, section, name }) {
   const explanations = useExplanations(section);
   const ofMachine = section.noun && section.noun !== "Application";
-  const owners = useDocument((!ofMachine || may("view", org)) && orgPath(org, ...(section.owner ?? ["applications", ""])), onValues);
+  const owners = useDocument(
+    (!ofMachine || may("view", org)) && orgPath(org, ...(section.owner ?? ["applications", ""])),
+    onValues,
+  );
   const groups = useData(!ofMachine && may("view", org) && orgPath(org, "hostgroups", ""), { on: ["hostgroup"] });
   if (!explanations.data || owners.loading || groups.loading) return null;
   const parameters = (owners.data?.items ?? [owners.data]).flatMap((owner) => owner?.parameters ?? []);
@@ -138,12 +177,27 @@ function Form({ org, env, host, section, name }) {
   const origin = winner(effective) && levelOf(winner(effective));
   // On a host's page, a change should reach only that host, unless a value set on the host would have no effect.
   const overridesHost = origin?.kind === "context" || winner(effective)?.final;
-  const preferred = (overridesHost && levels.find(({ path }) => path === origin.path)) || levels.find(({ kind }) => kind === "host");
+  const preferred =
+    (overridesHost && levels.find(({ path }) => path === origin.path)) || levels.find(({ kind }) => kind === "host");
   const edited = chosenLevel(levels, preferred);
   const isInherited = origin && origin.kind !== "default" && origin.path !== edited.path;
   const children = html`
-    ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
-    ${isInherited && html`<p class="origin">The effective value is set on <a href=${withQuery(origin.url, { key: winner(effective).from.split("/").at(-1) })}>${levelText(origin)}</a>.</p>`}
+    ${
+      origin?.kind === "default" &&
+      html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`
+    }
+    ${
+      isInherited &&
+      html`
+        <p class="origin">
+          The effective value is set on <a
+            href=${withQuery(origin.url, { key: winner(effective).from.split("/").at(-1) })}
+          >
+            ${levelText(origin)}
+          </a>.
+        </p>
+      `
+    }
     ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
   `;
   return html`<${Screen} file="setting-form" props=${{ name, levels, preferred, parameters, effective, children }} />`;
@@ -158,16 +212,29 @@ export default function HostSettings({ org, env, host, doc }) {
   const named = sections.find(({ id }) => id && id === param("of"));
   const selected = (name || param("add")) && (named ?? (loaded && homeOf(name)));
   const table = (section, i) => html`
-    <${Section} key=${section.id} org=${org} section=${section} first=${i === 0} selected=${section === selected && name}
+    <${Section}
+      key=${section.id}
+      org=${org}
+      section=${section}
+      first=${i === 0}
+      selected=${section === selected && name}
       shows=${({ key }) => section.noun || (loaded && homeOf(key) === section)}
-      onKeys=${(list) => setKeys((known) => ({ ...known, [section.id]: list }))} />
+      onKeys=${(list) => setKeys((known) => ({ ...known, [section.id]: list }))}
+    />
   `;
-  const empty = html`<${Card}><${EmptyState} title="No settings yet" text="Nothing is set on this host or on a level above it." /><//>`;
+  const empty = html`
+    <${Card}><${EmptyState} title="No settings yet" text="Nothing is set on this host or on a level above it." /><//>
+  `;
   return html`
     <div class="tab-actions"><${SettingButtons} level=${sections.at(-1).level} /></div>
     <div class=${selected ? "cols aside" : ""}>
       <div class="stack">${sections.map(table)}${sections.every(({ id }) => keys[id]?.length === 0) && empty}</div>
-      ${selected && html`<${Form} key="${selected.id}/${name}" org=${org} env=${env} host=${host} section=${selected} name=${name} />`}
+      ${
+        selected &&
+        html`
+          <${Form} key="${selected.id}/${name}" org=${org} env=${env} host=${host} section=${selected} name=${name} />
+        `
+      }
     </div>
   `;
 }

@@ -20,17 +20,20 @@ function Result({ result }) {
 }
 
 /**
- * HostTimeline shows the timeline of a host and the messages of agent and server, newest first. With historyOnly it shows only what outlives the
- * host, and id can identify a host that no longer has its name.
+ * HostTimeline shows the timeline of a host and the messages of agent and server, newest first. With historyOnly it
+ * shows only what outlives the host, and id can identify a host that no longer has its name.
  */
 export default function HostTimeline({ org, env, host, path, id = "", historyOnly = false }) {
   const source = useData(withQuery(`${path}/timeline`, { limit, until: param("until"), host_id: id }), { keep: true });
   const entries = source.data?.items;
   const since = entries?.length === limit ? new Date(entries[0].time).toISOString() : "";
   const lines =
-    useData(!historyOnly && withQuery(`${path}/other/`, { order: "newest", limit, since, until: param("until") })).data?.items ?? [];
+    useData(!historyOnly && withQuery(`${path}/other/`, { order: "newest", limit, since, until: param("until") })).data
+      ?.items ?? [];
   const rows = entries
-    ?.concat(lines.map((line) => ({ time: line.timestamp, kind: "message", message: line.message.replace(/^.*?: /, "") })))
+    ?.concat(
+      lines.map((line) => ({ time: line.timestamp, kind: "message", message: line.message.replace(/^.*?: /, "") })),
+    )
     .sort((a, b) => Date.parse(a.time) - Date.parse(b.time))
     .map((entry, index) => ({ ...entry, id: index }))
     .reverse();
@@ -39,14 +42,26 @@ export default function HostTimeline({ org, env, host, path, id = "", historyOnl
       ? rollout && orgURL(org, "rollouts", rollout)
       : withQuery(hostURL(org, env, host, "changes"), { change });
   const columns = [
-    { title: "Time", class: "muted", width: 76, value: (row) => row.time, cell: (row) => html`<${Time} value=${row.time} form="clock" />` },
+    {
+      title: "Time",
+      class: "muted",
+      width: 76,
+      value: (row) => row.time,
+      cell: (row) => html`<${Time} value=${row.time} form="clock" />`,
+    },
     { title: "Kind", class: "muted optional", width: 108, facet: true, value: (row) => sentence(row.kind) },
     { title: "What happened", key: "text", class: "prose-cell", value: describe, href },
     { title: "Result", width: 116, value: (row) => row.result, cell: Result },
     { title: "By", class: "muted truncate", width: 120, facet: true, value: (row) => row.actor },
   ];
   return html`
-    <${List} source=${source} rows=${rows} columns=${columns} noun="event" empty=${html`<${EmptyState} text="Nothing has happened yet." />`}>
+    <${List}
+      source=${source}
+      rows=${rows}
+      columns=${columns}
+      noun="event"
+      empty=${html`<${EmptyState} text="Nothing has happened yet." />`}
+    >
       ${since && html`<a class="more" href=${urlWith({ until: since })}>Go to older events</a>`}
     <//>
   `;

@@ -18,7 +18,8 @@ export default function HostUpdates({ org, host, doc, summary, act, refusal }) {
   const source = useData(path, { on: ["host", "machine", "run"], every: 10_000 });
   const updates = source.data?.items[0]?.value ?? {};
   const unknown = (summary.updates?.state ?? "unknown") === "unknown";
-  const why = updates.error ?? (summary.updates ? "the machine has reported no recent list" : "this host has no machine");
+  const why =
+    updates.error ?? (summary.updates ? "the machine has reported no recent list" : "this host has no machine");
   const refresh = () =>
     confirmWrite({
       title: `Refresh the updates of ${host}`,
@@ -37,8 +38,14 @@ export default function HostUpdates({ org, host, doc, summary, act, refusal }) {
   const empty = html`<${EmptyState} title=${unknown ? "No list of updates" : "No pending updates"} />`;
   return html`
     ${source.data && unknown && html`<p class="notice drift">The updates are unknown: ${why}</p>`}
-    ${updates.unclassified && html`<p class="notice drift">The security updates are unknown: ${updates.unclassified}</p>`}
-    ${updates.broken?.length > 0 && html`<p class="notice drift">Broken since a patch or reboot: ${updates.broken.join(", ")}</p>`}
+    ${
+      updates.unclassified &&
+      html`<p class="notice drift">The security updates are unknown: ${updates.unclassified}</p>`
+    }
+    ${
+      updates.broken?.length > 0 &&
+      html`<p class="notice drift">Broken since a patch or reboot: ${updates.broken.join(", ")}</p>`
+    }
     ${updates.reboot?.length > 0 && html`<p class="notice drift">Needs a reboot: ${updates.reboot.join("; ")}</p>`}
     <div class="row wrap question">
       <div class="grow"><${Facts} items=${facts} /></div>
@@ -46,13 +53,21 @@ export default function HostUpdates({ org, host, doc, summary, act, refusal }) {
         act &&
         summary.updates &&
         html`
-        <span class="muted">${sentence(refused)}</span>
-        <button class="btn" onClick=${refresh}>Refresh</button>
-        <button class="btn" disabled=${Boolean(refused)} onClick=${() => act("reboot")}>Reboot</button>
-        <button class="btn primary" disabled=${Boolean(refused)} onClick=${() => act("patch")}>Install updates</button>
-      `
+          <span class="muted">${sentence(refused)}</span>
+          <button class="btn" onClick=${refresh}>Refresh</button>
+          <button class="btn" disabled=${Boolean(refused)} onClick=${() => act("reboot")}>Reboot</button>
+          <button class="btn primary" disabled=${Boolean(refused)} onClick=${() => act("patch")}>
+            Install updates
+          </button>
+        `
       }
     </div>
-    <${List} source=${source} rows=${source.data && (updates.packages ?? [])} columns=${columns} noun="update" empty=${empty} />
+    <${List}
+      source=${source}
+      rows=${source.data && (updates.packages ?? [])}
+      columns=${columns}
+      noun="update"
+      empty=${empty}
+    />
   `;
 }

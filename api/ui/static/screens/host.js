@@ -36,7 +36,11 @@ const tabCommands = {
 const observedRefusal = "The host is observed.";
 
 function OtherEnvironments({ org, env }) {
-  const items = useFleet(org).environments.map(({ value, q }) => ({ label: value, href: hostsURL(org, q), current: value === env }));
+  const items = useFleet(org).environments.map(({ value, q }) => ({
+    label: value,
+    href: hostsURL(org, q),
+    current: value === env,
+  }));
   return html`<${MenuItems} items=${items} />`;
 }
 
@@ -80,7 +84,10 @@ function Actions({ org, doc, summary, act, refusal }) {
     editDriftMode(doc.name, hostPath(org, doc.environment, doc.name), { host: doc.name, org, env: doc.environment });
   };
   const change = (label, action) => !agentless && item(label, action, { refused: unchangeable });
-  const changes = [change("Install application", "install"), hasMachine && change("Reapply configuration", "reapply")].filter(Boolean);
+  const changes = [
+    change("Install application", "install"),
+    hasMachine && change("Reapply configuration", "reapply"),
+  ].filter(Boolean);
   const items = [
     ...(unchangeable ? changes : []),
     !agentless && !doc.observed && item("Observe", "observe"),
@@ -118,17 +125,25 @@ function Summary({ org, summary, roles = [], enforcement, allowed }) {
     ["Platform", link("platforms", summary.platform)],
     roles.length > 0 && [
       "Roles",
-      roles.map((name, i) => [i > 0 && ", ", may("view", org) ? html`<a href=${roleURL(org, name)}>${name}</a>` : name]),
+      roles.map((name, i) => [
+        i > 0 && ", ",
+        may("view", org) ? html`<a href=${roleURL(org, name)}>${name}</a>` : name,
+      ]),
     ],
     summary.applications?.length > 0 && [
       "Applications",
       summary.applications.map((name, i) => [i > 0 && ", ", link("applications", name)]),
     ],
     labels.length > 0 && ["Labels", html`<div class="row wrap">${labels}</div>`],
-    enforcement && enforcement.from !== "default" && ["On drift", `${sentence(enforcement.drift)}, set by the ${enforcement.from}`],
+    enforcement &&
+      enforcement.from !== "default" && ["On drift", `${sentence(enforcement.drift)}, set by the ${enforcement.from}`],
     summary.name && [
       "Revisions",
-      html`<a href=${withQuery(orgURL(org, "revisions"), { host: `${summary.environment}/${summary.name}` })}>View history</a>`,
+      html`
+        <a href=${withQuery(orgURL(org, "revisions"), { host: `${summary.environment}/${summary.name}` })}>
+          View history
+        </a>
+      `,
     ],
     ["Description", summary.description],
   ];
@@ -147,37 +162,78 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
     ${
       summary.agent === "offline" &&
       html`
-      <p class="notice drift">
-        Offline since <${Time} value=${summary.offlineSince} form="clock" />. The data below is from that time. Changes wait for the agent.
-      </p>
-    `
+        <p class="notice drift">
+          Offline since <${Time}
+            value=${summary.offlineSince}
+            form="clock"
+          />. The data below is from that time. Changes wait for the agent.
+        </p>
+      `
     }
     ${
       doc.pause &&
-      html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
+      html`
+        <p class="notice">
+          ${doc.pause.by} paused changes until <${Time}
+            value=${doc.pause.until}
+            form="clock"
+          />. ${sentence(doc.pause.reason)}
+        </p>
+      `
     }
-    ${doc.observed && html`<p class="notice">This host is observed. Muster changes nothing on it, and reports each difference as drift.</p>`}
+    ${
+      doc.observed &&
+      html`
+        <p class="notice">This host is observed. Muster changes nothing on it, and reports each difference as drift.</p>
+      `
+    }
     ${doc.factReview && html`<${FactReview} org=${org} doc=${doc} />`}
     <${HostRevisions} org=${org} revisions=${doc.revisions} />
-    ${summary.status === "no-agent" && html`<p class="notice">This host has no agent, so it gets no applications and reports no drift.</p>`}
-    ${unconfirmed && html`<p class="notice drift">The agent has not confirmed the pause yet, and may still correct drift.</p>`}
+    ${
+      summary.status === "no-agent" &&
+      html`<p class="notice">This host has no agent, so it gets no applications and reports no drift.</p>`
+    }
+    ${
+      unconfirmed &&
+      html`<p class="notice drift">The agent has not confirmed the pause yet, and may still correct drift.</p>`
+    }
     ${enforcement?.localPause && html`<p class="notice">${sentence(enforcement.localPause)}</p>`}
-    ${provisions && html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`}
-    ${guided && html`<p class="notice">Your first machine is connected. <a href=${orgURL(org)}>Continue the guide</a></p>`}
-    ${explains && html`<p class="notice error anywhere">${reasonText(summary).replace(/\.?$/, ".")} <a href=${tabURL(details)}>View details</a></p>`}
+    ${
+      provisions &&
+      html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`
+    }
+    ${
+      guided &&
+      html`<p class="notice">Your first machine is connected. <a href=${orgURL(org)}>Continue the guide</a></p>`
+    }
+    ${
+      explains &&
+      html`
+        <p class="notice error anywhere">
+          ${reasonText(summary).replace(/\.?$/, ".")} <a href=${tabURL(details)}>View details</a>
+        </p>
+      `
+    }
   `;
 }
 
-/** Host shows one host. Its tabs also get its row of the host list as summary, refusal of useAllowed, and act(action, preset) if the user may change it. */
+/**
+ * Host shows one host. Its tabs also get its row of the host list as summary, refusal of useAllowed, and
+ * act(action, preset) if the user may change it.
+ */
 export default function Host({ org, env, host, tab }) {
   const path = hostPath(org, env, host);
   const { data: doc, error } = useData(path);
   const enforcement = useData(doc && `${path}/enforcement?resources=false`).data;
   const q = `${term("environment", env)} ${term("name", host)}`;
-  const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find((row) => row.name === host && row.environment === env);
+  const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find(
+    (row) => row.name === host && row.environment === env,
+  );
   const { allowed, refusal: ownersRefusal } = useAllowed(org, env, host);
   const refusal = (permission) =>
-    doc?.observed && ["commands", "sessions", "patch"].includes(permission) ? observedRefusal : ownersRefusal(permission);
+    doc?.observed && ["commands", "sessions", "patch"].includes(permission)
+      ? observedRefusal
+      : ownersRefusal(permission);
   const tabURL = (id) => hostURL(org, env, host, id);
   const known = Object.hasOwn(tabCommands, tab);
   useLayoutEffect(() => {
@@ -186,7 +242,8 @@ export default function Host({ org, env, host, tab }) {
     navigate(tabURL(summary.drift > 0 || summary.status === "not-applied" ? "drift" : usual), { replace: true });
   }, [known, summary]);
 
-  const open = (action, preset, onDone) => openScreenDialog("host-action", { org, action, preset, onDone, q: term("id", doc.uuid) });
+  const open = (action, preset, onDone) =>
+    openScreenDialog("host-action", { org, action, preset, onDone, q: term("id", doc.uuid) });
   const act = may("operate", org, env, host) && open;
   const loaded = doc && summary;
   const state = hostStates[summary?.status];
@@ -198,18 +255,63 @@ export default function Host({ org, env, host, tab }) {
     ${summary?.status === "updating" && html`<span class="muted truncate grow">${sentence(summary.reason)}</span>`}
   `;
   const badge = summary?.drift > 0 && html`<span class="tag drift">${summary.drift}</span>`;
-  const tabs = Object.keys(tabCommands).map((id) => ({ id, label: sentence(id), href: tabURL(id), badge: id === "drift" && badge }));
+  const tabs = Object.keys(tabCommands).map((id) => ({
+    id,
+    label: sentence(id),
+    href: tabURL(id),
+    badge: id === "drift" && badge,
+  }));
   const words = known ? tabCommands[tab](host) : ["host", "show", host];
   return html`
-    <${Page} title=${host} note=${note} command=${command(...words, { org, env })}
+    <${Page}
+      title=${host}
+      note=${note}
+      command=${command(...words, { org, env })}
       crumbs=${[{ label: env, siblings: html`<${OtherEnvironments} org=${org} env=${env} />` }]}
-      siblings=${html`<${OtherHosts} org=${org} env=${env} host=${host} />`}>
+      siblings=${html`<${OtherHosts} org=${org} env=${env} host=${host} />`}
+    >
       ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} refusal=${refusal} />`}
     <//>
     <${ErrorMessage} error=${error} />
-    ${error?.status === 404 && html`<p class="notice">A retired or deleted host keeps its history. <a href=${orgURL(org, "history", env, host)}>View timeline</a></p>`}
-    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} roles=${doc?.roles} enforcement=${enforcement} allowed=${allowed} /><${Tabs} tabs=${tabs} current=${tab} />`}
-    ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} enforcement=${enforcement} tab=${tab} tabURL=${tabURL} />`}
-    ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act, refusal }} />`}
+    ${
+      error?.status === 404 &&
+      html`
+        <p class="notice">
+          A retired or deleted host keeps its history. <a href=${orgURL(org, "history", env, host)}>View timeline</a>
+        </p>
+      `
+    }
+    ${
+      (doc || !error) &&
+      html`
+        <${Summary}
+          org=${org}
+          summary=${summary ?? {}}
+          roles=${doc?.roles}
+          enforcement=${enforcement}
+          allowed=${allowed}
+        />
+        <${Tabs} tabs=${tabs} current=${tab} />
+      `
+    }
+    ${
+      loaded &&
+      html`
+        <${Notices}
+          org=${org}
+          act=${act}
+          doc=${doc}
+          summary=${summary}
+          enforcement=${enforcement}
+          tab=${tab}
+          tabURL=${tabURL}
+        />
+      `
+    }
+    ${
+      loaded &&
+      known &&
+      html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act, refusal }} />`
+    }
   `;
 }

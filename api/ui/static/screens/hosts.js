@@ -19,21 +19,50 @@ import { HostStatus } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 import { VirtualTable } from "../parts/virtual-table.js";
 
-/** lastVisit has the order and the row that the user opened, so that Back leads to the same row even if its state has changed. */
+/**
+ * lastVisit has the order and the row that the user opened, so that Back leads to the same row even if its state has
+ * changed.
+ */
 let lastVisit;
 
 function columnsOf(org) {
   const since = (row) => row.since ?? row.lastChange?.time;
   const updates = ({ updates }) =>
-    html`<span class=${updates?.security || updates?.unfinished || updates?.reboot ? "differs" : "muted"}>${updatesText(updates)}</span>`;
+    html`
+      <span class=${updates?.security || updates?.unfinished || updates?.reboot ? "differs" : "muted"}>
+        ${updatesText(updates)}
+      </span>
+    `;
   return [
-    { title: "Name", class: "host-name truncate", value: (row) => row.name, href: (row) => hostURL(org, row.environment, row.name) },
-    { title: "Status", key: "state", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },
+    {
+      title: "Name",
+      class: "host-name truncate",
+      value: (row) => row.name,
+      href: (row) => hostURL(org, row.environment, row.name),
+    },
+    {
+      title: "Status",
+      key: "state",
+      class: "host-state",
+      value: (row) => hostStates[row.status].word,
+      cell: HostStatus,
+    },
     { title: "Reason", class: "host-reason muted truncate", value: reasonText },
-    { title: "Updates", unsorted: true, class: "host-updates truncate", value: (row) => updatesText(row.updates), cell: updates },
+    {
+      title: "Updates",
+      unsorted: true,
+      class: "host-updates truncate",
+      value: (row) => updatesText(row.updates),
+      cell: updates,
+    },
     { title: "Environment", class: "host-environment muted truncate", value: (row) => row.environment },
     { title: "Address", class: "host-address mono muted truncate", value: (row) => row.address },
-    { title: "Last change", key: "lastChange", class: "host-change muted truncate", value: (row) => inWords(row.lastChange?.description) },
+    {
+      title: "Last change",
+      key: "lastChange",
+      class: "host-change muted truncate",
+      value: (row) => inWords(row.lastChange?.description),
+    },
     {
       title: "Age",
       key: "since",
@@ -62,8 +91,13 @@ export function HostQuery({ org, facets, error, warnings }) {
   const change = (q) => setParams({ q });
   return html`
     <div class="toolbar host-query">
-      <${QueryField} label="Filter hosts" value=${param("q")} onChange=${change} suggestions=${facetTerms(facets)}
-        suggestPath=${orgPath(org, "hosts", "_suggest")} />
+      <${QueryField}
+        label="Filter hosts"
+        value=${param("q")}
+        onChange=${change}
+        suggestions=${facetTerms(facets)}
+        suggestPath=${orgPath(org, "hosts", "_suggest")}
+      />
       <p class="hint small differs" role="status">${sentence(hint)}</p>
     </div>
     <${ErrorMessage} error=${error?.status !== 400 && error} />
@@ -78,7 +112,8 @@ function Actions({ org, selection, answer }) {
     all
       ? environments.some(({ value }) => may(right, org, value))
       : [...chosen.values()].every((row) => may(right, org, row.environment, row.name));
-  const open = (action) => () => openScreenDialog("host-action", { org, action, q: selection.selector(), onDone: selection.clear });
+  const open = (action) => () =>
+    openScreenDialog("host-action", { org, action, q: selection.selector(), onDone: selection.clear });
   const button = (action, label) => html`<button class="btn s" onClick=${open(action)}>${label}</button>`;
   const more = [
     { label: "Reapply configuration", run: open("reapply") },
@@ -99,13 +134,22 @@ function Actions({ org, selection, answer }) {
   ];
   const buttons = html`
     ${button("reapply-drift", "Reapply")}${button("handler", "Run handler")}${button("install", "Install application")}
-    ${button("set", "Change setting")}${allows("shell") && button("command", "Run command")}${button("patch", "Install updates")}
+    ${button("set", "Change setting")}
+    ${allows("shell") && button("command", "Run command")}
+    ${button("patch", "Install updates")}
     <${Menu} class="btn s" items=${more} />
   `;
   return html`
     <${SelectionBar} size=${Math.max(size, 0)} onClear=${selection.clear}>
-      ${size < answer.total && html`<button class="link" onClick=${selection.selectAll}>Select all ${number(answer.total)}</button>`}
-      ${["operate", "edit", "shell"].some((permission) => allows(permission)) ? buttons : html`<span class="muted">You may only read some of these hosts.</span>`}
+      ${
+        size < answer.total &&
+        html`<button class="link" onClick=${selection.selectAll}>Select all ${number(answer.total)}</button>`
+      }
+      ${
+        ["operate", "edit", "shell"].some((permission) => allows(permission))
+          ? buttons
+          : html`<span class="muted">You may only read some of these hosts.</span>`
+      }
     <//>
   `;
 }
@@ -115,19 +159,28 @@ function Views({ org }) {
   const q = param("q");
   const save = () => openScreenDialog("save-view", { org, q });
   return html`
-    <${Menu} label="Views" items=${views.map(({ name }) => ({ label: name, href: urlWith({ q: term("role", name) }) }))} />
+    <${Menu}
+      label="Views"
+      items=${views.map(({ name }) => ({ label: name, href: urlWith({ q: term("role", name) }) }))}
+    />
     ${q && may("edit", org) && html`<button class="btn" onClick=${save}>Save view</button>`}
   `;
 }
 
-/** PendingLink leads to the machines that waited to be accepted when the list was opened. Their arrival has no event. */
+/**
+ * PendingLink leads to the machines that waited to be accepted when the list was opened. Their arrival has no event.
+ */
 function PendingLink({ org }) {
   const path = maySomewhere("deploy", org) && orgPath(org, "discovered", "");
   const waiting = useData(path, { on: ["discovery"] }).data?.count ?? 0;
-  return waiting > 0 && html`<a class="btn" href=${orgURL(org, "hosts", "pending")}>${count(waiting, "pending machine")}</a>`;
+  return (
+    waiting > 0 && html`<a class="btn" href=${orgURL(org, "hosts", "pending")}>${count(waiting, "pending machine")}</a>`
+  );
 }
 
-/** usePosition keeps the scroll position in the history, and returns to it and to the visited row once there are rows. */
+/**
+ * usePosition keeps the scroll position in the history, and returns to it and to the visited row once there are rows.
+ */
 function usePosition(hasRows, visit) {
   useLayoutEffect(() => {
     if (!hasRows) return;
@@ -173,7 +226,9 @@ export default function Hosts({ org }) {
 
   function readRange(from, to) {
     const isKnown = from >= order.offset && to <= order.offset + order.rows.length;
-    return isKnown ? order.rows.slice(from - order.offset, to - order.offset) : readHosts(org, { q, sort, offset: from }, to - from);
+    return isKnown
+      ? order.rows.slice(from - order.offset, to - order.offset)
+      : readHosts(org, { q, sort, offset: from }, to - from);
   }
   function rememberRow({ target }) {
     const i = order.rows.findIndex((row) => row.uuid === target.closest("a")?.closest("tr")?.dataset.row);
@@ -186,7 +241,9 @@ export default function Hosts({ org }) {
   const facets = useMemo(() => hostFacets(answer?.facets), [JSON.stringify(answer?.facets)]);
   const selects = ["operate", "edit", "shell"].some((permission) => maySomewhere(permission, org));
   const deploys = maySomewhere("deploy", org);
-  const add = deploys && html`<button class="btn primary" onClick=${() => openScreenDialog("add-hosts", { org })}>Add hosts</button>`;
+  const add =
+    deploys &&
+    html`<button class="btn primary" onClick=${() => openScreenDialog("add-hosts", { org })}>Add hosts</button>`;
   const empty = answer?.all === 0 && !q;
   const note = answer && (q ? `${number(answer.total)} of ${number(answer.all)}` : number(answer.all));
   const header = html`
@@ -195,9 +252,9 @@ export default function Hosts({ org }) {
       ${
         !empty &&
         html`
-        <${CopyButton} label="Copy as CSV" text=${async () => toCSV(await readHosts(org, { q, sort }), columns)} />
-        <${Views} org=${org} />${add}
-      `
+          <${CopyButton} label="Copy as CSV" text=${async () => toCSV(await readHosts(org, { q, sort }), columns)} />
+          <${Views} org=${org} />${add}
+        `
       }
     <//>
   `;
@@ -205,8 +262,13 @@ export default function Hosts({ org }) {
     return html`
       ${header}
       <section class="card">
-        <${EmptyState} title="No hosts yet" text="A host is a machine that Muster keeps in its configured state."
-          command=${command("token", "create", { org })}>${add}<//>
+        <${EmptyState}
+          title="No hosts yet"
+          text="A host is a machine that Muster keeps in its configured state."
+          command=${command("token", "create", { org })}
+        >
+          ${add}
+        <//>
       </section>
     `;
   }
@@ -216,9 +278,18 @@ export default function Hosts({ org }) {
   const shown = columns.filter((column) => !hidden.includes(column.title));
   nameLength.current = Math.max(nameLength.current, ...order.rows.map((row) => row.name.length));
   const table = html`
-    <${VirtualTable} label="Hosts" columns=${shown} rows=${order.rows} offset=${order.offset} total=${list.total ?? 0} sort=${sort || "state"}
-      selection=${selects ? selection : undefined} initialFocus=${visit} onScroll=${(first) => setOffset(windowOffset(first))}
-      editURL=${(row) => hostURL(org, row.environment, row.name, "settings")}>
+    <${VirtualTable}
+      label="Hosts"
+      columns=${shown}
+      rows=${order.rows}
+      offset=${order.offset}
+      total=${list.total ?? 0}
+      sort=${sort || "state"}
+      selection=${selects ? selection : undefined}
+      initialFocus=${visit}
+      onScroll=${(first) => setOffset(windowOffset(first))}
+      editURL=${(row) => hostURL(org, row.environment, row.name, "settings")}
+    >
       <${SortAgain} changed=${list.changed} onClick=${list.sortAgain} />
     <//>
   `;
@@ -227,10 +298,16 @@ export default function Hosts({ org }) {
     <${HostQuery} org=${org} facets=${facets} error=${list.error} warnings=${answer?.warnings} />
     <div class="with-facets">
       <${Facets} facets=${facets} />
-      <section class="card list hosts" aria-busy=${Boolean(list.loading)} style=${{ "--name-length": nameLength.current }} onClick=${rememberRow}
-        onPointerEnter=${() => setHover(true)} onPointerLeave=${() => setHover(false)}
+      <section
+        class="card list hosts"
+        aria-busy=${Boolean(list.loading)}
+        style=${{ "--name-length": nameLength.current }}
+        onClick=${rememberRow}
+        onPointerEnter=${() => setHover(true)}
+        onPointerLeave=${() => setHover(false)}
         onfocusin=${({ target }) => setFocus(Boolean(target.closest("tbody, .sort-again")))}
-        onfocusout=${({ relatedTarget }) => setFocus(Boolean(relatedTarget?.closest("tbody, .sort-again")))}>
+        onfocusout=${({ relatedTarget }) => setFocus(Boolean(relatedTarget?.closest("tbody, .sort-again")))}
+      >
         ${list.total === 0 ? html`<${NoMatches} />` : table}
         ${selecting && answer && html`<${Actions} org=${org} selection=${selection} answer=${answer} />`}
       </section>

@@ -33,11 +33,18 @@ function ParamField({ name, ...field }) {
 }
 
 const Question = ({ children }) => html`
-  <div class="fields grow">${children}<${ParamField} name="hosts" label="Hosts" placeholder="All, or a selector like env:Production" /></div>
+  <div class="fields grow">
+    ${children}
+    <${ParamField} name="hosts" label="Hosts" placeholder="All, or a selector like env:Production" />
+  </div>
 `;
 
 const hostColumns = (org, tab, query) => [
-  { title: "Host", value: (row) => row.host, href: (row) => withQuery(hostURL(org, row.environment, row.host, tab), query) },
+  {
+    title: "Host",
+    value: (row) => row.host,
+    href: (row) => withQuery(hostURL(org, row.environment, row.host, tab), query),
+  },
   { title: "Environment", class: "muted optional", value: (row) => row.environment },
 ];
 
@@ -59,7 +66,12 @@ function Updates({ org }) {
   const filters = html`
     <${Question}>
       <${ParamField} name="name" label="Package" placeholder="All, or a pattern like libssl*" />
-      <${Field} label="Show" options=${kinds} value=${query.security} onInput=${(security) => setParams({ security })} />
+      <${Field}
+        label="Show"
+        options=${kinds}
+        value=${query.security}
+        onInput=${(security) => setParams({ security })}
+      />
     <//>
   `;
   return html`
@@ -82,7 +94,12 @@ function Packages({ org }) {
     { title: "Since", class: "muted nowrap optional", value: (row) => row.since, cell: since },
   ];
   const empty = asks
-    ? html`<${EmptyState} title="No packages" text="No host has reported such a package. A pattern like *ssl* finds similar names." />`
+    ? html`
+      <${EmptyState}
+        title="No packages"
+        text="No host has reported such a package. A pattern like *ssl* finds similar names."
+      />
+    `
     : html`<${EmptyState} text="Name a package to see which hosts have it, and in which version." />`;
   const filters = html`
     <${Question}>
@@ -91,7 +108,9 @@ function Packages({ org }) {
     <//>
   `;
   const rows = asks ? source.data?.items : total && [];
-  return html`<${List} source=${source} rows=${rows} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />`;
+  return html`
+    <${List} source=${source} rows=${rows} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />
+  `;
 }
 
 const chosenFact = () => param("fact") || "osName";
@@ -100,12 +119,18 @@ const chosenFact = () => param("fact") || "osName";
 function useFactNames(org) {
   const query = { command: "facts", path: "os", limit: 1 };
   const first = useData(withQuery(orgPath(org, "inventory", "documents", ""), query), polled).data?.items[0];
-  const { data } = useData(first && hostPath(org, first.environment, first.host, "inventory", "documents", "facts"), { on: [] });
+  const { data } = useData(first && hostPath(org, first.environment, first.host, "inventory", "documents", "facts"), {
+    on: [],
+  });
   return data ? flatten(data.value).map(({ name }) => name) : [];
 }
 
 function Facts({ org }) {
-  const path = withQuery(orgPath(org, "inventory", "documents", ""), { command: "facts", path: chosenFact(), q: param("hosts") });
+  const path = withQuery(orgPath(org, "inventory", "documents", ""), {
+    command: "facts",
+    path: chosenFact(),
+    q: param("hosts"),
+  });
   const source = useData(path, polled);
   const names = new Set([chosenFact(), ...useFactNames(org)]);
   const columns = [
@@ -115,7 +140,12 @@ function Facts({ org }) {
   const empty = html`<${EmptyState} title="No facts" text="No host has reported this fact." />`;
   const filters = html`
     <${Question}>
-      <${Field} label="Fact" options=${[...names].sort()} value=${chosenFact()} onInput=${(fact) => setParams({ fact, q: "" })} />
+      <${Field}
+        label="Fact"
+        options=${[...names].sort()}
+        value=${chosenFact()}
+        onInput=${(fact) => setParams({ fact, q: "" })}
+      />
     <//>
   `;
   return html`<${List} source=${source} columns=${columns} rowKey=${rowKey} filters=${filters} empty=${empty} />`;
@@ -142,7 +172,11 @@ export default function Inventory({ org, tab }) {
   const current = Object.hasOwn(tabs, tab) ? tab : Object.keys(tabs)[0];
   const [Tab, words] = tabs[current];
   const hosts = param("hosts");
-  const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: withQuery(orgURL(org, "inventory", id), { hosts }) }));
+  const links = Object.keys(tabs).map((id) => ({
+    id,
+    label: sentence(id),
+    href: withQuery(orgURL(org, "inventory", id), { hosts }),
+  }));
   return html`
     <${Page} title="Inventory" command=${command("inventory", ...words(), { q: hosts, org })}>
       ${current === "updates" && html`<${InstallUpdates} org=${org} />`}

@@ -25,7 +25,8 @@ const editable = {
     type: "array",
     pretty: "Holders",
     items: { type: "string" },
-    description: "Other users who know the secret, one per line. They cannot approve the key's requests, and cannot be removed later.",
+    description:
+      "Other users who know the secret, one per line. They cannot approve the key's requests, and cannot be removed later.",
   },
 };
 
@@ -39,7 +40,10 @@ function addKey(org, environments) {
     fields: {
       name: textField("Name", { required: true }),
       group: textField("Group", { enum: Object.keys(groups).filter((group) => group !== "no access") }),
-      environment: textField("Only in environment", { enum: ["", ...environments], enumNames: ["All", ...environments] }),
+      environment: textField("Only in environment", {
+        enum: ["", ...environments],
+        enumNames: ["All", ...environments],
+      }),
       host: textField("Only on host", { when: (key) => Boolean(key.environment) }),
       method: textField("Method", { enum: Object.keys(methods), enumNames: Object.values(methods) }),
       ...editable,
@@ -73,9 +77,18 @@ function actionsOf(org, { name }, allKeys) {
     openForm({
       title: `Reset ${name}`,
       verb: "Reset",
-      fields: { expires: { ...expires, description: "A lifetime such as 90d, a time, or never. Leave it empty to keep the date." } },
+      fields: {
+        expires: {
+          ...expires,
+          description: "A lifetime such as 90d, a time, or never. Leave it empty to keep the date.",
+        },
+      },
       note,
-      request: (form) => ({ method: "PUT", path: `${path}/_reset`, query: form.expires ? { expires: form.expires } : {} }),
+      request: (form) => ({
+        method: "PUT",
+        path: `${path}/_reset`,
+        query: form.expires ? { expires: form.expires } : {},
+      }),
       command: (form) => line("rotate", { expires: form.expires }),
       onDone: showKey,
     });
@@ -86,7 +99,10 @@ function actionsOf(org, { name }, allKeys) {
       verb: "Delete",
       danger: true,
       fields: {
-        successor: textField("Transfer its schedules and webhooks to", { enum: ["", ...others], enumNames: ["No key", ...others] }),
+        successor: textField("Transfer its schedules and webhooks to", {
+          enum: ["", ...others],
+          enumNames: ["No key", ...others],
+        }),
       },
       initial: { successor: "" },
       note,
@@ -94,7 +110,10 @@ function actionsOf(org, { name }, allKeys) {
       command: ({ successor }) => line("delete", { "transfer-to": successor }),
     });
   return [
-    { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields: editable, command: () => line("edit") }) },
+    {
+      label: "Edit",
+      run: () => editDocument({ title: `Edit ${name}`, path, fields: editable, command: () => line("edit") }),
+    },
     { label: "Reset secret", run: reset },
     { label: "Delete", danger: true, run: remove },
   ];
@@ -119,11 +138,17 @@ function EnrollTokens({ org, env }) {
   const show = ({ data }) =>
     showOnce("Enrollment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
   return html`
-    <${Tokens} title="Enrollment tokens of ${env}" path=${orgPath(org, "environments", env, "enrolltokens", "")} expires="24h" onCreated=${show}
+    <${Tokens}
+      title="Enrollment tokens of ${env}"
+      path=${orgPath(org, "environments", env, "enrolltokens", "")}
+      expires="24h"
+      onCreated=${show}
       empty="With a token, an existing machine becomes a host of this environment."
-      fields=${enrollFields} extra=${[hostsOfToken, ownerColumn]}
+      fields=${enrollFields}
+      extra=${[hostsOfToken, ownerColumn]}
       create=${({ takeOver, ...flags }) => command("token", "create", { ...flags, "take-over": takeOver, org, env })}
-      revoke=${(id) => command("token", "delete", id, { org, env })} />
+      revoke=${(id) => command("token", "delete", id, { org, env })}
+    />
   `;
 }
 
@@ -136,7 +161,11 @@ export default function Keys({ org }) {
     textColumn("Key", "name", { class: "name" }),
     textColumn("Description", "description", { class: "muted" }),
     { title: "Group", value: (key) => groupLabel(key.group), facet: true },
-    { title: "Level", value: (key) => [key.environment, key.host].filter(Boolean).join(" / ") || "Organization", facet: true },
+    {
+      title: "Level",
+      value: (key) => [key.environment, key.host].filter(Boolean).join(" / ") || "Organization",
+      facet: true,
+    },
     { title: "Method", value: (key) => methods[key.method] },
     textColumn("Owner", "owner"),
     { title: "Holders", value: (key) => key.holders?.join(", ") ?? "" },
@@ -146,12 +175,20 @@ export default function Keys({ org }) {
     add && menuColumn((key) => actionsOf(org, key, keys.data.items)),
   ];
   const example = command("api-key", "create", "deploy", { group: "deployers", org });
-  const empty = html`<${EmptyState} text="With a key, a program uses the API with the permissions of a group." command=${example}>${button(add)}<//>`;
+  const empty = html`
+    <${EmptyState} text="With a key, a program uses the API with the permissions of a group." command=${example}>
+      ${button(add)}
+    <//>
+  `;
   return html`
-    <${OrganizationPage} org=${org} tab="keys" command=${command("api-key", "list", { org })}>${button(add, "primary")}<//>
+    <${OrganizationPage} org=${org} tab="keys" command=${command("api-key", "list", { org })}>
+      ${button(add, "primary")}
+    <//>
     <div class="stack">
       <div><${List} source=${keys} noun="key" columns=${columns} empty=${empty} /></div>
-      ${environments.map((env) => may("deploy", org, env) && html`<${EnrollTokens} key=${env} org=${org} env=${env} />`)}
+      ${environments.map(
+        (env) => may("deploy", org, env) && html`<${EnrollTokens} key=${env} org=${org} env=${env} />`,
+      )}
     </div>
   `;
 }

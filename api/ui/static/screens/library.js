@@ -18,12 +18,19 @@ export default function Library({ org }) {
   const copiesOf = (entry) => copies.filter((copy) => copy.library === entry.name).map(({ name }) => name);
   const link = (name, i) => html`${i > 0 && ", "}<a class="link" href=${orgURL(org, "applications", name)}>${name}</a>`;
   const onDone = (name) => navigate(orgURL(org, "applications", name));
-  const add = ({ name }) => [{ label: "Add", run: () => openScreenDialog("application-add", { org, initial: name, onDone }) }];
+  const add = ({ name }) => [
+    { label: "Add", run: () => openScreenDialog("application-add", { org, initial: name, onDone }) },
+  ];
   const columns = [
     textColumn("Name", "name", { class: "name nowrap", width: "18%" }),
     { title: "Description", value: (entry) => sentence(entry.description), class: "muted truncate optional" },
     { title: "Tested on", value: (entry) => entry.tested.join(", "), class: "muted optional", width: "14%" },
-    { title: "Expected to work on", value: (entry) => entry.expected.join(", "), class: "muted optional", width: "22%" },
+    {
+      title: "Expected to work on",
+      value: (entry) => entry.expected.join(", "),
+      class: "muted optional",
+      width: "22%",
+    },
     { title: "Added as", value: copiesOf, cell: (entry) => copiesOf(entry).map(link), class: "truncate", width: "14%" },
     may("edit", org) && buttonColumn(add),
   ];

@@ -27,7 +27,9 @@ function editPolicy(path, org, policy) {
         description: "Your own login must satisfy it.",
       }),
       emergencyAccount: {
-        ...textField("Emergency account", { description: "May always use a password and a one-time code. Each use sends an alert." }),
+        ...textField("Emergency account", {
+          description: "May always use a password and a one-time code. Each use sends an alert.",
+        }),
         when: ({ login }) => login !== "any",
       },
     },
@@ -62,7 +64,10 @@ export default function LoginPolicy({ org = "", manages }) {
     <${Card} title=${org ? "Login policy" : "Login policy for administrators"}>
       <${Option} title="Required" action=${edit}><${ErrorMessage} error=${error} />${rules[policy?.login]}<//>
       ${policy?.emergencyAccount && html`<${Option} title="Emergency account">${policy.emergencyAccount}<//>`}
-      ${manages && html`<${Option} title="One-time codes" action=${link}>Lets a user without a second factor set one up.<//>`}
+      ${
+        manages &&
+        html`<${Option} title="One-time codes" action=${link}>Lets a user without a second factor set one up.<//>`
+      }
     <//>
   `;
 }

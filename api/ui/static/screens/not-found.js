@@ -8,7 +8,9 @@ import { Time } from "../parts/time.js";
 
 const askEveryMs = 5000;
 
-/** Suspended shows the reason of a suspension. No events arrive during it, so it asks whether the suspension has ended. */
+/**
+ * Suspended shows the reason of a suspension. No events arrive during it, so it asks whether the suspension has ended.
+ */
 function Suspended({ organization, reason, since }) {
   useEffect(() => {
     const timer = setInterval(() => document.hidden || loadAccount().catch(() => {}), askEveryMs);
@@ -18,7 +20,9 @@ function Suspended({ organization, reason, since }) {
     <${Page} title="${organization} is suspended" command="muster org list" />
     <${Card}>
       <${EmptyState} title="Reason" text=${reason}>
-        <p class="muted">Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.</p>
+        <p class="muted">
+          Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.
+        </p>
         ${button(account.value.admin && resumption(organization), "primary")}
         ${organizations.value.slice(0, 5).map((name) => html`<a class="btn" href=${orgURL(name)}>Go to ${name}</a>`)}
       <//>

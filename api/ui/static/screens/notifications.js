@@ -5,7 +5,10 @@ import { OrganizationPage } from "../parts/admin.js";
 import { Collection } from "../parts/collection.js";
 import { Deliveries, pausedColumn } from "../parts/deliveries.js";
 
-/** events has the events of model.NoticeEvents. A notification that doesn't list an event receives it together with partOf. */
+/**
+ * events has the events of model.NoticeEvents. A notification that doesn't list an event receives it together with
+ * partOf.
+ */
 const events = [
   { name: "offline", actionType: "offline", label: "Offline hosts", partOf: "agent" },
   { name: "drift", actionType: "compError", label: "Drift" },
@@ -31,11 +34,15 @@ const eventsOf = (doc) => events.map(({ name }) => name).filter((name) => wants(
 const usesURL = (form) => form.destination === "url";
 const usesEmail = (form) => form.destination === "email";
 
-/** destinationOf returns the fields channel and value. The API treats value as one secret, and the mask keeps the stored one. */
+/**
+ * destinationOf returns the fields channel and value. The API treats value as one secret, and the mask keeps the stored
+ * one.
+ */
 function destinationOf(form) {
   const { channel, url, addresses = [], codes = [] } = form;
   if (usesURL(form) && url) return { channel: "url", value: JSON.stringify({ webHookUrl: url }) };
-  if (usesEmail(form) && addresses.length + codes.length > 0) return { channel: "email", value: JSON.stringify({ to: addresses, codes }) };
+  if (usesEmail(form) && addresses.length + codes.length > 0)
+    return { channel: "email", value: JSON.stringify({ to: addresses, codes }) };
   return { channel, value: MASK };
 }
 
@@ -45,10 +52,16 @@ const form = {
   fields: {
     name: textField("Name", { required: true }),
     destination: textField("Send to", { enum: ["url", "email"], enumNames: ["URL", "Email"] }),
-    url: textField("URL", { required: true, secret: true, when: usesURL, description: "For example, a Slack or Mattermost webhook." }),
+    url: textField("URL", {
+      required: true,
+      secret: true,
+      when: usesURL,
+      description: "For example, a Slack or Mattermost webhook.",
+    }),
     addresses: lines("Email addresses", {
       required: true,
-      description: "One per line. To confirm an address, send a test, then edit the notification and enter the code from that email.",
+      description:
+        "One per line. To confirm an address, send a test, then edit the notification and enter the code from that email.",
     }),
     codes: { when: () => false }, // holds the place of the field in editFields
     on: {
@@ -60,9 +73,17 @@ const form = {
     paused: { type: "boolean", pretty: "Paused" },
   },
   editFields: {
-    url: textField("URL", { secret: true, when: usesURL, description: "Leave it empty to keep the current destination." }),
-    addresses: lines("Email addresses", { description: "One per line. Leave it empty to keep the current destination." }),
-    codes: lines("Confirmation codes", { description: "The codes from the test emails, one per line. Enter all addresses again, too." }),
+    url: textField("URL", {
+      secret: true,
+      when: usesURL,
+      description: "Leave it empty to keep the current destination.",
+    }),
+    addresses: lines("Email addresses", {
+      description: "One per line. Leave it empty to keep the current destination.",
+    }),
+    codes: lines("Confirmation codes", {
+      description: "The codes from the test emails, one per line. Enter all addresses again, too.",
+    }),
   },
   initial: { destination: "url", on: ["offline", "drift", "failed", "approval"] },
   toForm: (doc) => ({ ...doc, destination: doc.channel === "email" ? "email" : "url", on: eventsOf(doc) }),

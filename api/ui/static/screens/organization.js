@@ -24,7 +24,9 @@ function edit(org) {
     fields: {
       description: textField("Description"),
       ...wavesFields("Leave it empty to change all hosts together."),
-      maxKeyLifetime: textField("Maximum lifetime of API keys", { description: "For example 90d. Leave it empty for no limit." }),
+      maxKeyLifetime: textField("Maximum lifetime of API keys", {
+        description: "For example 90d. Leave it empty for no limit.",
+      }),
     },
     toForm: ({ description, waves, maxKeyLifetime }) => ({ description, maxKeyLifetime, ...waves }),
     toDocument: ({ description, maxKeyLifetime = "", ...waves }) => ({ description, maxKeyLifetime, waves }),
@@ -51,13 +53,18 @@ function EncryptionKey({ org }) {
       request: { method: "POST", path, query: { agents: true } },
       command: command("org", "rotate-keys", org, { agents: true }),
     });
-  const state = key?.id ? html`<code>${key.id}</code>, created <${Time} value=${key.created} />` : "It is created with the first secret.";
+  const state = key?.id
+    ? html`<code>${key.id}</code>, created <${Time} value=${key.created} />`
+    : "It is created with the first secret.";
   return html`
     <${Option} title="Encryption key" action=${key?.id && !key.rotating && { label: "Rotate key", run }}>
       <${ErrorMessage} error=${error} />${key && state} ${key?.rotating && html`<span class="tag on">Rotating</span>`}
       ${key?.agentsWithOldKeys > 0 && html`<span class="tag on">Agents with old keys: ${key.agentsWithOldKeys}</span>`}
     <//>
-    <${Option} title="Keys of agents" action=${key?.id && !key.rotating && { label: "Rotate all keys", run: runForAgents }}>
+    <${Option}
+      title="Keys of agents"
+      action=${key?.id && !key.rotating && { label: "Rotate all keys", run: runForAgents }}
+    >
       Each agent replaces its signing key once a year, and its key for decryption every 30 days.
     <//>
   `;
@@ -74,7 +81,9 @@ function Data({ org }) {
   return html`
     <${Card} title="Data">
       <${EncryptionKey} org=${org} />
-      <${Option} title="Export">To write the configuration as a site, run <code>${command("export", "DIR", { org })}</code>.<//>
+      <${Option} title="Export">
+        To write the configuration as a site, run <code>${command("export", "DIR", { org })}</code>.
+      <//>
       <${Option} title="Deletion" action=${remove}>Deletes the organization and everything in it.<//>
     <//>
   `;
@@ -93,13 +102,22 @@ export default function Organization({ org }) {
         ${doc?.site && html`<${Option} title="Owner"><${SiteTag} site=${doc.site} /><//>`}
         <${Option} title="Description">${doc && (doc.description || "None")}<//>
         <${Option} title="Rollout by default">${doc && wavesText(doc.waves)}<//>
-        <${Option} title="On drift" action=${manages && { label: "Drift mode", run: () => editDriftMode(org, orgPath(org), { org }) }}>
+        <${Option}
+          title="On drift"
+          action=${manages && { label: "Drift mode", run: () => editDriftMode(org, orgPath(org), { org }) }}
+        >
           ${doc && sentence(doc.drift ?? "report")}
         <//>
       <//>
       <${Screen} file="login-policy" props=${{ org, manages }} />
-      <${Card} title="Quota" note=${use?.default && "the site's default"} actions=${button(use && account.value.admin && editQuota(use), "s")}>
-        ${Object.entries(limits).map(([field, title]) => html`<${Option} title=${title}>${use && usageOf(use, field)}<//>`)}
+      <${Card}
+        title="Quota"
+        note=${use?.default && "the site's default"}
+        actions=${button(use && account.value.admin && editQuota(use), "s")}
+      >
+        ${Object.entries(limits).map(
+          ([field, title]) => html`<${Option} title=${title}>${use && usageOf(use, field)}<//>`,
+        )}
       <//>
       ${manages && html`<${UsageCard} org=${org} /><${Data} org=${org} />`}
     </div>

@@ -36,7 +36,11 @@ function actionsOf(use) {
 
 /** Organizations shows what each organization of the site uses of its quota, and what it has used. */
 export default function Organizations() {
-  const usage = (field) => ({ title: limits[field], value: (use) => use.used[field], cell: (use) => usageOf(use, field) });
+  const usage = (field) => ({
+    title: limits[field],
+    value: (use) => use.used[field],
+    cell: (use) => usageOf(use, field),
+  });
   const columns = [
     textColumn("Organization", "organization", {
       href: (use) => organizations.value.includes(use.organization) && orgURL(use.organization),
@@ -51,8 +55,16 @@ export default function Organizations() {
       ${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />
-    <div class="stack"><div><${List} source=${useData("/quotas/", { on: ["organization"] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}
-      empty=${html`<${EmptyState} text="An organization has its own hosts, applications and people." />`} /></div>
+    <div class="stack">
+      <div>
+        <${List}
+          source=${useData("/quotas/", { on: ["organization"] })}
+          noun="organization"
+          columns=${columns}
+          rowKey=${(use) => use.organization}
+          empty=${html`<${EmptyState} text="An organization has its own hosts, applications and people." />`}
+        />
+      </div>
       <${UsageCard} />
     </div>
   `;

@@ -39,14 +39,17 @@ function headline(total, inSync = 0) {
   if (total === undefined) return "Overview";
   if (total === 0) return "No hosts yet";
   if (total === 1) return inSync ? "Your host is in sync" : "Your host is not in sync";
-  return inSync === total ? `All ${number(total)} hosts are in sync` : `${number(inSync)} of ${number(total)} hosts are in sync`;
+  return inSync === total
+    ? `All ${number(total)} hosts are in sync`
+    : `${number(inSync)} of ${number(total)} hosts are in sync`;
 }
 
 function Summary({ org, fleet: { total, states } }) {
   const heading = usePage({ title: "Overview", command: command("status", { by: "environment", org }) });
   const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["drift"] }).data?.items ?? [];
   const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
-  // A host has one status, so those that have also failed or are being updated do not count as drifted there. The sidebar counts them.
+  // A host has one status, so those that have also failed or are being updated do not count as drifted there. The
+  // sidebar counts them.
   const withDrift = useData(orgPath(org, "drift", "") + "?limit=1", onHosts).data?.hosts ?? 0;
   const twice = Math.max(withDrift - (states.drifted ?? 0), 0);
   const counts = { ...states, drifted: (states.drifted ?? 0) + twice };
@@ -69,18 +72,27 @@ function Summary({ org, fleet: { total, states } }) {
   `;
 }
 
-/** useCauses returns why hosts need attention: each drifted resource once, and each other reason once. Failures come first. */
+/**
+ * useCauses returns why hosts need attention: each drifted resource once, and each other reason once. Failures come
+ * first.
+ */
 function useCauses(org) {
   const others = "state:failed,offline,not-applied";
   const drift = useData(withQuery(orgPath(org, "drift", ""), { limit: maxCauses }), onHosts).data;
   const rest = useData(fleetPath(org, { q: others, group: "reason", limit: 1 }), onHosts).data;
-  const waiting = useData(fleetPath(org, { q: "state:updating agent:offline", group: "agent", limit: 1 }), onHosts).data;
+  const waiting = useData(
+    fleetPath(org, { q: "state:updating agent:offline", group: "agent", limit: 1 }),
+    onHosts,
+  ).data;
   if (!drift || !rest) return {};
   const stuck = waiting?.groups?.map((group) => ({ ...group, value: "a change waits for an offline agent" })) ?? [];
   const drifted = drift.items.map((item) => ({
     ...item,
     status: "drifted",
-    cause: item.type === "files" ? `${item.path ?? item.name} differs from its template` : sentence(item.differences[0].message),
+    cause:
+      item.type === "files"
+        ? `${item.path ?? item.name} differs from its template`
+        : sentence(item.differences[0].message),
     origin: `${parseResource(item.id).noun} in ${item.application}`,
     firstHost: item.differences[0].hosts[0].name,
     review: withQuery(orgURL(org, "drift"), { open: item.id }),
@@ -89,7 +101,9 @@ function useCauses(org) {
     const status = Object.keys(hostStates).find((state) => group.states[state]);
     const q = `state:${Object.keys(group.states)} ${group.q}`;
     const review =
-      group.count === 1 ? hostURL(org, group.environments[0], group.hosts[0], status === "failed" && "changes") : hostsURL(org, q);
+      group.count === 1
+        ? hostURL(org, group.environments[0], group.hosts[0], status === "failed" && "changes")
+        : hostsURL(org, q);
     const cause = group.failure ? failureText(group.failure) : sentence(group.value);
     return {
       ...group,
@@ -125,7 +139,10 @@ const approvalRow = (org, request) => ({
 function Attention({ org, states }) {
   const { causes = [], total, waiting = 0 } = useCauses(org);
   const approvals = useWaitingApprovals(org);
-  const rows = [...approvals.slice(0, maxApprovals).map((request) => approvalRow(org, request)), ...causes.slice(0, maxCauses)];
+  const rows = [
+    ...approvals.slice(0, maxApprovals).map((request) => approvalRow(org, request)),
+    ...causes.slice(0, maxCauses),
+  ];
   const needy = ["failed", "drifted", "offline", "not-applied"];
   const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), waiting);
   const note = [
@@ -151,22 +168,39 @@ function Attention({ org, states }) {
       width: 104,
       value: (row) => (row.environments[1] ? "Multiple" : row.environments),
     },
-    { title: "Age", class: "num muted optional", width: 60, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
+    {
+      title: "Age",
+      class: "num muted optional",
+      width: 60,
+      cell: (row) => html`<${Time} value=${row.since} form="age" />`,
+    },
     { title: "", class: "num optional", width: 76, cell: (row) => link(row.review, "Review") },
   ];
   return html`
-    <${Card} title="Needs attention" note=${note.filter(Boolean).join(", ")}
-      actions=${link(orgURL(org, "drift"), "All drift")}>
+    <${Card}
+      title="Needs attention"
+      note=${note.filter(Boolean).join(", ")}
+      actions=${link(orgURL(org, "drift"), "All drift")}
+    >
       ${rows.length > 0 && html`<${Table} label="Causes" rows=${rows} columns=${columns} />`}
-      ${approvals.length > maxApprovals && html`<a class="more" href=${orgURL(org, "approvals")}>View all ${count(approvals.length, "approval")}</a>`}
-      ${total > maxCauses && html`<a class="more" href=${hostsURL(org, `state:${needy} or agent:offline`)}>View all ${count(hosts, "host")}</a>`}
+      ${
+        approvals.length > maxApprovals &&
+        html`<a class="more" href=${orgURL(org, "approvals")}>View all ${count(approvals.length, "approval")}</a>`
+      }
+      ${
+        total > maxCauses &&
+        html`
+          <a class="more" href=${hostsURL(org, `state:${needy} or agent:offline`)}>View all ${count(hosts, "host")}</a>
+        `
+      }
       ${total === 0 && rows.length === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
     <//>
   `;
 }
 
 function Share({ count: total, states }) {
-  const part = (state) => states[state] > 0 && html`<i class=${hostStates[state].kind} style=${{ flexGrow: states[state] }}></i>`;
+  const part = (state) =>
+    states[state] > 0 && html`<i class=${hostStates[state].kind} style=${{ flexGrow: states[state] }}></i>`;
   const percent = Math.floor((1000 * (states["in-sync"] ?? 0)) / total) / 10;
   return html`
     <div class="row">
@@ -190,7 +224,11 @@ function Environments({ org, environments }) {
     { title: "In sync", cell: Share },
     ...exceptions.slice(0, 4).map(stateColumn),
   ];
-  return html`<${Card} title="Environments"><${Table} label="Environments" rows=${environments} columns=${columns} rowKey=${(row) => row.value} /><//>`;
+  return html`
+    <${Card} title="Environments">
+      <${Table} label="Environments" rows=${environments} columns=${columns} rowKey=${(row) => row.value} />
+    <//>
+  `;
 }
 
 function OpenRollouts({ org }) {
@@ -205,14 +243,17 @@ function OpenRollouts({ org }) {
       <${ProgressBar} rollout=${rollout} />
       ${rollout.state !== "running" && html`<div class="small differs">${halt(rollout)}</div>`}
       <div class="row small muted">
-        <span class="truncate grow">${[rollout.environment, rollout.actor && `started by ${rollout.actor}`].filter(Boolean).join(", ")}</span>
+        <span class="truncate grow">
+          ${[rollout.environment, rollout.actor && `started by ${rollout.actor}`].filter(Boolean).join(", ")}
+        </span>
         ${rollout.counts.failed > 0 && html`<span class="removed">${number(rollout.counts.failed)} failed</span>`}
       </div>
     </a>
   `;
   return html`
     <${Card} title="Open rollouts" actions=${link(orgURL(org, "rollouts"), "All rollouts")}>
-      ${rollouts?.slice(0, 5).map(entry)}${rollouts?.length === 0 && html`<p class="padded muted">No rollout is open.</p>`}
+      ${rollouts?.slice(0, 5).map(entry)}
+      ${rollouts?.length === 0 && html`<p class="padded muted">No rollout is open.</p>`}
     <//>
   `;
 }
@@ -220,7 +261,8 @@ function OpenRollouts({ org }) {
 function WaitingRevisions({ org }) {
   const tracks = useTracks(org).data?.items.filter(waitingCount) ?? [];
   if (tracks.length === 0) return null;
-  const line = (track) => html`<p key=${track.environment}>${count(waitingCount(track), "revision")} for <b>${track.environment}</b></p>`;
+  const line = (track) =>
+    html`<p key=${track.environment}>${count(waitingCount(track), "revision")} for <b>${track.environment}</b></p>`;
   return html`
     <${Card} title="Waiting for promotion" actions=${link(orgURL(org, "promotion"), "Review promotion")}>
       <div class="padded">${tracks.map(line)}</div>
@@ -228,7 +270,10 @@ function WaitingRevisions({ org }) {
   `;
 }
 
-/** Overview answers: is anything wrong, what is running, and what happened? Without hosts it is the guide, until the user leaves that. */
+/**
+ * Overview answers: is anything wrong, what is running, and what happened? Without hosts it is the guide, until the
+ * user leaves that.
+ */
 export default function Overview({ org }) {
   const fleet = useFleet(org);
   const guided = fleet.total === 0 || (fleet.total === 1 && preferences.value.guide === org);

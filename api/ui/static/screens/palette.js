@@ -37,18 +37,30 @@ export function resultURL({ type, name, path }) {
   }
 }
 
-/** commands returns what the user can do now. The actions of the screen are its buttons, so the palette offers nothing else. */
+/**
+ * commands returns what the user can do now. The actions of the screen are its buttons, so the palette offers nothing
+ * else.
+ */
 function commands(org) {
   const controls = document.querySelectorAll(
     ":is(.selection-bar, .head, .tab-actions, .footer-actions) .btn:not([popovertarget]), main .tabs a",
   );
   const all = [
-    ...[...controls].map((control) => ({ label: control.ariaLabel ?? control.innerText, kind: "This screen", run: () => control.click() })),
+    ...[...controls].map((control) => ({
+      label: control.ariaLabel ?? control.innerText,
+      kind: "This screen",
+      run: () => control.click(),
+    })),
     ...sections(org).map(({ label, href }) => ({ label: `Go to ${label.toLowerCase()}`, href, kind: "Screen" })),
     { label: "Go to account", href: "/account", kind: "Screen" },
     maySomewhere("deploy", org) && { label: "Add hosts", run: () => openScreenDialog("add-hosts", { org }) },
-    ...organizations.value.map((name) => name !== org && { label: `Switch to ${name}`, href: orgURL(name), kind: "Organization" }),
-    ...["light", "dark", "system"].map((theme) => ({ label: `Use ${theme} theme`, run: () => setPreference("theme", theme) })),
+    ...organizations.value.map(
+      (name) => name !== org && { label: `Switch to ${name}`, href: orgURL(name), kind: "Organization" },
+    ),
+    ...["light", "dark", "system"].map((theme) => ({
+      label: `Use ${theme} theme`,
+      run: () => setPreference("theme", theme),
+    })),
     { label: "Show keyboard shortcuts", run: () => openScreenDialog("shortcuts") },
     { label: "Sign out", run: signOut },
   ];
@@ -63,7 +75,10 @@ export default function Palette({ typed, onClose }) {
   const [entered, setEntered] = useState(false);
   const [known] = useState(() => commands(org));
   const q = text.trim();
-  const { data, error, loading } = useData(org && q && withQuery(orgPath(org, "_search"), { q }), { on: [], keep: true });
+  const { data, error, loading } = useData(org && q && withQuery(orgPath(org, "_search"), { q }), {
+    on: [],
+    keep: true,
+  });
   const found = (data?.items ?? []).map((item) => ({
     label: item.name,
     detail: item.detail,
@@ -83,7 +98,10 @@ export default function Palette({ typed, onClose }) {
   }
   // Enter waits for the results of what was typed.
   useLayoutEffect(() => void (entered && !loading && entries[active] && choose(entries[active])), [entered, loading]);
-  useLayoutEffect(() => void document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" }), [active]);
+  useLayoutEffect(
+    () => void document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" }),
+    [active],
+  );
   function keyDown(event) {
     const step = { ArrowDown: 1, ArrowUp: entries.length - 1 }[event.key];
     if (step) setActive((active + step) % entries.length);
@@ -106,9 +124,19 @@ export default function Palette({ typed, onClose }) {
     <${Dialog} title="Search" class="palette" onClose=${onClose}>
       <div class="palette-input">
         <${Icon} name="search" />
-        <input role="combobox" aria-label="Search" aria-expanded="true" aria-controls="results" autocomplete="off" spellcheck=${false}
-          aria-activedescendant=${entries[active] && `result-${active}`} placeholder="Find a host, application or setting, or type an action"
-          value=${text} onInput=${type} onKeyDown=${keyDown} />
+        <input
+          role="combobox"
+          aria-label="Search"
+          aria-expanded="true"
+          aria-controls="results"
+          autocomplete="off"
+          spellcheck=${false}
+          aria-activedescendant=${entries[active] && `result-${active}`}
+          placeholder="Find a host, application or setting, or type an action"
+          value=${text}
+          onInput=${type}
+          onKeyDown=${keyDown}
+        />
       </div>
       <${ErrorMessage} error=${error} />
       <ul id="results" role="listbox" aria-label="Results">${entries.map(option)}</ul>

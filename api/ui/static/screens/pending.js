@@ -18,7 +18,11 @@ const maxCodes = 200;
 
 const discoveryPath = (org, env, ...verb) => orgPath(org, "environments", env, "discovery", ...verb);
 
-const observeField = { type: "boolean", pretty: "Only observe", description: "Muster changes nothing on an observed host." };
+const observeField = {
+  type: "boolean",
+  pretty: "Only observe",
+  description: "Muster changes nothing on an observed host.",
+};
 
 function acceptOne(org, { code, name, environment: env, duplicate }, onDone) {
   const description = `It calls itself ${name}${duplicate ? `, and ${duplicate}` : ""}. A host that you name here is taken over, with its secrets.`;
@@ -27,7 +31,11 @@ function acceptOne(org, { code, name, environment: env, duplicate }, onDone) {
     verb: "Accept machine",
     fields: { host: textField("Host", { description }), observe: observeField },
     note: () => html`<p>Compare the code with the one that the machine shows. A machine can claim any name.</p>`,
-    request: ({ host, observe }) => ({ method: "POST", path: discoveryPath(org, env, "_accept"), body: { codes: [code], host, observe } }),
+    request: ({ host, observe }) => ({
+      method: "POST",
+      path: discoveryPath(org, env, "_accept"),
+      body: { codes: [code], host, observe },
+    }),
     command: ({ host, observe }) => command("agent", "accept", code, { host, observe, org, env }),
     onDone,
   });
@@ -44,7 +52,11 @@ function decision(org, verb, machines, onDone) {
       danger: verb === "Reject",
       fields: verb === "Accept" ? { observe: observeField } : {},
       note: () => html`<p>${machines.map(({ code, name }) => `${name} (${code})`).join(", ")}</p>`,
-      request: ({ observe }) => ({ method: "POST", path: discoveryPath(org, env, `_${word}`), body: { codes, observe } }),
+      request: ({ observe }) => ({
+        method: "POST",
+        path: discoveryPath(org, env, `_${word}`),
+        body: { codes, observe },
+      }),
       command: ({ observe }) => command("agent", word, ...codes, { observe, org, env }),
       onDone,
     });
@@ -57,9 +69,14 @@ function bulkButtons(org, selected, onDone) {
   }
   const unique = selected.filter(({ duplicate }) => !duplicate);
   return html`
-    ${unique.length > 0 && button({ ...decision(org, "Accept", unique, onDone), label: `Accept ${unique.length}` }, "s")}
+    ${
+      unique.length > 0 && button({ ...decision(org, "Accept", unique, onDone), label: `Accept ${unique.length}` }, "s")
+    }
     ${button({ ...decision(org, "Reject", selected, onDone), label: `Reject ${selected.length}` }, "s")}
-    ${unique.length < selected.length && html`<span class="muted">Accept machines with duplicate names one at a time.</span>`}
+    ${
+      unique.length < selected.length &&
+      html`<span class="muted">Accept machines with duplicate names one at a time.</span>`
+    }
   `;
 }
 
@@ -73,11 +90,14 @@ function Discovery({ org, env }) {
     confirmWrite({
       title: `Turn discovery ${state} in ${env}`,
       verb: `Turn discovery ${state}`,
-      text: data.enabled ? "This also deletes the rules." : "Any machine that reaches the bus can then put itself on the waiting list.",
+      text: data.enabled
+        ? "This also deletes the rules."
+        : "Any machine that reaches the bus can then put itself on the waiting list.",
       request: { method: "PUT", path, body: { enabled: !data.enabled } },
       command: line(state),
     });
-  const description = "One per line, like 10.1.0.0/16. Do not include a proxy or load balancer: all machines behind it have its address.";
+  const description =
+    "One per line, like 10.1.0.0/16. Do not include a proxy or load balancer: all machines behind it have its address.";
   const editRules = () =>
     openForm({
       title: `Accept automatically in ${env}`,
@@ -98,8 +118,17 @@ function Discovery({ org, env }) {
     openForm({
       title: `Let a rejected machine ask again in ${env}`,
       verb: "Undo rejection",
-      fields: { code: textField("Code", { required: true, description: `The last ones: ${data.rejected.slice(-5).join(", ")}.` }) },
-      request: ({ code }) => ({ method: "POST", path: discoveryPath(org, env, "_reject"), body: { codes: [code], undo: true } }),
+      fields: {
+        code: textField("Code", {
+          required: true,
+          description: `The last ones: ${data.rejected.slice(-5).join(", ")}.`,
+        }),
+      },
+      request: ({ code }) => ({
+        method: "POST",
+        path: discoveryPath(org, env, "_reject"),
+        body: { codes: [code], undo: true },
+      }),
       command: ({ code }) => command("agent", "reject", code, { undo: true, org, env }),
     });
   const details = html`
@@ -108,9 +137,15 @@ function Discovery({ org, env }) {
       <${CommandLine} text=${data.line ?? `muster-agent run --discover ${data.discover} --trust ${data.trust}`} />
       ${data.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     </div>
-    <${Option} title="Accepted automatically" action=${{ label: "Edit networks", run: editRules }}>${data.autoAccept.join(", ") || "None"}<//>
-    <${Option} title="Mode of new hosts" action=${{ label: "Change", run: editMode }}>${data.observe ? "Observed" : "Managed"}<//>
-    <${Option} title="Rejected" action=${data.rejected.length > 0 && { label: "Undo", run: undo }}>${count(data.rejected.length, "machine")}<//>
+    <${Option} title="Accepted automatically" action=${{ label: "Edit networks", run: editRules }}>
+      ${data.autoAccept.join(", ") || "None"}
+    <//>
+    <${Option} title="Mode of new hosts" action=${{ label: "Change", run: editMode }}>
+      ${data.observe ? "Observed" : "Managed"}
+    <//>
+    <${Option} title="Rejected" action=${data.rejected.length > 0 && { label: "Undo", run: undo }}>
+      ${count(data.rejected.length, "machine")}
+    <//>
   `;
   return html`
     <${Card} title="Discovery in ${env}" actions=${button({ label: `Turn ${state}`, run: toggle }, "s")}>
@@ -132,15 +167,28 @@ export default function Pending({ org }) {
     textColumn("System", "os", { class: "muted truncate" }),
     timeColumn("Last request", "seen"),
     { title: "Duplicate", value: (machine) => sentence(machine.duplicate), class: "differs" },
-    buttonColumn((machine) => [{ label: "Accept", run: () => acceptOne(org, machine, done) }, decision(org, "Reject", [machine], done)]),
+    buttonColumn((machine) => [
+      { label: "Accept", run: () => acceptOne(org, machine, done) },
+      decision(org, "Reject", [machine], done),
+    ]),
   ];
   const text = "A machine without a token waits here until someone who can deploy to its environment accepts it.";
   return html`
-    <${Page} title="Pending machines" crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]} command=${command("agent", "list", { org })} />
+    <${Page}
+      title="Pending machines"
+      crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]}
+      command=${command("agent", "list", { org })}
+    />
     <div class="stack">
       <div>
-        <${List} source=${machines} noun="machine" columns=${columns} rowKey=${({ environment, code }) => `${environment}/${code}`}
-          empty=${html`<${EmptyState} text=${text} />`} actions=${(selected) => bulkButtons(org, selected, done)} />
+        <${List}
+          source=${machines}
+          noun="machine"
+          columns=${columns}
+          rowKey=${({ environment, code }) => `${environment}/${code}`}
+          empty=${html`<${EmptyState} text=${text} />`}
+          actions=${(selected) => bulkButtons(org, selected, done)}
+        />
       </div>
       ${environments.map((env) => may("deploy", org, env) && html`<${Discovery} key=${env} org=${org} env=${env} />`)}
     </div>

@@ -23,7 +23,13 @@ function membersOf(tree) {
     for (const group of groupViews ?? []) {
       for (const user of group.users ?? []) {
         const id = JSON.stringify([user.username, env, host]);
-        rows.set(id, { ...user, uuid: id, env, host, groups: [...(rows.get(id)?.groups ?? []), groupLabel(group.name)] });
+        rows.set(id, {
+          ...user,
+          uuid: id,
+          env,
+          host,
+          groups: [...(rows.get(id)?.groups ?? []), groupLabel(group.name)],
+        });
       }
     }
   }
@@ -41,10 +47,18 @@ function Membership({ org, env, host, group, username, remove, children, ...dial
   const path = orgPath(org, ...level, "groups", group);
   const { data, etag, error } = useData(path);
   const others = (data?.users ?? []).filter((user) => user.username !== username);
-  const request = data && username ? { method: "PUT", path, etag, body: { users: remove ? others : [...others, { username }] } } : null;
+  const request =
+    data && username
+      ? { method: "PUT", path, etag, body: { users: remove ? others : [...others, { username }] } }
+      : null;
   return html`
-    <${WriteDialog} ...${dialog} verb=${remove ? "Remove" : "Add"} danger=${remove} request=${request}
-      command=${command("group", remove ? "remove" : "add", group, username, { org, env, host })}>
+    <${WriteDialog}
+      ...${dialog}
+      verb=${remove ? "Remove" : "Add"}
+      danger=${remove}
+      request=${request}
+      command=${command("group", remove ? "remove" : "add", group, username, { org, env, host })}
+    >
       ${children ?? html`<p>${placeName(env, host)}, group ${group}: ${groups[group]}</p>`}
       ${!remove && html`<${RootWarning} group=${group} />`}<${ErrorMessage} error=${error} />
     <//>
@@ -55,11 +69,18 @@ function AddPerson({ org, onClose }) {
   const [form, setForm] = useState({ username: "", group: "readonly", env: "", host: "" });
   const environments = useData(orgPath(org)).data?.environments ?? [];
   const hosts = useData(form.env && orgPath(org, "environments", form.env)).data?.hosts ?? [];
-  const bind = (name, reset = {}) => ({ value: form[name], onInput: (value) => setForm({ ...form, ...reset, [name]: value }) });
+  const bind = (name, reset = {}) => ({
+    value: form[name],
+    onInput: (value) => setForm({ ...form, ...reset, [name]: value }),
+  });
   const all = { value: "", label: "All" };
   return html`
     <${Membership} title="Add person" org=${org} ...${form} onClose=${onClose}>
-      <${Field} label="User name" help="Someone who is not in the organization yet receives an invitation." ...${bind("username")} />
+      <${Field}
+        label="User name"
+        help="Someone who is not in the organization yet receives an invitation."
+        ...${bind("username")}
+      />
       <${Field} label="Group" help=${groups[form.group]} options=${Object.keys(groups)} ...${bind("group")} />
       <${Field} label="Environment" options=${[all, ...environments]} ...${bind("env", { host: "" })} />
       ${form.env && html`<${Field} label="Host" options=${[all, ...hosts]} ...${bind("host")} />`}
@@ -76,7 +97,14 @@ function groupColumn(org, group) {
       const title = member ? `Remove ${username} from ${group}` : `Add ${username} to ${group}`;
       openDialog(Membership, { title, org, env, host, group, username, remove: member });
     };
-    return html`<input type="checkbox" checked=${member} aria-label="${username} in ${group}, ${placeName(env, host)}" onClick=${toggle} />`;
+    return html`
+      <input
+        type="checkbox"
+        checked=${member}
+        aria-label="${username} in ${group}, ${placeName(env, host)}"
+        onClick=${toggle}
+      />
+    `;
   }
   return { title: sentence(group), value: (row) => (row.groups.includes(group) ? "yes" : ""), cell, width: 88 };
 }
@@ -91,7 +119,8 @@ function showNewSecrets({ data }) {
 }
 
 function offboard(org, username) {
-  const description = "A member who takes over their schedules, webhooks and API keys. If you leave this empty, those are revoked.";
+  const description =
+    "A member who takes over their schedules, webhooks and API keys. If you leave this empty, those are revoked.";
   openForm({
     title: `Offboard ${username}`,
     verb: "Offboard",
@@ -143,9 +172,14 @@ export default function People({ org }) {
   const seesTree = may("admin", org); // others see the groups of the organization itself
   const tree = useData(orgPath(org, "groups", seesTree ? "tree" : ""), { on: ["group", "invitation", "environment"] });
   const person = (row) =>
-    html`${row.username} ${(row.invited || row.disabled) && html`<span class="tag">${row.invited ? "Invited" : "Disabled"}</span>`}`;
+    html`
+      ${row.username} ${
+        (row.invited || row.disabled) && html`<span class="tag">${row.invited ? "Invited" : "Disabled"}</span>`
+      }
+    `;
   const actions = ({ username, invited }) => [
-    !invited && username !== account.value.username && { label: "Offboard", danger: true, run: () => offboard(org, username) },
+    !invited &&
+      username !== account.value.username && { label: "Offboard", danger: true, run: () => offboard(org, username) },
   ];
   const columns = [
     textColumn("Person", "username", { cell: person, class: "name" }),
@@ -157,11 +191,23 @@ export default function People({ org }) {
   const add = maySomewhere("admin", org) && { label: "Add person", run: () => openDialog(AddPerson, { org }) };
   const empty = html`<${EmptyState} text="Groups decide who may see and change what.">${button(add)}<//>`;
   return html`
-    <${OrganizationPage} org=${org} tab="people" command=${command("group", "list", { all: true, org })}>${button(add, "primary")}<//>
+    <${OrganizationPage} org=${org} tab="people" command=${command("group", "list", { all: true, org })}>
+      ${button(add, "primary")}
+    <//>
     <div class="stack">
-      <div><${List} source=${tree} rows=${tree.data && membersOf(seesTree ? tree.data : { groupViews: tree.data.items })} noun="member" columns=${columns} empty=${empty} /></div>
+      <div>
+        <${List}
+          source=${tree}
+          rows=${tree.data && membersOf(seesTree ? tree.data : { groupViews: tree.data.items })}
+          noun="member"
+          columns=${columns}
+          empty=${empty}
+        />
+      </div>
       ${may("admin", org) && html`<${Invitations} org=${org} />`}
-      <${Card} title="Groups"><${Facts} items=${Object.keys(groups).map((group) => [group, describeGroup(group)])} /><//>
+      <${Card} title="Groups">
+        <${Facts} items=${Object.keys(groups).map((group) => [group, describeGroup(group)])} />
+      <//>
     </div>
   `;
 }

@@ -23,7 +23,9 @@ const OWNERSHIP = {
 };
 
 export default function PlatformMachines(props) {
-  return html`<${props.doc.driver?.className?.endsWith(".PxeDriver") ? PhysicalMachines : VirtualMachines} ...${props} />`;
+  return html`
+    <${props.doc.driver?.className?.endsWith(".PxeDriver") ? PhysicalMachines : VirtualMachines} ...${props} />
+  `;
 }
 
 function hostColumn(org) {
@@ -50,7 +52,12 @@ function DHCP({ org, name, path }) {
       <div class="form">
         <${ErrorMessage} error=${error} />
         ${data?.servers.map(lines)}
-        ${data?.nodes.length > 1 && html`<p class="muted">The lines name ${data.nodes[0]}. You can also name ${data.nodes.slice(1).join(" or ")}.</p>`}
+        ${
+          data?.nodes.length > 1 &&
+          html`
+            <p class="muted">The lines name ${data.nodes[0]}. You can also name ${data.nodes.slice(1).join(" or ")}.</p>
+          `
+        }
         ${data && html`<${CommandLine} text=${command("platform", "show", name, { dhcp: true, org })} />`}
       </div>
     <//>
@@ -59,9 +66,15 @@ function DHCP({ org, name, path }) {
 
 function PhysicalMachines({ org, name, path }) {
   const source = useData(`${path}/machines/`, { on: ["platform", "machine"], every: 3000 });
-  const claim = (title, field, more) => ({ title, value: ({ boot }) => boot?.[field] ?? "", class: "truncate", ...more });
+  const claim = (title, field, more) => ({
+    title,
+    value: ({ boot }) => boot?.[field] ?? "",
+    class: "truncate",
+    ...more,
+  });
   const create = ({ id, boot }) =>
-    boot && html`<a class="btn s" href=${withQuery(orgURL(org, "hosts", "new"), { platform: name, mac: id })}>Create host</a>`;
+    boot &&
+    html`<a class="btn s" href=${withQuery(orgURL(org, "hosts", "new"), { platform: name, mac: id })}>Create host</a>`;
   const columns = [
     { title: "MAC address", value: (object) => object.id, class: "mono nowrap" },
     useColumn,
@@ -72,7 +85,12 @@ function PhysicalMachines({ org, name, path }) {
     claim("Last boot", "seen", { class: "nowrap", cell: ({ boot }) => boot && html`<${Time} value=${boot.seen} />` }),
     may("deploy", org) && { title: "", class: "num nowrap", width: 120, cell: create },
   ];
-  const empty = html`<${EmptyState} title="No machines yet" text="Boot a machine from the network, and it appears here. Its disks are not touched." />`;
+  const empty = html`
+    <${EmptyState}
+      title="No machines yet"
+      text="Boot a machine from the network, and it appears here. Its disks are not touched."
+    />
+  `;
   return html`
     <div class="stack">
       <div><${List} source=${source} noun="machine" columns=${columns} empty=${empty} /></div>
@@ -118,9 +136,19 @@ function VirtualMachines({ org, name, path }) {
     useColumn,
     hostColumn(org),
     { title: "Power", value: (object) => sentence(object.state?.toLowerCase()) },
-    { title: "Size", value: (object) => object.size, cell: (object) => object.size > 0 && bytes(object.size), class: "num" },
+    {
+      title: "Size",
+      value: (object) => object.size,
+      cell: (object) => object.size > 0 && bytes(object.size),
+      class: "num",
+    },
     may("deploy", org) && menuColumn(actions),
   ];
-  const empty = html`<${EmptyState} title="No machines yet" text="Machines and disks on this platform appear here, also those that no host uses." />`;
+  const empty = html`
+    <${EmptyState}
+      title="No machines yet"
+      text="Machines and disks on this platform appear here, also those that no host uses."
+    />
+  `;
   return html`<${List} source=${source} noun="machine" columns=${columns} empty=${empty} />`;
 }

@@ -11,7 +11,11 @@ const DRIVERS = {
   LibvirtDriver: {
     label: "libvirt",
     text: "Creates virtual machines or containers on a hypervisor. Its settings and templates are filled in for you.",
-    setting: ["libvirt.connectUrl", "Address of the hypervisor", "Like qemu+ssh://root@hv1.example.org/system. You can set it later."],
+    setting: [
+      "libvirt.connectUrl",
+      "Address of the hypervisor",
+      "Like qemu+ssh://root@hv1.example.org/system. You can set it later.",
+    ],
   },
   SynapseAgentDriver: {
     label: "Agent",
@@ -28,7 +32,10 @@ const DRIVERS = {
     text: "Installs physical machines that boot from the network. Afterward, set mac_address on each host. A cluster administrator must allow it.",
   },
   [PROGRAM]: { label: "Program", text: "Creates machines with a program that a cluster administrator has installed." },
-  FreeDriver: { label: "Free", text: "Creates no machine. You install it yourself, and its agent enrolls with the host's token." },
+  FreeDriver: {
+    label: "Free",
+    text: "Creates no machine. You install it yourself, and its agent enrolls with the host's token.",
+  },
 };
 
 function schema({ driver }) {
@@ -64,7 +71,10 @@ export function platformForm(org) {
     command: (values) =>
       command("platform", "create", values.name, {
         description: values.description,
-        driver: values.driver === PROGRAM ? `${PROGRAM}.${values.program ?? "NAME"}` : DRIVERS[values.driver]?.label.toLowerCase(),
+        driver:
+          values.driver === PROGRAM
+            ? `${PROGRAM}.${values.program ?? "NAME"}`
+            : DRIVERS[values.driver]?.label.toLowerCase(),
         setting: settingsOf(values).map(({ key, value }) => `${key}=${value}`)[0],
         org,
       }),
@@ -72,7 +82,12 @@ export function platformForm(org) {
 }
 
 export default function Platforms({ org }) {
-  const columns = [{ title: "Driver", value: ({ driver }) => driver.name || driver.className.split(".").at(-1), width: 200 }];
-  const purpose = "A platform is where Muster creates machines, such as a hypervisor. Machines that exist already need none.";
-  return html`<${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${platformForm(org)} />`;
+  const columns = [
+    { title: "Driver", value: ({ driver }) => driver.name || driver.className.split(".").at(-1), width: 200 },
+  ];
+  const purpose =
+    "A platform is where Muster creates machines, such as a hypervisor. Machines that exist already need none.";
+  return html`
+    <${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${platformForm(org)} />
+  `;
 }

@@ -12,7 +12,10 @@ import { RolloutsPage } from "../parts/rollout-tabs.js";
 import { Time } from "../parts/time.js";
 import { WriteDialog } from "../parts/write.js";
 
-/** PromoteDialog shows the plan of a promotion. If the server refuses it because of a revision, the user can override that. */
+/**
+ * PromoteDialog shows the plan of a promotion. If the server refuses it because of a revision, the user can override
+ * that.
+ */
 function PromoteDialog({ org, track: { environment, promoteFrom }, onClose }) {
   const [refusals, setRefusals] = useState([]);
   const [overrides, setOverrides] = useState([]);
@@ -20,17 +23,28 @@ function PromoteDialog({ org, track: { environment, promoteFrom }, onClose }) {
     const number = error.messages?.join(" ").match(/--override (\d+)/)?.[1];
     if (number) setRefusals((known) => (known.includes(number) ? known : [...known, number]));
   };
-  const toggle = (number, on) => setOverrides(on ? [...overrides, number] : overrides.filter((other) => other !== number));
+  const toggle = (number, on) =>
+    setOverrides(on ? [...overrides, number] : overrides.filter((other) => other !== number));
   const checkbox = (number) => html`
-    <${Field} key=${number} type="checkbox" label="Override revision ${number}" value=${overrides.includes(number)}
-      onInput=${(on) => toggle(number, on)} />
+    <${Field}
+      key=${number}
+      type="checkbox"
+      label="Override revision ${number}"
+      value=${overrides.includes(number)}
+      onInput=${(on) => toggle(number, on)}
+    />
   `;
   const override = overrides.join(",") || undefined;
   return html`
-    <${WriteDialog} title="Promote to ${environment}" verb="Promote" onClose=${onClose} onError=${noteRefusal}
+    <${WriteDialog}
+      title="Promote to ${environment}"
+      verb="Promote"
+      onClose=${onClose}
+      onError=${noteRefusal}
       request=${{ method: "POST", path: orgPath(org, "environments", environment, "_promote"), query: { override } }}
       command=${command("promote", environment, { override, org })}
-      onDone=${({ data }) => data.rollout && navigate(orgURL(org, "rollouts", data.rollout))}>
+      onDone=${({ data }) => data.rollout && navigate(orgURL(org, "rollouts", data.rollout))}
+    >
       <p>Delivers what ${promoteFrom} has released to ${environment}, as a new revision.</p>
       ${refusals.map(checkbox)}
     <//>
@@ -41,7 +55,9 @@ function RevisionList({ org, title, revisions, remark = (_revision) => "" }) {
   if (revisions.length === 0) return null;
   const item = (revision) => html`
     <li key=${revision.number} class="anywhere">
-      <${RevisionLinks} org=${org} numbers=${[revision.number]} /> ${summaryOf(revision)} <span class="muted">${remark(revision)}</span>
+      <${RevisionLinks} org=${org} numbers=${[revision.number]} /> ${summaryOf(revision)} <span class="muted">
+        ${remark(revision)}
+      </span>
     </li>
   `;
   return html`<div><h3>${title}</h3><ul>${revisions.map(item)}</ul></div>`;
@@ -50,7 +66,9 @@ function RevisionList({ org, title, revisions, remark = (_revision) => "" }) {
 function Track({ org, track }) {
   const { environment, promoteFrom, revision, commit, rollout, waiting, moreWaiting, hotfixes, differences } = track;
   const promote = html`
-    <button class="btn primary" onClick=${() => openDialog(PromoteDialog, { org, track })}>Promote to ${environment}</button>
+    <button class="btn primary" onClick=${() => openDialog(PromoteDialog, { org, track })}>
+      Promote to ${environment}
+    </button>
   `;
   const isCurrent = promoteFrom && waitingCount(track) + differences === 0;
   return html`
@@ -59,17 +77,32 @@ function Track({ org, track }) {
         <div>
           <h3>Runs</h3>
           <p class="anywhere">
-            ${revision ? html`Revision <${RevisionLinks} org=${org} numbers=${[revision.number]} />: ${summaryOf(revision)}` : "No revision yet"}
+            ${
+              revision
+                ? html`Revision <${RevisionLinks} org=${org} numbers=${[revision.number]} />: ${summaryOf(revision)}`
+                : "No revision yet"
+            }
           </p>
           <p class="muted">
             ${commit && html`Commit <b class="mono" title=${commit}>${commit.slice(0, 7)}</b>${revision && ", "}`}
             ${revision && html`<${Time} value=${revision.created} />`}
           </p>
         </div>
-        ${rollout && html`<p class="notice">A change is being rolled out. <a href=${orgURL(org, "rollouts", rollout)}>View rollout</a></p>`}
+        ${
+          rollout &&
+          html`
+            <p class="notice">
+              A change is being rolled out. <a href=${orgURL(org, "rollouts", rollout)}>View rollout</a>
+            </p>
+          `
+        }
         <${RevisionList} org=${org} title="Hotfixes" revisions=${hotfixes} />
-        <${RevisionList} org=${org} title="Waiting for promotion" revisions=${waiting}
-          remark=${({ state }) => (state === "open" ? `(not released in ${promoteFrom} yet)` : "")} />
+        <${RevisionList}
+          org=${org}
+          title="Waiting for promotion"
+          revisions=${waiting}
+          remark=${({ state }) => (state === "open" ? `(not released in ${promoteFrom} yet)` : "")}
+        />
         ${moreWaiting && html`<p class="muted">And ${count(moreWaiting, "more revision")}.</p>`}
         ${isCurrent && html`<p class="muted">Has everything that ${promoteFrom} has released.</p>`}
         ${track.mayPromote && html`<div>${promote}</div>`}
@@ -94,17 +127,23 @@ export default function Promotion({ org }) {
   const { data, error } = useTracks(org);
   const tracks = data?.items ?? [];
   const empty = html`
-    <${EmptyState} title="Every environment receives changes directly"
+    <${EmptyState}
+      title="Every environment receives changes directly"
       text="To test changes in one environment before they reach another, promote the second from the first."
-      command=${command("env", "edit", "Prod", { "promote-from": "Staging", org })} />
+      command=${command("env", "edit", "Prod", { "promote-from": "Staging", org })}
+    />
   `;
   return html`
     <${RolloutsPage} org=${org} tab="promotion" command=${command("promote", { org })} />
     <${ErrorMessage} error=${error} />
     ${data && tracks.length === 0 && empty}
     <div class="stack">
-      <div class="cols tracks">${tracks.map((track) => html`<${Track} key=${track.environment} org=${org} track=${track} />`)}</div>
-      ${tracks.map((track) => track.differences > 0 && html`<${Difference} key=${track.environment} org=${org} track=${track} />`)}
+      <div class="cols tracks">
+        ${tracks.map((track) => html`<${Track} key=${track.environment} org=${org} track=${track} />`)}
+      </div>
+      ${tracks.map(
+        (track) => track.differences > 0 && html`<${Difference} key=${track.environment} org=${org} track=${track} />`,
+      )}
     </div>
   `;
 }

@@ -21,12 +21,18 @@ const minutes = (seconds) => `${Math.floor(seconds / 60)}:${String(Math.floor(se
 function Events({ markers, onSeek }) {
   const [limit, setLimit] = useState(100);
   const item = ({ time, text }) => html`
-    <li><button class="link num" onClick=${() => onSeek(time)}>${minutes(time)}</button><code class="anywhere">${text}</code></li>
+    <li>
+      <button class="link num" onClick=${() => onSeek(time)}>${minutes(time)}</button>
+      <code class="anywhere">${text}</code>
+    </li>
   `;
   return html`
     <${Card} title="Events" note="commands, files and forwarded ports">
       <ol class="activity">${markers.slice(0, limit).map(item)}</ol>
-      ${markers.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 1000)}>Show more events</button>`}
+      ${
+        markers.length > limit &&
+        html`<button class="more" onClick=${() => setLimit(limit + 1000)}>Show more events</button>`
+      }
     <//>
   `;
 }
@@ -42,7 +48,10 @@ function Player({ cast }) {
     // The size of the recorded terminal is given, so its letters shrink to fit the window.
     const fit = () => {
       const [width, height] = [element.current.parentElement.clientWidth - 16, Math.max(innerHeight - 266, 304)];
-      terminal.options.fontSize = Math.max(Math.floor(Math.min(width / terminal.cols / 0.61, height / terminal.rows / 1.4, 13)), 8);
+      terminal.options.fontSize = Math.max(
+        Math.floor(Math.min(width / terminal.cols / 0.61, height / terminal.rows / 1.4, 13)),
+        8,
+      );
     };
     terminal.onResize(fit);
     projector.current = new Projector(terminal, cast);
@@ -58,7 +67,9 @@ function Player({ cast }) {
     const timer = setInterval(() => {
       const passed = ((performance.now() - last) / 1000) * speed;
       last = performance.now();
-      setTime((time) => Math.min(Math.max(time + passed, projector.current.nextTime(time) - longestPause), cast.length));
+      setTime((time) =>
+        Math.min(Math.max(time + passed, projector.current.nextTime(time) - longestPause), cast.length),
+      );
     }, tickMs);
     return () => clearInterval(timer);
   }, [playing, speed]);
@@ -68,17 +79,30 @@ function Player({ cast }) {
   };
   const position = `${minutes(time)} of ${minutes(cast.length)}`;
   return html`
-    ${cast.damaged > 0 && html`<p class="notice drift">${count(cast.damaged, "line")} of the recording cannot be read.</p>`}
+    ${
+      cast.damaged > 0 &&
+      html`<p class="notice drift">${count(cast.damaged, "line")} of the recording cannot be read.</p>`
+    }
     <div class="stack">
       <${Card} class="consoles">
         <div class="form-footer controls">
           <button class="btn primary" onClick=${toggle}>${playing ? "Pause" : "Play"}</button>
-          <input type="range" class="grow" aria-label="Position" aria-valuetext=${position} min="0" max=${Math.ceil(cast.length * 10)}
-            value=${Math.ceil(time * 10)} onInput=${({ target }) => setTime(Math.min(target.value / 10, cast.length))} />
+          <input
+            type="range"
+            class="grow"
+            aria-label="Position"
+            aria-valuetext=${position}
+            min="0"
+            max=${Math.ceil(cast.length * 10)}
+            value=${Math.ceil(time * 10)}
+            onInput=${({ target }) => setTime(Math.min(target.value / 10, cast.length))}
+          />
           <span class="num muted">${position}</span>
           <${Field} label="Speed" options=${speeds} value=${speed} onInput=${(value) => setSpeed(Number(value))} />
         </div>
-        <div class="console terminal-box recorded" tabindex="0" role="group" aria-label="Recording"><div ref=${element}></div></div>
+        <div class="console terminal-box recorded" tabindex="0" role="group" aria-label="Recording">
+          <div ref=${element}></div>
+        </div>
       <//>
       ${cast.markers.length > 0 && html`<${Events} markers=${cast.markers} onSeek=${setTime} />`}
     </div>
@@ -105,8 +129,14 @@ export default function Recording({ org, id }) {
     ["End", session.ended ? sentence(session.reason) : "Still open. Reload the page to see newer output."],
   ];
   return html`
-    <${Page} title=${session ? `${session.account}@${session.host}` : "Recording"} command=${command("session", "play", id, { org })}>
-      ${cast && html`<button class="btn" onClick=${() => download(request, `${id}.cast`).catch(showFailure)}>Download</button>`}
+    <${Page}
+      title=${session ? `${session.account}@${session.host}` : "Recording"}
+      command=${command("session", "play", id, { org })}
+    >
+      ${
+        cast &&
+        html`<button class="btn" onClick=${() => download(request, `${id}.cast`).catch(showFailure)}>Download</button>`
+      }
       ${session && html`<${EndSession} org=${org} session=${session} />`}
     <//>
     ${facts && html`<${Facts} items=${facts} />`}

@@ -10,7 +10,8 @@ import { Brand } from "../parts/icon.js";
 
 const post = (path, body) => send({ method: "POST", path, body, anonymous: true });
 
-const Message = ({ title, children }) => html`<div class="form" role="status"><h1>${title}</h1><p>${children}</p></div>`;
+const Message = ({ title, children }) =>
+  html`<div class="form" role="status"><h1>${title}</h1><p>${children}</p></div>`;
 
 function Registration() {
   if (!loginMethods.value.registration) {
@@ -24,7 +25,12 @@ function Registration() {
   };
   const submit = (body) => post("/account/_register", body).then(() => navigate("/confirm"));
   return html`
-    <${DirectForm} fields=${fields} verb="Create account" submit=${submit} command=${command("account", "register", "NAME", { email: "ADDRESS" })}>
+    <${DirectForm}
+      fields=${fields}
+      verb="Create account"
+      submit=${submit}
+      command=${command("account", "register", "NAME", { email: "ADDRESS" })}
+    >
       <h1>Create an account</h1>
     <//>
   `;
@@ -38,7 +44,9 @@ function Confirmation() {
   return html`
     <${DirectForm} fields=${fields} verb="Confirm" submit=${submit} command=${command("account", "confirm")}>
       <h1>Confirm your account</h1>
-      <p class="muted">Enter the token from your email. If this cluster doesn't send email, ask its administrator for the token.</p>
+      <p class="muted">
+        Enter the token from your email. If this cluster doesn't send email, ask its administrator for the token.
+      </p>
     <//>
   `;
 }

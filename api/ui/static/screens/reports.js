@@ -34,12 +34,20 @@ function ReportTabs({ org, current }) {
 }
 
 function Patches({ org }) {
-  const period = { since: param("since") || new Date(Date.now() - 30 * dayMs).toISOString().slice(0, 10), until: param("until") };
+  const period = {
+    since: param("since") || new Date(Date.now() - 30 * dayMs).toISOString().slice(0, 10),
+    until: param("until"),
+  };
   const source = useData(withQuery(orgPath(org, "reports", "patches", ""), period), once);
   const rows = source.data?.items.map((row, id) => ({ ...row, id }));
   const columns = [
     ...hostColumns(org),
-    { title: "Time", class: "muted nowrap", value: (row) => row.time, cell: (row) => html`<${Time} value=${row.time} />` },
+    {
+      title: "Time",
+      class: "muted nowrap",
+      value: (row) => row.time,
+      cell: (row) => html`<${Time} value=${row.time} />`,
+    },
     { title: "Status", facet: true, value: (row) => row.status, cell: (row) => sentence(row.status) },
     textColumn("Package", "package"),
     textColumn("Before", "before", { class: "mono optional" }),
@@ -47,10 +55,17 @@ function Patches({ org }) {
     textColumn("By", "actor", { class: "muted optional", facet: true }),
     textColumn("Note", "note", { class: "muted optional" }),
   ];
-  const exporting = rows && { label: "Export CSV", run: () => saveFile(toCSV(rows, columns), `patches-${period.since}.csv`) };
-  const empty = html`<${EmptyState} title="No patches" text="No host was patched in this period, and none lacked a security update." />`;
+  const exporting = rows && {
+    label: "Export CSV",
+    run: () => saveFile(toCSV(rows, columns), `patches-${period.since}.csv`),
+  };
+  const empty = html`
+    <${EmptyState} title="No patches" text="No host was patched in this period, and none lacked a security update." />
+  `;
   return html`
-    <${Page} title="Reports" command=${command("report", "patches", { ...period, org })}>${exporting && button(exporting)}<//>
+    <${Page} title="Reports" command=${command("report", "patches", { ...period, org })}>
+      ${exporting && button(exporting)}
+    <//>
     <${ReportTabs} org=${org} current="patches" />
     <div class="fields question">
       <${Field} label="From (UTC)" type="date" value=${period.since} onInput=${(since) => setParams({ since })} />
@@ -63,7 +78,9 @@ function Patches({ org }) {
 function DeletedHosts({ org }) {
   const source = useData(orgPath(org, "reports", "deleted-hosts", ""), once);
   const columns = [...hostColumns(org), timeColumn("Deleted", "deleted"), textColumn("By", "actor", { facet: true })];
-  const empty = html`<${EmptyState} title="No deleted hosts" text="The timeline of a deleted host stays available here." />`;
+  const empty = html`
+    <${EmptyState} title="No deleted hosts" text="The timeline of a deleted host stays available here." />
+  `;
   return html`
     <${Page} title="Reports" command=${command("host", "list", { deleted: true, org })} />
     <${ReportTabs} org=${org} current="deleted-hosts" />

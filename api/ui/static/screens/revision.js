@@ -47,14 +47,29 @@ function Origin({ org, revision }) {
 function Hosts({ org, title, hosts }) {
   if (hosts.count === 0) return null;
   const columns = [
-    { title: "Host", class: "truncate", width: 200, value: (row) => row.host, href: (row) => hostURL(org, row.environment, row.host) },
+    {
+      title: "Host",
+      class: "truncate",
+      width: 200,
+      value: (row) => row.host,
+      href: (row) => hostURL(org, row.environment, row.host),
+    },
     { title: "Environment", class: "muted truncate optional", width: 140, value: (row) => row.environment },
-    { title: "Remark", class: "muted anywhere", value: (row) => (row.failed ? "Failed to apply it" : sentence(row.reason)) },
+    {
+      title: "Remark",
+      class: "muted anywhere",
+      value: (row) => (row.failed ? "Failed to apply it" : sentence(row.reason)),
+    },
   ];
   const more = hosts.count - hosts.items.length;
   return html`
     <${Card} title=${title} note=${count(hosts.count, "host")}>
-      <${Table} label=${title} rows=${hosts.items} columns=${columns} rowKey=${(row) => `${row.environment}/${row.host}`} />
+      <${Table}
+        label=${title}
+        rows=${hosts.items}
+        columns=${columns}
+        rowKey=${(row) => `${row.environment}/${row.host}`}
+      />
       ${more > 0 && html`<p class="padded muted">And ${count(more, "more host")}.</p>`}
     <//>
   `;
@@ -70,29 +85,53 @@ export default function Revision({ org, revision: number }) {
   const { data: revision, error } = useData(orgPath(org, "revisions", number), onRevisions);
   const note =
     revision &&
-    html`<span class="row" role="status"><${StatusTag} kind=${revisionKind(revision.state)}>${sentence(revision.state)}<//></span>`;
+    html`
+      <span class="row" role="status">
+        <${StatusTag} kind=${revisionKind(revision.state)}>${sentence(revision.state)}<//>
+      </span>
+    `;
   const stranded = revision?.state === "canceled" && revision.have.count > 0;
   return html`
-    <${Page} title="Revision ${number}" note=${note} crumbs=${[{ label: "Revisions", href: orgURL(org, "revisions") }]}
-      command=${command("revision", "show", number, { org })}>
+    <${Page}
+      title="Revision ${number}"
+      note=${note}
+      crumbs=${[{ label: "Revisions", href: orgURL(org, "revisions") }]}
+      command=${command("revision", "show", number, { org })}
+    >
       ${revision?.mayRevert && html`<button class="btn" onClick=${() => confirmRevert(org, revision)}>Revert</button>`}
     <//>
     ${revision && html`<${Origin} org=${org} revision=${revision} />`}
     <${ErrorMessage} error=${error} />
-    ${revision?.awaitedBy && html`<p class="notice">This revision is <a href=${orgURL(org, "promotion")}>waiting for promotion</a> to ${revision.awaitedBy.join(", ")}.</p>`}
-    ${stranded && html`<p class="notice drift">This revision was canceled, but some hosts still have it. Revert it to return them to the released state.</p>`}
+    ${
+      revision?.awaitedBy &&
+      html`
+        <p class="notice">
+          This revision is <a href=${orgURL(org, "promotion")}>
+            waiting for promotion
+          </a> to ${revision.awaitedBy.join(", ")}.
+        </p>
+      `
+    }
+    ${
+      stranded &&
+      html`
+        <p class="notice drift">
+          This revision was canceled, but some hosts still have it. Revert it to return them to the released state.
+        </p>
+      `
+    }
     ${
       revision &&
       html`
-      <div class="stack">
-        <${Card} title=${revision.title}>
-          ${revision.message?.split(/\n\s*\n/).map((paragraph) => html`<p class="padded anywhere">${paragraph}</p>`)}
-        <//>
-        <${Changes} org=${org} number=${number} />
-        <${Hosts} org=${org} title="Hosts that have it" hosts=${revision.have} />
-        <${Hosts} org=${org} title="Hosts that are waiting for it" hosts=${revision.lack} />
-      </div>
-    `
+        <div class="stack">
+          <${Card} title=${revision.title}>
+            ${revision.message?.split(/\n\s*\n/).map((paragraph) => html`<p class="padded anywhere">${paragraph}</p>`)}
+          <//>
+          <${Changes} org=${org} number=${number} />
+          <${Hosts} org=${org} title="Hosts that have it" hosts=${revision.have} />
+          <${Hosts} org=${org} title="Hosts that are waiting for it" hosts=${revision.lack} />
+        </div>
+      `
     }
   `;
 }

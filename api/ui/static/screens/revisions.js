@@ -21,10 +21,21 @@ const columnsOf = (org) => [
     value: (revision) => sentence(revision.state),
     cell: (revision) => html`<${Status} kind=${revisionKind(revision.state)}>${sentence(revision.state)}<//>`,
   },
-  { title: "Revision", class: "truncate wide", value: summaryOf, href: (revision) => orgURL(org, "revisions", String(revision.number)) },
+  {
+    title: "Revision",
+    class: "truncate wide",
+    value: summaryOf,
+    href: (revision) => orgURL(org, "revisions", String(revision.number)),
+  },
   { title: "Site", class: "muted truncate optional", width: 100, facet: true, value: (revision) => revision.site },
   { title: "Commit", class: "mono muted optional", width: 84, value: (revision) => revision.commit?.slice(0, 7) },
-  { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (revision) => revision.author ?? revision.actor },
+  {
+    title: "By",
+    class: "muted truncate optional",
+    width: 120,
+    facet: true,
+    value: (revision) => revision.author ?? revision.actor,
+  },
   {
     title: "Age",
     class: "num muted optional",
@@ -34,23 +45,40 @@ const columnsOf = (org) => [
   },
 ];
 
-/** Revisions lists the history of the desired state, the newest revision first. The parameter host limits it to one host. */
+/**
+ * Revisions lists the history of the desired state, the newest revision first. The parameter host limits it to one
+ * host.
+ */
 export default function Revisions({ org }) {
   const [limit, setLimit] = useState(100);
   const host = param("host");
   const query = { limit: param("q") ? maxLimit : limit, cursor: param("cursor"), host };
   const source = useData(withQuery(orgPath(org, "revisions", ""), query), { ...onRevisions, keep: true });
   const empty = html`
-    <${EmptyState} title="No revisions yet" text="Every change to applications, roles, settings or labels is a numbered revision."
-      command=${command("setting", "set", "KEY=VALUE", { org })} />
+    <${EmptyState}
+      title="No revisions yet"
+      text="Every change to applications, roles, settings or labels is a numbered revision."
+      command=${command("setting", "set", "KEY=VALUE", { org })}
+    />
   `;
   const older =
     query.limit < maxLimit
       ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older revisions</button>`
       : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older revisions</a>`;
   return html`
-    <${RolloutsPage} org=${org} tab="revisions" note=${host && `of host ${host}`} command=${command("revision", "list", { host, org })} />
-    <${List} source=${source} columns=${columnsOf(org)} rowKey=${(revision) => revision.number} noun="revision" empty=${empty}>
+    <${RolloutsPage}
+      org=${org}
+      tab="revisions"
+      note=${host && `of host ${host}`}
+      command=${command("revision", "list", { host, org })}
+    />
+    <${List}
+      source=${source}
+      columns=${columnsOf(org)}
+      rowKey=${(revision) => revision.number}
+      noun="revision"
+      empty=${empty}
+    >
       ${source.data?.cursor && older}
     <//>
   `;

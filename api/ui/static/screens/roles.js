@@ -28,7 +28,8 @@ function applicationChoices({ applications, library }, chosen = []) {
   const onlyInLibrary = library.filter((name) => !applications.includes(name));
   const own = union(applications, chosen).filter((name) => !onlyInLibrary.includes(name));
   const labels = [...own, ...onlyInLibrary.map((name) => `${name} (library)`)];
-  const description = "They are installed in the order in which you select them. Library applications are copied to your organization.";
+  const description =
+    "They are installed in the order in which you select them. Library applications are copied to your organization.";
   return { ...choices("Applications", description, [...own, ...onlyInLibrary], labels), numbered: true };
 }
 
@@ -36,13 +37,21 @@ function applicationChoices({ applications, library }, chosen = []) {
 const fieldsOf = (known) => (value) => ({
   name: textField("Name", { required: true }),
   description: textField("Description"),
-  q: textField("Selector", { required: true, code: true, description: "The hosts that have this role, such as tier=web env:Prod." }),
+  q: textField("Selector", {
+    required: true,
+    code: true,
+    description: "The hosts that have this role, such as tier=web env:Prod.",
+  }),
   applications: applicationChoices(known, value.applications),
   after: {
     ...choices("After", "Roles whose hosts receive changes first.", union(known.roles, value.after)),
     when: ({ after = [] }) => known.roles.length + after.length > 0,
   },
-  priority: { type: "integer", pretty: "Priority", description: "If two roles of a host set the same key, the higher priority wins." },
+  priority: {
+    type: "integer",
+    pretty: "Priority",
+    description: "If two roles of a host set the same key, the higher priority wins.",
+  },
 });
 
 const toForm = ({ name, description, q, applications, after = [], priority }) => ({
@@ -112,22 +121,41 @@ export default function Roles({ org }) {
   const hosts = (role) => usage?.groups?.find((group) => group.value === role.name)?.count ?? 0;
   const namesOf = (source) => source.data?.items.map(({ name }) => name) ?? [];
   const known = { applications: namesOf(applications), library: namesOf(library), roles: namesOf(roles) };
-  const add = may("edit", org) && roles.data && applications.data && library.data && { label: "Add role", run: () => addRole(org, known) };
+  const add = may("edit", org) &&
+    roles.data &&
+    applications.data &&
+    library.data && { label: "Add role", run: () => addRole(org, known) };
   const hostsOf = (role) => hostsURL(org, term("role", role.name));
   const columns = [
     textColumn("Role", "name", { class: "name", href: hostsOf }),
-    { title: "Hosts", value: hosts, cell: (role) => usage && count(hosts(role), "host"), href: hostsOf, class: "nowrap", width: 110 },
+    {
+      title: "Hosts",
+      value: hosts,
+      cell: (role) => usage && count(hosts(role), "host"),
+      href: hostsOf,
+      class: "nowrap",
+      width: 110,
+    },
     textColumn("Selector", "q", { class: "mono truncate" }),
     { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
-    roles.data?.items.some((role) => role.after) && { title: "After", value: (role) => (role.after ?? []).join(", "), class: "truncate" },
+    roles.data?.items.some((role) => role.after) && {
+      title: "After",
+      value: (role) => (role.after ?? []).join(", "),
+      class: "truncate",
+    },
     roles.data?.items.some((role) => role.priority) && { title: "Priority", value: (role) => role.priority ?? 0 },
-    { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
+    {
+      title: "Settings",
+      value: (role) => count(role.settings.length, "setting"),
+      href: (role) => levelAt(org, "roles", role.name).url,
+    },
     textColumn("Description", "description", { class: "muted truncate optional" }),
     siteColumn(roles.data?.items),
     add && menuColumn((role) => actionsOf(org, role, known)),
   ];
   const example = command("role", "create", "web", { q: "tier=web", app: "nginx", org });
-  const text = "A role assigns applications and settings to every host that matches its selector, including hosts that you add later.";
+  const text =
+    "A role assigns applications and settings to every host that matches its selector, including hosts that you add later.";
   const empty = html`<${EmptyState} text=${text} command=${example}>${button(add)}<//>`;
   return html`
     <${Page} title="Roles" command=${command("role", "list", { org })}>${button(add, "primary")}<//>

@@ -38,15 +38,24 @@ function describeActions({ counts, revisions }) {
       text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.${kept}`,
       danger: true,
     },
-    kill: { verb: "Kill commands", text: "Kills the running commands with their child processes. No more hosts start.", danger: true },
+    kill: {
+      verb: "Kill commands",
+      text: "Kills the running commands with their child processes. No more hosts start.",
+      danger: true,
+    },
   };
 }
 
-/** laterSteps returns the plan of a retry or a resume. Only the dry run that resumes a bound action has hosts of its own. */
+/**
+ * laterSteps returns the plan of a retry or a resume. Only the dry run that resumes a bound action has hosts of its
+ * own.
+ */
 function laterSteps(rollout, action, rows) {
   const state = { retry: "failed", resume: "pending" }[action];
   const step = (row) => ({ description: row.step ? `From step ${row.step}` : rollout.description });
-  const hosts = rows.filter((row) => row.state === state).map((row) => ({ host: row.host, changes: [{ tasks: [step(row)] }] }));
+  const hosts = rows
+    .filter((row) => row.state === state)
+    .map((row) => ({ host: row.host, changes: [{ tasks: [step(row)] }] }));
   return state && { count: hosts.length, hosts };
 }
 
@@ -60,7 +69,10 @@ function confirmAction(org, rollout, action, rows, host = "") {
     verb,
     title: `${verb}: ${inWords(rollout.description)}`,
     request: { method: "PUT", path: orgPath(org, "rollouts", rollout.id, `_${action}`), query: { host, kill } },
-    command: action === "revert" ? command("revert", rollout.id, { org }) : command("rollout", action, rollout.id, { host, kill, org }),
+    command:
+      action === "revert"
+        ? command("revert", rollout.id, { org })
+        : command("rollout", action, rollout.id, { host, kill, org }),
     known: laterSteps(rollout, action, rows),
     noWaves: action !== "revert",
     onDone: ({ data }) => data.id && data.id !== rollout.id && navigate(orgURL(org, "rollouts", data.id)),
@@ -74,7 +86,15 @@ function Origin({ org, rollout }) {
   const audit = withQuery(orgURL(org, "audit"), { q: rollout.request });
   return html`
     <div class="meta">
-      ${revisions && html`<span>${revisions.length > 1 ? "revisions" : "revision"} <${RevisionLinks} org=${org} numbers=${revisions} />${release}</span>`}
+      ${
+        revisions &&
+        html`
+          <span>
+            ${revisions.length > 1 ? "revisions" : "revision"} <${RevisionLinks} org=${org} numbers=${revisions} />
+            ${release}
+          </span>
+        `
+      }
       ${environment && html`<span>in <b>${environment}</b></span>`}
       ${query?.length < 80 && html`<span>on <a href=${hostsURL(org, query)}><b>${query}</b></a></span>`}
       ${rollout.actor && html`<span>by <b>${rollout.actor}</b></span>`}
@@ -85,7 +105,10 @@ function Origin({ org, rollout }) {
       ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
       ${waves?.check && html`<span>checked by <b class="mono">${waves.check}</b></span>`}
       ${waves?.soak && html`<span>soaks for <b>${waves.soak}</b></span>`}
-      ${rollout.workflow && html`<a class="link" href=${orgURL(org, "workflows", rollout.workflow, rollout.id)}>View each step</a>`}
+      ${
+        rollout.workflow &&
+        html`<a class="link" href=${orgURL(org, "workflows", rollout.workflow, rollout.id)}>View each step</a>`
+      }
       ${other(rollout.reverts, "View reverted rollout")}${other(rollout.replacedBy, "View later rollout")}
       ${rollout.request && may("view", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
     </div>
@@ -93,22 +116,35 @@ function Origin({ org, rollout }) {
 }
 
 function Progress({ rollout, hosts }) {
-  const states = ["succeeded", "failed", "running", "pending", "canceled", "skipped"].filter((state) => rollout.counts[state]);
+  const states = ["succeeded", "failed", "running", "pending", "canceled", "skipped"].filter(
+    (state) => rollout.counts[state],
+  );
   const text = (state) => `${number(rollout.counts[state])} ${state}`;
   return html`
     <section class="card progress" aria-label="Progress">
       <div class="keys">
         <strong class="big">${number(finished(rollout))} of ${number(rollout.hosts)}</strong>
-        ${states.map((state) => html`<a key=${state} class="status ${changeKind(state)}" href=${urlWith({ state })}>${text(state)}</a>`)}
+        ${states.map(
+          (state) =>
+            html`<a key=${state} class="status ${changeKind(state)}" href=${urlWith({ state })}>${text(state)}</a>`,
+        )}
         ${rollout.planning && html`<span class="muted">More hosts are being added</span>`}
       </div>
-      <${HostGrid} hosts=${hosts} label="${count(rollout.hosts, "host")}: ${states.map(text).join(", ")}"
-        onChoose=${(row) => setParams({ host: hostKey(row) })} />
+      <${HostGrid}
+        hosts=${hosts}
+        label="${count(rollout.hosts, "host")}: ${states.map(text).join(", ")}"
+        onChoose=${(row) => setParams({ host: hostKey(row) })}
+      />
     </section>
   `;
 }
 
-const rebootWords = { done: "rebooted", "not needed": "no reboot needed", pending: "needs a reboot", failed: "the reboot failed" };
+const rebootWords = {
+  done: "rebooted",
+  "not needed": "no reboot needed",
+  pending: "needs a reboot",
+  failed: "the reboot failed",
+};
 
 /** outcome says what a patch, a reboot and a check did on a host. */
 const outcome = ({ packages, reboot, check, openUpdates, servicesUnchecked }) =>
@@ -133,7 +169,8 @@ const packageColumns = [
 /** HostTable lists the first hosts of a group. With retry, each has a button that calls it. */
 function HostTable({ title, rows, current, retry }) {
   const [limit, setLimit] = useState(param("state") ? 100 : 6);
-  const button = (row) => retry && html`<button class="link" aria-label="Retry ${row.host}" onClick=${() => retry(row)}>Retry</button>`;
+  const button = (row) =>
+    retry && html`<button class="link" aria-label="Retry ${row.host}" onClick=${() => retry(row)}>Retry</button>`;
   const step = (row) =>
     row.state === "running"
       ? html`<span class="status running">${row.step ?? sentence(row.reason ?? outcome(row))}</span>`
@@ -150,7 +187,11 @@ function HostTable({ title, rows, current, retry }) {
     <${Table} label=${title} rows=${rows.slice(0, limit)} columns=${columns} isCurrent=${(row) => row === current} />
     ${
       rows.length > limit &&
-      html`<button class="more" onClick=${() => setLimit(limit + 200)}>Show ${count(Math.min(rows.length - limit, 200), "more host")}</button>`
+      html`
+        <button class="more" onClick=${() => setLimit(limit + 200)}>
+          Show ${count(Math.min(rows.length - limit, 200), "more host")}
+        </button>
+      `
     }
   `;
 }
@@ -158,16 +199,24 @@ function HostTable({ title, rows, current, retry }) {
 /** Failures groups failed hosts by their resource and error, the most frequent first. */
 function Failures({ rows, ...table }) {
   const [limit, setLimit] = useState(10);
-  const groups = [...Map.groupBy(rows, (row) => `${row.failure?.summary}\n${row.error}`)].sort(([, a], [, b]) => b.length - a.length);
+  const groups = [...Map.groupBy(rows, (row) => `${row.failure?.summary}\n${row.error}`)].sort(
+    ([, a], [, b]) => b.length - a.length,
+  );
   const group = ([key, same]) => html`
     <div key=${key}>
-      <p class="err">${same[0].failure && `${failureText(same[0].failure)}:\n`}${same[0].failure?.error ?? same[0].error}</p>
+      <p class="err">
+        ${same[0].failure && `${failureText(same[0].failure)}:\n`}
+        ${same[0].failure?.error ?? same[0].error}
+      </p>
       <${HostTable} title="${count(same.length, "host")} with this error" rows=${same} ...${table} />
     </div>
   `;
   return html`
     ${groups.slice(0, limit).map(group)}
-    ${groups.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 50)}>Show more errors</button>`}
+    ${
+      groups.length > limit &&
+      html`<button class="more" onClick=${() => setLimit(limit + 50)}>Show more errors</button>`
+    }
   `;
 }
 
@@ -177,23 +226,48 @@ function Hosts({ org, rollout, hosts, groups }) {
   const states = worstFirst.filter((state) => byState[state] || state === filter);
   const shown = states.filter((state) => byState[state] && (!filter || state === filter));
   const current = hosts.find((row) => hostKey(row) === param("host")) ?? byState[shown[0]]?.[0];
-  const retry = rollout.actions?.includes("retry") && ((row) => confirmAction(org, rollout, "retry", [row], hostKey(row)));
+  const retry =
+    rollout.actions?.includes("retry") && ((row) => confirmAction(org, rollout, "retry", [row], hostKey(row)));
   const tag = (state) => html`
-    <a key=${state} class="tag ${state === filter ? "on" : state === "failed" ? "error" : ""}" aria-current=${state === filter || undefined}
-      href=${urlWith({ state: state === filter ? "" : state })}>${sentence(state)} ${number(byState[state]?.length)}</a>
+    <a
+      key=${state}
+      class="tag ${state === filter ? "on" : state === "failed" ? "error" : ""}"
+      aria-current=${state === filter || undefined}
+      href=${urlWith({ state: state === filter ? "" : state })}
+    >
+      ${sentence(state)} ${number(byState[state]?.length)}
+    </a>
   `;
   const group = (state) => {
     const rows = byState[state];
-    if (state === "failed") return html`<${Failures} key=${state + filter} rows=${rows} current=${current} retry=${retry} />`;
-    return html`<div key=${state + filter}><${HostTable} title="${count(rows.length, "host")} ${state}" rows=${rows} current=${current} /></div>`;
+    if (state === "failed")
+      return html`<${Failures} key=${state + filter} rows=${rows} current=${current} retry=${retry} />`;
+    return html`
+      <div key=${state + filter}>
+        <${HostTable} title="${count(rows.length, "host")} ${state}" rows=${rows} current=${current} />
+      </div>
+    `;
   };
   return html`
     <div class="cols aside with-steps">
       <${Card} class="host-groups" title="Hosts" actions=${states.map(tag)}>
         ${shown.map(group)}
-        ${filter && shown.length === 0 && html`<p class="padded muted">No matches. <a class="link" href=${urlWith({ state: "" })}>Clear</a></p>`}
+        ${
+          filter &&
+          shown.length === 0 &&
+          html`<p class="padded muted">No matches. <a class="link" href=${urlWith({ state: "" })}>Clear</a></p>`
+        }
       <//>
-      ${current && html`<${HostSteps} org=${org} row=${current} groups=${groups.filter((group) => group.hosts.includes(hostKey(current)))} />`}
+      ${
+        current &&
+        html`
+          <${HostSteps}
+            org=${org}
+            row=${current}
+            groups=${groups.filter((group) => group.hosts.includes(hostKey(current)))}
+          />
+        `
+      }
     </div>
   `;
 }
@@ -202,11 +276,24 @@ function HostSteps({ org, row, groups }) {
   const { environment, host } = row;
   const paths = (row.changes ?? []).map((n) => hostPath(org, environment, host, "changes", n));
   return html`
-    <${Card} class="sticky" title=${host} note=${outcome(row)} actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}>
+    <${Card}
+      class="sticky"
+      title=${host}
+      note=${outcome(row)}
+      actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}
+    >
       ${paths.map((path) => html`<${Steps} key=${path} path=${path} />`)}
-      ${row.packages?.length > 0 && html`<div class="result"><${Table} label="Updated packages" rows=${row.packages} columns=${packageColumns} /></div>`}
+      ${
+        row.packages?.length > 0 &&
+        html`
+          <div class="result"><${Table} label="Updated packages" rows=${row.packages} columns=${packageColumns} /></div>
+        `
+      }
       <${HostOutput} groups=${groups} host=${hostKey(row)} />
-      ${paths.length + groups.length === 0 && html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`}
+      ${
+        paths.length + groups.length === 0 &&
+        html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`
+      }
     <//>
   `;
 }
@@ -217,30 +304,47 @@ export default function Rollout({ org, rollout: id }) {
   const hosts = useData(orgPath(org, "rollouts", id, "hosts", ""), onChanges).data?.items ?? [];
   useProgressAnnouncement(rollout);
   const output = useOutput(org, rollout, hosts);
-  const kills = output.command && rollout.counts.running > 0 && hosts.every((row) => may("operate", org, row.environment, row.host));
+  const kills =
+    output.command &&
+    rollout.counts.running > 0 &&
+    hosts.every((row) => may("operate", org, row.environment, row.host));
   const offers = (action) => (action === "kill" ? kills : rollout.actions?.includes(action));
   const offered = rollout ? Object.entries(describeActions(rollout)).filter(([action]) => offers(action)) : [];
   const button = ([action, { verb, danger = false }]) => html`
-    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, rollout, action, hosts)}>${verb}</button>
+    <button
+      key=${action}
+      class="btn ${danger ? "danger" : ""}"
+      onClick=${() => confirmAction(org, rollout, action, hosts)}
+    >
+      ${verb}
+    </button>
   `;
   const note = rollout && html`<${StatusTag} kind=${changeKind(rollout.state)}>${sentence(rollout.state)}<//>`;
   return html`
-    <${Page} title=${inWords(rollout?.description) || "Rollout"} note=${note} command=${command("rollout", "show", id, { org })}>
+    <${Page}
+      title=${inWords(rollout?.description) || "Rollout"}
+      note=${note}
+      command=${command("rollout", "show", id, { org })}
+    >
       ${offered.map(button)}
     <//>
     ${rollout && html`<${Origin} org=${org} rollout=${rollout} />`}
     <${ErrorMessage} error=${error} />
-    ${rollout?.reason && rollout.state !== "running" && html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`}
+    ${
+      rollout?.reason &&
+      rollout.state !== "running" &&
+      html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`
+    }
     ${rollout?.conflicts?.slice(0, 3).map(({ host, error }) => html`<p class="notice drift">${host}: ${error}</p>`)}
     ${
       rollout &&
       html`
-      <div class="stack">
-        <${Progress} rollout=${rollout} hosts=${hosts} />
-        <${Output} org=${org} rollout=${rollout} output=${output} />
-        <${Hosts} org=${org} rollout=${rollout} hosts=${hosts} groups=${output.groups} />
-      </div>
-    `
+        <div class="stack">
+          <${Progress} rollout=${rollout} hosts=${hosts} />
+          <${Output} org=${org} rollout=${rollout} output=${output} />
+          <${Hosts} org=${org} rollout=${rollout} hosts=${hosts} groups=${output.groups} />
+        </div>
+      `
     }
   `;
 }

@@ -15,9 +15,16 @@ const maxLimit = 1000;
 function Result(rollout) {
   const { counts, hosts } = rollout;
   if (finished(rollout) < hosts) {
-    return html`<div class="row"><${ProgressBar} rollout=${rollout} /><span class="num">${number(finished(rollout))} of ${number(hosts)}</span></div>`;
+    return html`
+      <div class="row">
+        <${ProgressBar} rollout=${rollout} />
+        <span class="num">${number(finished(rollout))} of ${number(hosts)}</span>
+      </div>
+    `;
   }
-  const exceptions = ["failed", "canceled", "skipped"].filter((state) => counts[state]).map((state) => `${number(counts[state])} ${state}`);
+  const exceptions = ["failed", "canceled", "skipped"]
+    .filter((state) => counts[state])
+    .map((state) => `${number(counts[state])} ${state}`);
   return [count(hosts, "host"), ...exceptions].join(", ");
 }
 
@@ -37,7 +44,13 @@ const columnsOf = (org) => [
   },
   { title: "Revision", class: "muted truncate optional", width: 84, value: (rollout) => rollout.revisions?.join(", ") },
   { title: "Hosts", class: "muted nowrap optional", width: 180, value: (rollout) => rollout.hosts, cell: Result },
-  { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.environment },
+  {
+    title: "Environment",
+    class: "muted truncate optional",
+    width: 120,
+    facet: true,
+    value: (rollout) => rollout.environment,
+  },
   { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.actor },
   {
     title: "Age",
@@ -52,9 +65,15 @@ const columnsOf = (org) => [
 function EnvironmentChoice({ org, env }) {
   const environments = useData(orgPath(org, "environments", ""), { on: ["environment"] }).data?.items ?? [];
   return html`
-    <select class="in" aria-label="Environment of the hosts" onChange=${(event) => setParams({ env: event.target.value, cursor: "" })}>
+    <select
+      class="in"
+      aria-label="Environment of the hosts"
+      onChange=${(event) => setParams({ env: event.target.value, cursor: "" })}
+    >
       <option value="">All environments</option>
-      ${environments.map(({ name }) => html`<option key=${name} value=${name} selected=${name === env}>${name}</option>`)}
+      ${environments.map(
+        ({ name }) => html`<option key=${name} value=${name} selected=${name === env}>${name}</option>`,
+      )}
     </select>
   `;
 }
@@ -69,10 +88,15 @@ export default function Rollouts({ org }) {
   const openInEnv = useData(env && withQuery(orgPath(org, "rollouts", ""), openQuery), onChanges);
   const openAnywhere = useOpenRollouts(org);
   const open = (env ? openInEnv : openAnywhere).data?.items ?? [];
-  const rows = source.data && [...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values()];
+  const rows = source.data && [
+    ...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values(),
+  ];
   const empty = html`
-    <${EmptyState} title="No rollouts yet" text="A rollout delivers a change to all the hosts that it affects."
-      command=${command("app", "install", "APPLICATION", { q: "*", org })}>
+    <${EmptyState}
+      title="No rollouts yet"
+      text="A rollout delivers a change to all the hosts that it affects."
+      command=${command("app", "install", "APPLICATION", { q: "*", org })}
+    >
       <a class="btn primary" href=${hostsURL(org)}>Choose hosts</a>
     <//>
   `;
@@ -81,9 +105,16 @@ export default function Rollouts({ org }) {
       ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older rollouts</button>`
       : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older rollouts</a>`;
   return html`
-    <${RolloutsPage} org=${org} tab="rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org, env })}>
+    <${RolloutsPage}
+      org=${org}
+      tab="rollouts"
+      note=${open.length > 0 && `${number(open.length)} open`}
+      command=${command("rollout", "list", { org, env })}
+    >
       <${EnvironmentChoice} org=${org} env=${env} />
     <//>
-    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${!env && empty}>${source.data?.cursor && older}<//>
+    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${!env && empty}>
+      ${source.data?.cursor && older}
+    <//>
   `;
 }

@@ -12,9 +12,19 @@ export default function SaveView({ org, q, onClose }) {
   const request = name ? { method: "POST", path: orgPath(org, "roles", ""), body: { name, q } } : null;
   const role = term("role", name || "NAME");
   return html`
-    <${WriteDialog} title="Save view" request=${request} command=${command("role", "create", name, { q, org })} onClose=${onClose}
-      onDone=${() => setParams({ q: role })}>
-      <${Field} label="Name" help="Everyone in the organization can then use ${role} in selectors." value=${name} onInput=${setName} />
+    <${WriteDialog}
+      title="Save view"
+      request=${request}
+      command=${command("role", "create", name, { q, org })}
+      onClose=${onClose}
+      onDone=${() => setParams({ q: role })}
+    >
+      <${Field}
+        label="Name"
+        help="Everyone in the organization can then use ${role} in selectors."
+        value=${name}
+        onInput=${setName}
+      />
       <code>${q}</code>
     <//>
   `;

@@ -26,7 +26,11 @@ export function EndSession({ org, session: { id, user, account, host, ended }, c
     });
   return (
     !ended &&
-    html`<button class="btn danger ${size}" aria-label="End session of ${user} on ${host}" onClick=${confirm}>End session</button>`
+    html`
+      <button class="btn danger ${size}" aria-label="End session of ${user} on ${host}" onClick=${confirm}>
+        End session
+      </button>
+    `
   );
 }
 
@@ -42,7 +46,9 @@ function DeleteRecording({ org, session: { id, user, host, ended, deletedBy } })
       command: command("session", "delete", id, { org }),
     });
   if (!ended || deletedBy || !may("admin", org)) return null;
-  return html`<button class="btn s" aria-label="Delete recording of ${user} on ${host}" onClick=${confirm}>Delete</button>`;
+  return html`
+    <button class="btn s" aria-label="Delete recording of ${user} on ${host}" onClick=${confirm}>Delete</button>
+  `;
 }
 
 /** Sessions lists who had a shell where. */
@@ -52,7 +58,18 @@ export default function Sessions({ org }) {
   const state = (row) => (row.ended ? "ended" : "open");
   const actions = (row) => html`
     <div class="row">
-      ${row.mayPlay && html`<a class="btn s" href=${orgURL(org, "sessions", row.id)} aria-label="Play session of ${row.user} on ${row.host}">Play</a>`}
+      ${
+        row.mayPlay &&
+        html`
+          <a
+            class="btn s"
+            href=${orgURL(org, "sessions", row.id)}
+            aria-label="Play session of ${row.user} on ${row.host}"
+          >
+            Play
+          </a>
+        `
+      }
       <${EndSession} org=${org} session=${row} class="s" />
       <${DeleteRecording} org=${org} session=${row} />
     </div>
@@ -69,7 +86,12 @@ export default function Sessions({ org }) {
       cell: (row) => html`<${Status} kind=${row.ended ? "none" : "ok"}>${sentence(state(row))}<//>`,
     },
     timeColumn("Began", "began"),
-    { title: "Duration", class: "num muted optional", value: length, cell: (row) => row.ended && duration(length(row)) },
+    {
+      title: "Duration",
+      class: "num muted optional",
+      value: length,
+      cell: (row) => row.ended && duration(length(row)),
+    },
     {
       title: "Recording",
       class: "num muted optional",
@@ -80,11 +102,18 @@ export default function Sessions({ org }) {
     { title: "", width: 56, cell: actions },
   ];
   const empty = html`
-    <${EmptyState} title="No sessions" text="A session is SSH through the agent, without an open port. Choose Terminal on a host's page."
-      command=${command("ssh", "root@HOST", { org })} />
+    <${EmptyState}
+      title="No sessions"
+      text="A session is SSH through the agent, without an open port. Choose Terminal on a host's page."
+      command=${command("ssh", "root@HOST", { org })}
+    />
   `;
   return html`
-    <${Page} title="Sessions" note=${source.data?.items.length === limit && "the newest 1,000"} command=${command("session", "list", { org })} />
+    <${Page}
+      title="Sessions"
+      note=${source.data?.items.length === limit && "the newest 1,000"}
+      command=${command("session", "list", { org })}
+    />
     <${List} source=${source} columns=${columns} noun="session" empty=${empty} />
   `;
 }

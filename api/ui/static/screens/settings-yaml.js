@@ -21,7 +21,9 @@ export default function SettingsYAML({ level, onClose }) {
     settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]),
   );
   // Any line may be a secret, so this draft is not stored.
-  const edit = useEdit(`${path} yaml`, source.data && (same(values, {}) ? "" : toYAML(values)), { schemaOf: () => ({ secret: true }) });
+  const edit = useEdit(`${path} yaml`, source.data && (same(values, {}) ? "" : toYAML(values)), {
+    schemaOf: () => ({ secret: true }),
+  });
   const parsed = fromYAML(edit.value ?? "");
   const wanted = parsed.value ?? {};
   const error = parsed.error ?? (typeOf(wanted) === "object" ? "" : "Write one setting per line, as key: value.");
@@ -43,13 +45,34 @@ export default function SettingsYAML({ level, onClose }) {
   return html`
     <${Dialog} title="Settings of ${level.name}" wide onClose=${onClose}>
       <div class="form">
-        <p class="muted">One setting per line, as key: value. ${deletes && "Removing a line deletes its setting."} Links, lists of hosts and masked secrets stay.</p>
+        <p class="muted">
+          One setting per line, as key: value. ${
+            deletes && "Removing a line deletes its setting."
+          } Links, lists of hosts and masked secrets stay.
+        </p>
         <div class="entry tall">
-          ${source.data && html`<${Editor} label="Settings as YAML" path="settings.yaml" value=${edit.value} onChange=${edit.set} error=${error} />`}
+          ${
+            source.data &&
+            html`
+              <${Editor}
+                label="Settings as YAML"
+                path="settings.yaml"
+                value=${edit.value}
+                onChange=${edit.set}
+                error=${error}
+              />
+            `
+          }
         </div>
         <${ErrorMessage} error=${source.error ?? error} />
       </div>
-      <${SaveText} edit=${edit} source=${source} request=${request} command=${levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })} onDone=${done} />
+      <${SaveText}
+        edit=${edit}
+        source=${source}
+        request=${request}
+        command=${levelCommand(level, ["setting", "set", "KEY=VALUE"], { method: "POST" })}
+        onDone=${done}
+      />
     <//>
   `;
 }

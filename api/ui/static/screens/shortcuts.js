@@ -14,10 +14,16 @@ export default function Shortcuts({ onClose }) {
   const groups = Object.entries(Object.groupBy(shortcuts, (shortcut) => shortcut.group));
   return html`
     <${Dialog} title="Keyboard shortcuts" onClose=${onClose}>
-      <div class="shortcuts">${groups.map(([name, members]) => html`<section><h3>${name}</h3><ul>${members.map(line)}</ul></section>`)}</div>
+      <div class="shortcuts">
+        ${groups.map(([name, members]) => html`<section><h3>${name}</h3><ul>${members.map(line)}</ul></section>`)}
+      </div>
       <div class="form-footer">
-        <${Field} type="checkbox" label="Use single-letter shortcuts" value=${preferences.value.shortcuts}
-          onInput=${(on) => setPreference("shortcuts", on)} />
+        <${Field}
+          type="checkbox"
+          label="Use single-letter shortcuts"
+          value=${preferences.value.shortcuts}
+          onInput=${(on) => setPreference("shortcuts", on)}
+        />
       </div>
     <//>
   `;

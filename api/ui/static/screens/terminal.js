@@ -32,7 +32,8 @@ function connect(terminal, path, onReady, onEnd) {
   ];
   socket.onopen = () => (opened = true);
   socket.onmessage = ({ data }) => {
-    if (typeof data !== "string") return terminal.write(new Uint8Array(data), () => post(JSON.stringify({ shown: true })));
+    if (typeof data !== "string")
+      return terminal.write(new Uint8Array(data), () => post(JSON.stringify({ shown: true })));
     const message = JSON.parse(data);
     if (message.ready) onReady(resize());
     else end = message;
@@ -42,10 +43,15 @@ function connect(terminal, path, onReady, onEnd) {
     if (end || opened) return onEnd(end ?? { text: "the connection to the server was lost", failed: true });
     // A WebSocket does not say why it failed. A plain request does; 426 means that the server would accept one.
     let confirmed = false;
-    const { status, message } = await send({ path, reveal: true, onConfirmed: () => (confirmed = true) }).catch((error) => error);
+    const { status, message } = await send({ path, reveal: true, onConfirmed: () => (confirmed = true) }).catch(
+      (error) => error,
+    );
     if (end) return onEnd(end);
     if (confirmed && status === 426) return void (disconnectRetry = connect(terminal, path, onReady, onEnd));
-    onEnd({ text: status === 426 ? "no WebSocket reaches the server: check the proxy in front of it" : message, failed: true });
+    onEnd({
+      text: status === 426 ? "no WebSocket reaches the server: check the proxy in front of it" : message,
+      failed: true,
+    });
   };
   return () => {
     end ??= { text: "you ended the session" };
@@ -102,18 +108,38 @@ function Shell({ path, account, refused, requestAccess }) {
     const ended = (end) => set({ state: "closed", end });
     disconnect.current = connect(terminal, withQuery(path, { account }), () => set({ state: "open" }), ended);
   }
-  const [kind, word] = { closed: ["none", "Not connected"], opening: ["running", "Connecting"], open: ["ok", "Connected"] }[state];
-  const ask = () => requestAccess().catch((error) => set({ state: "closed", end: { text: error.message, failed: true } }));
+  const [kind, word] = {
+    closed: ["none", "Not connected"],
+    opening: ["running", "Connecting"],
+    open: ["ok", "Connected"],
+  }[state];
+  const ask = () =>
+    requestAccess().catch((error) => set({ state: "closed", end: { text: error.message, failed: true } }));
   const hint = closed ? "What the terminal shows is recorded." : "Ctrl Alt Shift releases the keyboard.";
   return html`
     ${refused && closed && html`<p class="notice drift">${refused}</p>`}
     <${ErrorMessage} error=${end?.failed && end.text} />
-    ${end?.failed && /approv/.test(end.text) && html`<p><button class="btn" onClick=${ask}>Ask for approval</button></p>`}
+    ${
+      end?.failed &&
+      /approv/.test(end.text) &&
+      html`<p><button class="btn" onClick=${ask}>Ask for approval</button></p>`
+    }
     <${Card} class="consoles">
       <form class="form-footer controls" onSubmit=${submit}>
-        <${Field} label="Account" value=${param("account")} placeholder="root" disabled=${!closed} autocapitalize="off" spellcheck=${false}
-          onInput=${(account) => setParams({ account })} />
-        <button class="btn ${closed ? "primary" : ""}" ref=${button} aria-disabled=${closed && Boolean(refused || !terminal)}>
+        <${Field}
+          label="Account"
+          value=${param("account")}
+          placeholder="root"
+          disabled=${!closed}
+          autocapitalize="off"
+          spellcheck=${false}
+          onInput=${(account) => setParams({ account })}
+        />
+        <button
+          class="btn ${closed ? "primary" : ""}"
+          ref=${button}
+          aria-disabled=${closed && Boolean(refused || !terminal)}
+        >
           ${closed ? "Connect" : "Disconnect"}
         </button>
         <span role="status"><${Status} kind=${kind}>${end && !end.failed ? sentence(end.text) : word}<//></span>
@@ -132,11 +158,22 @@ export default function HostTerminal({ org, env, host }) {
   const { refusal } = useAllowed(org, env, host);
   const requestAccess = () => write({ method: "PUT", path: `${path}/ssh/_request` });
   return html`
-    <${Page} title="Terminal" note=${host} command=${command("ssh", `${account}@${host}`, { org, env })}
-      crumbs=${[{ label: host, href: hostURL(org, env, host) }]} />
+    <${Page}
+      title="Terminal"
+      note=${host}
+      command=${command("ssh", `${account}@${host}`, { org, env })}
+      crumbs=${[{ label: host, href: hostURL(org, env, host) }]}
+    />
     ${
       may("shell", org, env, host)
-        ? html`<${Shell} path="${path}/terminal" account=${account} refused=${refusal("sessions")} requestAccess=${requestAccess} />`
+        ? html`
+          <${Shell}
+            path="${path}/terminal"
+            account=${account}
+            refused=${refusal("sessions")}
+            requestAccess=${requestAccess}
+          />
+        `
         : html`<${Card}><${EmptyState} text="You don't have permission to open a terminal on this host." /><//>`
     }
   `;

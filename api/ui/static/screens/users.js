@@ -17,13 +17,22 @@ import { confirmWrite } from "../parts/write.js";
 
 const profile = { fullname: textField("Full name"), email: textField("Email address") };
 const role = (user) => (user.admin ? "Administrator" : "User") + (user.disabled ? " (disabled)" : "");
-const admin = { type: "boolean", pretty: "Cluster administrator", description: "Manages users, organizations and the cluster." };
+const admin = {
+  type: "boolean",
+  pretty: "Cluster administrator",
+  description: "Manages users, organizations and the cluster.",
+};
 
 function addUser() {
   openForm({
     title: "Add user",
     verb: "Add user",
-    fields: { username: textField("User name", { required: true }), password: newPassword("Password"), ...profile, admin },
+    fields: {
+      username: textField("User name", { required: true }),
+      password: newPassword("Password"),
+      ...profile,
+      admin,
+    },
     request: (body) => ({ method: "POST", path: "/users/", body }),
     command: (user) => command("user", "create", user.username, { email: user.email, admin: user.admin }),
   });
@@ -45,7 +54,10 @@ function actionsOf(name) {
     changeLogin({
       title: `Link an identity to ${name}`,
       verb: "Link",
-      fields: { issuer: textField("Provider's address", { required: true }), subject: textField("Subject", { required: true }) },
+      fields: {
+        issuer: textField("Provider's address", { required: true }),
+        subject: textField("Subject", { required: true }),
+      },
       request: (body) => ({ method: "POST", path: `${path}/identities/`, body }),
       command: line("link", { issuer: "URL", subject: "SUBJECT" }),
     });
@@ -74,15 +86,28 @@ function actionsOf(name) {
       true,
       "This ends their sessions, and stops their API keys, tokens, schedules and webhooks until you enable them.",
     ),
-    enable: setDisabled("Enable", false, "They can log in again, and their API keys, tokens, schedules and webhooks continue."),
+    enable: setDisabled(
+      "Enable",
+      false,
+      "They can log in again, and their API keys, tokens, schedules and webhooks continue.",
+    ),
     edit: {
       label: "Edit",
-      run: () => editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }),
+      run: () =>
+        editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }),
     },
-    password: { label: "Set password", run: name === account.value.username ? () => navigate("/account") : setPassword },
+    password: {
+      label: "Set password",
+      run: name === account.value.username ? () => navigate("/account") : setPassword,
+    },
     link: { label: "Link identity", run: link },
     codes: { label: "Turn off", danger: true, run: resetCodes },
-    signOut: deletion({ verb: "End all", what: `sessions of ${name}`, path: `${path}/sessions/`, command: line("logout") }),
+    signOut: deletion({
+      verb: "End all",
+      what: `sessions of ${name}`,
+      path: `${path}/sessions/`,
+      command: line("logout"),
+    }),
     remove: deletion({ what: `user ${name}`, path, command: line("delete"), onDone: () => navigate("/users") }),
   };
 }
@@ -99,11 +124,23 @@ function User({ name }) {
         <${Option} title="One-time codes" action=${actions.codes}>For a user who has lost the authenticator.<//>
       <//>
       <${Sessions} path=${path} actions=${button(actions.signOut, "s")} />
-      <${Identities} path=${path} unlink=${(id) => command("user", "unlink", name, id)} actions=${button(actions.link, "s")} />
+      <${Identities}
+        path=${path}
+        unlink=${(id) => command("user", "unlink", name, id)}
+        actions=${button(actions.link, "s")}
+      />
     </div>
   `;
   return html`
-    <${Page} title=${name} command=${command("user", "show", name)}>${user && [button(actions.remove), button(user.disabled ? actions.enable : actions.disable), button(actions.edit, "primary")]}<//>
+    <${Page} title=${name} command=${command("user", "show", name)}>
+      ${
+        user && [
+          button(actions.remove),
+          button(user.disabled ? actions.enable : actions.disable),
+          button(actions.edit, "primary"),
+        ]
+      }
+    <//>
     <${ErrorMessage} error=${error} />${user && details()}
   `;
 }
@@ -116,7 +153,9 @@ function AllUsers() {
     { title: "Role", value: role, facet: true },
   ];
   return html`
-    <${Page} title="Users" command=${command("user", "list")}>${button({ label: "Add user", run: addUser }, "primary")}<//>
+    <${Page} title="Users" command=${command("user", "list")}>
+      ${button({ label: "Add user", run: addUser }, "primary")}
+    <//>
     <${SiteTabs} current="users" />
     <${List} source=${useData("/users/", { on: ["user"] })} noun="user" columns=${columns} />
   `;

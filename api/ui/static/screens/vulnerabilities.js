@@ -21,7 +21,10 @@ const shownCVEs = 2;
 
 /** pageURL returns the URL of a list or a CVE, with the same hosts selected. */
 const pageURL = (org, id, query) =>
-  withQuery(id ? orgURL(org, "vulnerabilities", id) : orgURL(org, "vulnerabilities"), { hosts: param("hosts"), ...query });
+  withQuery(id ? orgURL(org, "vulnerabilities", id) : orgURL(org, "vulnerabilities"), {
+    hosts: param("hosts"),
+    ...query,
+  });
 
 const severityKinds = { critical: "error", high: "error", medium: "drift", unrated: "pending" };
 const severityColumn = {
@@ -32,7 +35,12 @@ const severityColumn = {
 };
 
 const hostColumns = (org) => [
-  { title: "Host", class: "name", value: (row) => row.host, href: (row) => hostURL(org, row.environment, row.host, "updates") },
+  {
+    title: "Host",
+    class: "name",
+    value: (row) => row.host,
+    href: (row) => hostURL(org, row.environment, row.host, "updates"),
+  },
   { title: "Environment", class: "muted optional", value: (row) => row.environment, facet: true },
 ];
 
@@ -47,8 +55,13 @@ function Question({ org, id = "" }) {
     navigate(pageURL(org, values.id.trim(), { ...kept, hosts: values.hosts.trim() }));
   };
   const field = (name, label, placeholder) => html`
-    <${Field} label=${label} placeholder=${placeholder} spellcheck=${false} value=${values[name]}
-      onInput=${(value) => setValues({ ...values, [name]: value })} />
+    <${Field}
+      label=${label}
+      placeholder=${placeholder}
+      spellcheck=${false}
+      value=${values[name]}
+      onInput=${(value) => setValues({ ...values, [name]: value })}
+    />
   `;
   return html`
     <form class="question" onSubmit=${submit}>
@@ -67,9 +80,16 @@ function Counts({ report, counts }) {
   return html`
     ${report.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     <div class="keys question">
-      ${shown.map(([kind, hosts, text]) => html`<span class="status ${kind}"><strong>${count(hosts, "host")}</strong> ${text}</span>`)}
+      ${shown.map(
+        ([kind, hosts, text]) =>
+          html`<span class="status ${kind}"><strong>${count(hosts, "host")}</strong> ${text}</span>`,
+      )}
       <span class="muted">
-        ${report.downloaded ? html`Advisories downloaded <${Time} value=${report.downloaded} />` : "No advisories cover these hosts."}
+        ${
+          report.downloaded
+            ? html`Advisories downloaded <${Time} value=${report.downloaded} />`
+            : "No advisories cover these hosts."
+        }
       </span>
     </div>
   `;
@@ -81,7 +101,12 @@ function UnknownHosts({ org, report }) {
   const more = report.unknown.length - maxUnknownShown;
   return html`
     <${Card} title="Unknown" note="These hosts can't be judged, so they may be affected.">
-      <${Table} label="Unknown hosts" rows=${report.unknown.slice(0, maxUnknownShown)} columns=${columns} rowKey=${rowKey} />
+      <${Table}
+        label="Unknown hosts"
+        rows=${report.unknown.slice(0, maxUnknownShown)}
+        columns=${columns}
+        rowKey=${rowKey}
+      />
       ${more > 0 && html`<a class="more" href=${hostsURL(org, "vulns:unknown")}>${number(more)} more</a>`}
     <//>
   `;
@@ -123,17 +148,37 @@ function Packages({ org }) {
   ];
   const empty = report?.downloaded
     ? html`<${EmptyState} title="No vulnerabilities found" />`
-    : html`<${EmptyState} title="No advisories" text="A cluster administrator can download them." command=${command("vuln", "update")} />`;
+    : html`
+      <${EmptyState}
+        title="No advisories"
+        text="A cluster administrator can download them."
+        command=${command("vuln", "update")}
+      />
+    `;
   const toggle = () => setParams({ all: query.all ? "" : "true" });
-  const toggleText = query.all ? "Hide unfixed and unimportant CVEs" : `Show ${count(report?.hidden, "unfixed or unimportant CVE")}`;
+  const toggleText = query.all
+    ? "Hide unfixed and unimportant CVEs"
+    : `Show ${count(report?.hidden, "unfixed or unimportant CVE")}`;
   return html`
-    <${Page} title=${query.package || "Vulnerabilities"} crumbs=${query.package ? [{ label: "Vulnerabilities", href: pageURL(org) }] : undefined}
-      command=${command("vuln", "list", query.package, { all: Boolean(query.all), q: query.q, org })}>
+    <${Page}
+      title=${query.package || "Vulnerabilities"}
+      crumbs=${query.package ? [{ label: "Vulnerabilities", href: pageURL(org) }] : undefined}
+      command=${command("vuln", "list", query.package, { all: Boolean(query.all), q: query.q, org })}
+    >
       ${(query.all || report?.hidden > 0) && html`<button class="btn" onClick=${toggle}>${toggleText}</button>`}
     <//>
     <${Question} org=${org} key=${query.q} />
-    ${report && html`<${Counts} report=${report} counts=${[["none", report.hosts - report.unknown.length, "checked"]]} />`}
-    <${List} source=${source} columns=${columns} rowKey=${rowKey} noun=${query.package ? "CVE" : "package"} empty=${empty} />
+    ${
+      report &&
+      html`<${Counts} report=${report} counts=${[["none", report.hosts - report.unknown.length, "checked"]]} />`
+    }
+    <${List}
+      source=${source}
+      columns=${columns}
+      rowKey=${rowKey}
+      noun=${query.package ? "CVE" : "package"}
+      empty=${empty}
+    />
     <${UnknownHosts} org=${org} report=${report} />
     <${UncoveredPackages} report=${report} />
   `;
@@ -152,7 +197,8 @@ function Vulnerability({ org, id }) {
     { title: "State", facet: true, value: (row) => row.state, cell: (row) => sentence(row.status) },
   ];
   const q = `${hosts && `(${hosts}) `}${term("cve", id)}`;
-  const patch = () => openScreenDialog("host-action", { org, action: "patch", q, preset: { cve: report.id, restart: true } });
+  const patch = () =>
+    openScreenDialog("host-action", { org, action: "patch", q, preset: { cve: report.id, restart: true } });
   const counts = report && [
     ["error", report.affected, "affected"],
     ["ok", report.notAffected, "not affected"],
@@ -160,13 +206,28 @@ function Vulnerability({ org, id }) {
   ];
   const empty = html`<${EmptyState} title="No host is known to be affected" />`;
   return html`
-    <${Page} title=${report?.id ?? id} note=${report?.summary} crumbs=${[{ label: "Vulnerabilities", href: pageURL(org) }]}
-      command=${command("vuln", "show", id, { q: hosts, org })}>
-      ${report?.affected > 0 && maySomewhere("operate", org) && html`<button class="btn primary" onClick=${patch}>Patch</button>`}
+    <${Page}
+      title=${report?.id ?? id}
+      note=${report?.summary}
+      crumbs=${[{ label: "Vulnerabilities", href: pageURL(org) }]}
+      command=${command("vuln", "show", id, { q: hosts, org })}
+    >
+      ${
+        report?.affected > 0 &&
+        maySomewhere("operate", org) &&
+        html`<button class="btn primary" onClick=${patch}>Patch</button>`
+      }
     <//>
     <${Question} org=${org} id=${id} key=${id + hosts} />
     ${report && html`<${Counts} report=${report} counts=${counts} />`}
-    <${List} source=${source} rows=${report?.findings} columns=${columns} rowKey=${rowKey} noun="finding" empty=${empty} />
+    <${List}
+      source=${source}
+      rows=${report?.findings}
+      columns=${columns}
+      rowKey=${rowKey}
+      noun="finding"
+      empty=${empty}
+    />
     <${UnknownHosts} org=${org} report=${report} />
   `;
 }

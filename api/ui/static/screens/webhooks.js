@@ -12,7 +12,10 @@ import { notify } from "../parts/notification.js";
 
 // Any value may be a credential, so none is kept in a draft.
 function pairs(pretty) {
-  const pair = { name: textField("Name", { required: true, index: true }), value: textField("Value", { secret: true }) };
+  const pair = {
+    name: textField("Name", { required: true, index: true }),
+    value: textField("Value", { secret: true }),
+  };
   return {
     type: "array",
     pretty: `${pretty}s`,
@@ -28,7 +31,12 @@ const form = {
     serverName: textField("Server", { required: true, description: "For example hooks.example.org." }),
     port: { type: "integer", pretty: "Port", minimum: 1, maximum: 65535 },
     path: textField("Path"),
-    events: { type: "array", pretty: "Events", items: { type: "string" }, description: "One per line: host.created, host.* or *." },
+    events: {
+      type: "array",
+      pretty: "Events",
+      items: { type: "string" },
+      description: "One per line: host.created, host.* or *.",
+    },
     paused: { type: "boolean", pretty: "Paused" },
     description: textField("Description", { advanced: true }),
     method: textField("Method", { enum: ["POST", "PUT", "GET"], advanced: true }),
@@ -39,18 +47,27 @@ const form = {
     parameters: pairs("Parameter"),
   },
   initial: { protocol: "HTTPS", method: "POST", path: "/", events: ["host.*"] },
-  toDocument: (value) => ({ ...value, port: value.port ?? null, authenticationMethod: value.username ? "BASIC_AUTH" : "NO_AUTH" }),
+  toDocument: (value) => ({
+    ...value,
+    port: value.port ?? null,
+    authenticationMethod: value.username ? "BASIC_AUTH" : "NO_AUTH",
+  }),
 };
 
 function Details({ org, path, doc }) {
-  const text = "The receiver verifies events with it, as Standard Webhooks describes. The audit log records that you read it.";
+  const text =
+    "The receiver verifies events with it, as Standard Webhooks describes. The audit log records that you read it.";
   const run = () =>
-    send({ path, reveal: true }).then(({ data }) => showOnce(doc.name, { "Signing secret": data.signingSecret }, text), showFailure);
+    send({ path, reveal: true }).then(
+      ({ data }) => showOnce(doc.name, { "Signing secret": data.signingSecret }, text),
+      showFailure,
+    );
   const reveal = doc.signingSecret && may("secrets", org) && { label: "Reveal signing secret", run };
   return html`<${Deliveries} path=${path} actions=${button(reveal, "s")} />`;
 }
 
-const address = ({ protocol, serverName, port, path }) => `${protocol.toLowerCase()}://${serverName}${port ? `:${port}` : ""}${path}`;
+const address = ({ protocol, serverName, port, path }) =>
+  `${protocol.toLowerCase()}://${serverName}${port ? `:${port}` : ""}${path}`;
 
 /** webhookCommand returns a call of `muster api`, because webhooks have no commands of their own. */
 function webhookCommand(verb, name, { org }) {
@@ -73,7 +90,12 @@ const kind = {
     text: "This calls the webhook once.",
     onDone: ({ data }) => notify(`The receiver responded with status ${data.returnCode}.`),
   },
-  columns: [pausedColumn, { title: "Address", value: address, class: "mono" }, textColumn("Events", "events"), ownerColumn],
+  columns: [
+    pausedColumn,
+    { title: "Address", value: address, class: "mono" },
+    textColumn("Events", "events"),
+    ownerColumn,
+  ],
   Header: OrganizationPage,
   Details,
 };

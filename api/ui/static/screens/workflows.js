@@ -29,17 +29,26 @@ function detailsOf(step) {
   return [...own, ...Object.entries(options).map(describe)].join(", ");
 }
 
-/** summaryOf says in a few words what a workflow does. @param {import("../../types.js").Workflow} doc */
+/**
+ * summaryOf says in a few words what a workflow does.
+ * @param {import("../../types.js").Workflow} doc
+ */
 function summaryOf({ steps = [], stages, comoditJob }) {
   if (comoditJob) return `${comoditJob.action} ${comoditJob.input ?? ""}`;
   return stages ? count(stages.length, "stage") : steps.map(nameOfStep).join(", ");
 }
 
 /** runTime returns the time of a scheduled run, by default in the browser's time zone. */
-const runTime = (time, timeZone = undefined) => new Date(time).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
+const runTime = (time, timeZone = undefined) =>
+  new Date(time).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
 
 function NextRuns({ runs }) {
-  const columns = [{ title: "In your time zone", cell: (run) => html`<span title="${runTime(run, "UTC")} UTC">${runTime(run)}</span>` }];
+  const columns = [
+    {
+      title: "In your time zone",
+      cell: (run) => html`<span title="${runTime(run, "UTC")} UTC">${runTime(run)}</span>`,
+    },
+  ];
   return html`<${TableCard} title="Next runs" rows=${runs} columns=${columns} />`;
 }
 
@@ -48,7 +57,10 @@ function SchedulePreview({ org, schedule, at }) {
   const { data } = useData((schedule || at) && withQuery(orgPath(org, "_schedule"), { schedule, at }), { on: [] });
   if (!data) return null;
   const times = (data.runs ?? []).slice(0, 2).map((run) => runTime(run));
-  const text = times.length > 0 ? `Runs next on ${times.join(", then on ")} (your time zone).` : "This schedule has no future runs.";
+  const text =
+    times.length > 0
+      ? `Runs next on ${times.join(", then on ")} (your time zone).`
+      : "This schedule has no future runs.";
   return html`<p class="notice" role="status">${text}</p>`;
 }
 
@@ -61,13 +73,26 @@ function Steps({ doc }) {
   const batch = doc.waves?.batch ?? "1";
   const pace = { 1: "one host at a time", all: "on all hosts together" }[batch] ?? `in batches of ${batch}`;
   const note = doc.on ? `${pace}, also when ${doc.on.join(" or ")} changes` : pace;
-  return html`<${TableCard} title="Steps" note=${note} rows=${doc.steps ?? []} columns=${columns} empty="This workflow has no steps." />`;
+  return html`
+    <${TableCard}
+      title="Steps"
+      note=${note}
+      rows=${doc.steps ?? []}
+      columns=${columns}
+      empty="This workflow has no steps."
+    />
+  `;
 }
 
 function Stages({ org, doc }) {
-  const href = (stage) => (stage.webhook ? orgURL(org, "webhooks", stage.webhook) : orgURL(org, "workflows", stage.workflow));
+  const href = (stage) =>
+    stage.webhook ? orgURL(org, "webhooks", stage.webhook) : orgURL(org, "workflows", stage.workflow);
   const columns = [
-    { title: "Runs", value: (stage) => (stage.webhook ? `webhook ${stage.webhook}` : `workflow ${stage.workflow}`), href },
+    {
+      title: "Runs",
+      value: (stage) => (stage.webhook ? `webhook ${stage.webhook}` : `workflow ${stage.workflow}`),
+      href,
+    },
     { title: "Hosts", class: "mono", value: hostsOf },
   ];
   const rows = doc.stages.map((stage, position) => ({ ...stage, position }));
@@ -81,15 +106,28 @@ function Details({ org, path, doc }) {
     { title: "State", cell: RunState },
     textColumn("By", "actor", { class: "muted optional" }),
     timeColumn("Started", "created"),
-    { title: "Duration", class: "num muted optional", value: (run) => took({ started: run.created, ended: run.ended }) },
-    { title: "Result", class: "muted optional anywhere", value: (run) => sentence(run.reason) || countsText(run.counts) },
+    {
+      title: "Duration",
+      class: "num muted optional",
+      value: (run) => took({ started: run.created, ended: run.ended }),
+    },
+    {
+      title: "Result",
+      class: "muted optional anywhere",
+      value: (run) => sentence(run.reason) || countsText(run.counts),
+    },
   ];
   return html`
     <div class=${doc.nextRuns ? "cols aside" : ""}>
       <div class="stack">
         ${doc.stages ? html`<${Stages} org=${org} doc=${doc} />` : !doc.comoditJob && html`<${Steps} doc=${doc} />`}
-        <${TableCard} title="History" source=${runs} rowKey=${(run) => run.id ?? run.created} columns=${columns}
-          empty="This workflow has not run yet." />
+        <${TableCard}
+          title="History"
+          source=${runs}
+          rowKey=${(run) => run.id ?? run.created}
+          columns=${columns}
+          empty="This workflow has not run yet."
+        />
       </div>
       ${doc.nextRuns && html`<${NextRuns} runs=${doc.nextRuns} />`}
     </div>
@@ -137,15 +175,32 @@ const fields = {
     code: true,
     description: "Optional. For example “daily 03:00” (UTC), “second tue 22:00 Europe/Berlin” or “0 3 * * sat”.",
   }),
-  paused: { type: "boolean", pretty: "Pause the schedule", when: (form) => Boolean(form.uuid && (form.schedule || form.at)) },
+  paused: {
+    type: "boolean",
+    pretty: "Pause the schedule",
+    when: (form) => Boolean(form.uuid && (form.schedule || form.at)),
+  },
   batch: textField("Batch", { ...waveField, description: "Hosts at a time: 5, 10% or all. The default is 1." }),
-  maxFailures: { ...waveField, type: "integer", pretty: "Stop after failures", minimum: 0, description: "The default is 1." },
+  maxFailures: {
+    ...waveField,
+    type: "integer",
+    pretty: "Stop after failures",
+    minimum: 0,
+    description: "The default is 1.",
+  },
   at: textField("Run once at", {
     advanced: true,
     description: "A time such as 2030-01-31T22:00:00Z. With a schedule, this is when the schedule starts.",
   }),
-  deadline: textField("Deadline", { advanced: true, description: "How late a scheduled run may start. The default is 1h." }),
-  on: textField("Run when these settings change", { advanced: true, when: hasSteps, description: "Setting keys, separated by spaces." }),
+  deadline: textField("Deadline", {
+    advanced: true,
+    description: "How late a scheduled run may start. The default is 1h.",
+  }),
+  on: textField("Run when these settings change", {
+    advanced: true,
+    when: hasSteps,
+    description: "Setting keys, separated by spaces.",
+  }),
   description: textField("Description", { advanced: true }),
 };
 
@@ -157,7 +212,17 @@ function toForm(doc) {
 }
 
 function toDocument(form) {
-  const { name, description = "", schedule = "", at = "", deadline = "", hosts = "", on = "", batch, maxFailures } = form;
+  const {
+    name,
+    description = "",
+    schedule = "",
+    at = "",
+    deadline = "",
+    hosts = "",
+    on = "",
+    batch,
+    maxFailures,
+  } = form;
   const common = { name, description, schedule, at, deadline, paused: Boolean(form.paused && (schedule || at)) };
   if (hasStages(form)) return { ...common, stages: listOf(form.stages) };
   if (!hasSteps(form)) return common;
@@ -178,7 +243,9 @@ function Note({ org, form }) {
 
 function LastRun({ organization, name, lastRun }) {
   const state = lastRun && html`<${RunState} state=${lastRun.state} />`;
-  return lastRun?.id ? html`<a href=${orgURL(organization, "workflows", name, lastRun.id)}>${state}</a>` : (state ?? "Never");
+  return lastRun?.id
+    ? html`<a href=${orgURL(organization, "workflows", name, lastRun.id)}>${state}</a>`
+    : (state ?? "Never");
 }
 
 /** runFields asks for the hosts of one run. Stages and ComodIT's jobs name their own hosts. */
@@ -194,7 +261,8 @@ const nextRunOf = (doc) => (doc.paused ? "Paused" : (doc.nextRuns?.[0] ?? ""));
 const kindIn = (org) => ({
   on: ["workflow", "schedule", "rollout", "change"],
   noun: "workflow",
-  purpose: "A workflow runs steps on one host after another, such as patch, reboot and check. It can run on a schedule.",
+  purpose:
+    "A workflow runs steps on one host after another, such as patch, reboot and check. It can run on a schedule.",
   example: { q: "env:Prod", patch: true, schedule: "second tue 22:00" },
   run: {
     label: "Run",
@@ -213,7 +281,11 @@ const kindIn = (org) => ({
     { title: "Steps", class: "optional", value: summaryOf },
     { title: "Hosts", class: "mono optional", value: hostsOf, href: (doc) => doc.hosts && hostsURL(org, doc.hosts) },
     { title: "Schedule", class: "optional", value: (doc) => doc.schedule ?? (doc.at ? "Once" : "") },
-    { title: "Next run", value: nextRunOf, cell: (doc) => (doc.nextRuns ? html`<${Time} value=${doc.nextRuns[0]} />` : nextRunOf(doc)) },
+    {
+      title: "Next run",
+      value: nextRunOf,
+      cell: (doc) => (doc.nextRuns ? html`<${Time} value=${doc.nextRuns[0]} />` : nextRunOf(doc)),
+    },
     { title: "Last run", value: (doc) => sentence(doc.lastRun?.state), cell: LastRun },
     { ...ownerColumn, class: "optional" },
   ],
