@@ -183,8 +183,3 @@ var (
 	// ErrInvalidName is returned by ReadContent for an id that no resource can have.
 	ErrInvalidName = errors.New("not a valid file name")
 )
-
-// Lister is a collection that can list its resources.
-type Lister interface {
-	List(ctx context.Context) ([]string, error)
-}

@@ -28,7 +28,7 @@ type System interface {
 // Options configures New.
 type Options struct{}
 
-// Type implements resource.Type, resource.Watcher and resource.Lister.
+// Type implements resource.Type and resource.Watcher.
 type Type struct{ sys System }
 
 // New returns the collection for a machine.
@@ -384,19 +384,4 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 			changed(id)
 		}
 	})
-}
-
-// List returns the groups in /etc/group.
-func (c *Type) List(context.Context) ([]string, error) {
-	if c.sys.Confined() {
-		return nil, fmt.Errorf("groups: %w", resource.ErrUnavailable)
-	}
-
-	all, err := c.sys.Groups()
-	names := make([]string, 0, len(all))
-	for _, g := range all {
-		names = append(names, g.Name)
-	}
-
-	return names, err
 }

@@ -12,7 +12,6 @@ import (
 
 var (
 	_ resource.Watcher = (*groups.Type)(nil)
-	_ resource.Lister  = (*groups.Type)(nil)
 )
 
 func TestUnavailableUnderRoot(t *testing.T) {
@@ -25,8 +24,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 	c := groups.New(m, groups.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
-	_, err3 := c.List(t.Context())
-	for _, err := range []error{err1, err2, err3, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
+	for _, err := range []error{err1, err2, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
 		if !errors.Is(err, resource.ErrUnavailable) {
 			t.Errorf("error = %v, want ErrUnavailable", err)
 		}

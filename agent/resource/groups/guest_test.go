@@ -79,8 +79,4 @@ func TestShadowTools(t *testing.T) {
 	if snapshot(t) != before {
 		t.Error("something changed")
 	}
-
-	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "sysops") {
-		t.Errorf("List = %v, %v", names, err)
-	}
 }

@@ -178,9 +178,6 @@ func latest(t *testing.T, c *packages.Type) {
 	}
 
 	apply(t, c, "demo++", `{"version":"1:3~rc1-1"}`)
-	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "demo demo++ ") {
-		t.Errorf("List = %v, %v", names, err)
-	}
 }
 
 func recommends(m machine) {

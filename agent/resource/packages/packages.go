@@ -32,7 +32,7 @@ type Options struct {
 	Manager string
 }
 
-// Type implements resource.Type, resource.Previewer, resource.Watcher and resource.Lister.
+// Type implements resource.Type, resource.Previewer and resource.Watcher.
 // Changes run one at a time.
 type Type struct {
 	sys      System
@@ -332,28 +332,6 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 			changed(id)
 		}
 	})
-}
-
-// List returns the names of the installed packages.
-func (c *Type) List(ctx context.Context) ([]string, error) {
-	m, err := c.manager()
-	if err != nil {
-		return nil, fmt.Errorf("packages: %w", err)
-	}
-
-	db, err := m.read(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list of packages: %w", err)
-	}
-
-	var names []string
-	for _, s := range db.packages {
-		if s.installed() {
-			names = append(names, s.name)
-		}
-	}
-
-	return names, nil
 }
 
 // compare returns how a package differs from w. While a package manager is running or the package is partly installed,

@@ -16,7 +16,6 @@ import (
 
 var (
 	_ resource.Watcher = (*packages.Type)(nil)
-	_ resource.Lister  = (*packages.Type)(nil)
 )
 
 // debian is a machine on which apt and its database exist.
@@ -144,8 +143,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 	c := packages.New(m, packages.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
-	_, err3 := c.List(t.Context())
-	for _, err := range []error{err1, err2, err3, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
+	for _, err := range []error{err1, err2, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
 		if !errors.Is(err, resource.ErrUnavailable) {
 			t.Errorf("error = %v, want ErrUnavailable", err)
 		}

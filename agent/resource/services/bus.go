@@ -14,7 +14,6 @@ const (
 	destination = "org.freedesktop.systemd1"
 	managerPath = dbus.ObjectPath("/org/freedesktop/systemd1")
 	manager     = "org.freedesktop.systemd1.Manager"
-	unitIface   = "org.freedesktop.systemd1.Unit"
 	properties  = "org.freedesktop.DBus.Properties"
 	// signalBuffer holds signals that arrive while one is handled. When it is full, godbus starts a goroutine
 	// for each.
@@ -268,24 +267,4 @@ func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []stri
 			}
 		}
 	}
-}
-
-func (b *bus) list(ctx context.Context) ([]string, error) {
-	var units [][]any
-	if err := b.call(ctx, "ListUnitsByPatterns", []string{}, []string{"*.service"}).Store(&units); err != nil {
-		return nil, err
-	}
-
-	var names []string
-	for _, u := range units {
-		if len(u) < 3 || u[2] == "not-found" {
-			continue
-		}
-
-		if name, ok := u[0].(string); ok {
-			names = append(names, strings.TrimSuffix(name, ".service"))
-		}
-	}
-
-	return names, nil
 }

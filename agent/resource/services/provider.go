@@ -23,7 +23,6 @@ type provider interface {
 	act(ctx context.Context, id string, a action) error
 	done(ctx context.Context, id string, a action, started time.Time) (bool, error)
 	watch(ctx context.Context, ids []string, changed func(id string)) error
-	list(ctx context.Context) ([]string, error)
 }
 
 // status is the state of a service, in a form that all providers share.

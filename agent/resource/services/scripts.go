@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -258,13 +257,4 @@ func (p scripts) done(ctx context.Context, id string, a action, started time.Tim
 	}
 
 	return false, nil
-}
-
-func (p scripts) list(context.Context) ([]string, error) {
-	names, err := p.sys.ReadDir(scriptDir + "/.") // it may be a link
-	slices.Sort(names)
-	return slices.DeleteFunc(names, func(name string) bool {
-		s, _ := loadScript(p.sys, name) // an unreadable script is not listed
-		return !s.present || slices.Contains([]string{"rc", "rcS", "functions", "functions.sh"}, name)
-	}), err
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -234,10 +233,6 @@ func (s service) suite(t *testing.T) {
 			return shell(t, "ls /etc/rc?.d/ /etc/runlevels/*; /etc/init.d/"+s.name+" status >/dev/null 2>&1; echo $?")
 		},
 	})
-
-	if names, err := s.c.List(t.Context()); err != nil || !slices.Equal(names, []string{s.name}) {
-		t.Errorf("List = %v, %v", names, err)
-	}
 }
 
 func (s service) behavior(t *testing.T) {

@@ -42,7 +42,7 @@ type Options struct {
 	Bus string
 }
 
-// Type implements resource.Type, resource.Watcher, resource.Actor, resource.Lister, resource.Restorer and
+// Type implements resource.Type, resource.Watcher, resource.Actor, resource.Restorer and
 // resource.Detector.
 type Type struct {
 	sys     System
@@ -295,19 +295,4 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 	}
 
 	return invalid
-}
-
-// List returns the services that systemd has loaded, or the init scripts.
-func (c *Type) List(ctx context.Context) ([]string, error) {
-	p, _, err := c.detect()
-	if err != nil {
-		return nil, fmt.Errorf("list of services: %w", err)
-	}
-
-	names, err := p.list(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list of services: %w", err)
-	}
-
-	return names, nil
 }

@@ -14,7 +14,6 @@ import (
 var (
 	_ resource.Watcher = (*services.Type)(nil)
 	_ resource.Actor   = (*services.Type)(nil)
-	_ resource.Lister  = (*services.Type)(nil)
 )
 
 func TestUnavailableUnderRoot(t *testing.T) {
@@ -27,8 +26,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 	c := services.New(m, services.Options{})
 	_, err1 := c.Check(t.Context(), "x", nil)
 	_, err2 := c.Act(t.Context(), "x", resource.Action{Verb: "restart"})
-	_, err3 := c.List(t.Context())
-	for _, err := range []error{err1, err2, err3, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
+	for _, err := range []error{err1, err2, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
 		if !errors.Is(err, resource.ErrUnavailable) {
 			t.Errorf("error = %v, want ErrUnavailable", err)
 		}

@@ -266,13 +266,3 @@ func (s systemd) watchService(ctx context.Context, b *bus, name string) (paths [
 
 	return paths, nil
 }
-
-func (s systemd) list(ctx context.Context) ([]string, error) {
-	b, err := s.dial(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	defer b.close()
-	return b.list(ctx)
-}

@@ -155,9 +155,6 @@ func suite(t *testing.T, c *services.Type) {
 
 	systemctl(t, "stop", "demo")
 	systemctl(t, "enable", "demo")
-	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "dbus") {
-		t.Errorf("List = %v, %v", names, err)
-	}
 }
 
 func actions(t *testing.T, c *services.Type) {

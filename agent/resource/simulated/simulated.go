@@ -156,19 +156,6 @@ func (s *fakeType) Read(_ context.Context, id string) (resource.State, error) {
 	return out, nil
 }
 
-// List implements resource.Lister.
-func (s *fakeType) List(context.Context) ([]string, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	var out []string
-	for id := range s.items {
-		out = append(out, id)
-	}
-
-	return out, nil
-}
-
 // Check implements resource.Type.
 func (s *fakeType) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()

@@ -35,7 +35,7 @@ type System interface {
 // Options configures New.
 type Options struct{}
 
-// Type implements resource.Type, resource.Watcher and resource.Lister.
+// Type implements resource.Type and resource.Watcher.
 type Type struct{ sys System }
 
 // New returns the collection for a machine.
@@ -583,19 +583,4 @@ func (c *Type) Watch(ctx context.Context, ids []string, changed func(id string))
 			changed(id)
 		}
 	})
-}
-
-// List returns the users in the account files.
-func (c *Type) List(context.Context) ([]string, error) {
-	if c.sys.Confined() {
-		return nil, fmt.Errorf("users: %w", resource.ErrUnavailable)
-	}
-
-	all, err := c.sys.Users()
-	names := make([]string, 0, len(all))
-	for _, u := range all {
-		names = append(names, u.Name)
-	}
-
-	return names, err
 }

@@ -15,7 +15,6 @@ import (
 
 var (
 	_ resource.Watcher = (*users.Type)(nil)
-	_ resource.Lister  = (*users.Type)(nil)
 )
 
 // machine has fixed accounts. It fails the test if a command is run.
@@ -136,8 +135,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 	c := users.New(m, users.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
-	_, err3 := c.List(t.Context())
-	for _, err := range []error{err1, err2, err3, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
+	for _, err := range []error{err1, err2, c.Watch(t.Context(), []string{"x"}, func(string) {})} {
 		if !errors.Is(err, resource.ErrUnavailable) {
 			t.Errorf("error = %v, want ErrUnavailable", err)
 		}
