@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -22,7 +23,7 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 	waitKey(t, c)
 	stage := func(text string) string {
 		t.Helper()
-		digest, err := state.StageContent(t.Context(), c.Node(0), "acme", []byte(strings.Repeat(text, 1000)))
+		digest, err := statetest.PutContent(t.Context(), c.Node(0), "acme", []byte(strings.Repeat(text, 1000)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +67,7 @@ func TestContentsAreDeletedEarlyWhenAFollowersDiskIsLow(t *testing.T) {
 	var free space
 	c := clustertest.New(t, 3, free.option(func(timing *cluster.Timing) { timing.Reclaim = 100 * time.Millisecond }))
 	waitKey(t, c)
-	digest, err := state.StageContent(t.Context(), c.Leader(), "acme", []byte("no row refers to this"))
+	digest, err := statetest.PutContent(t.Context(), c.Leader(), "acme", []byte("no row refers to this"))
 	must(t, err)
 
 	low := c.FollowerIndex()

@@ -71,7 +71,7 @@ func (k *contentStore) stage(size int) (digest string) {
 	k.t.Helper()
 	noise := make([]byte, size)
 	_, _ = rand.Read(noise)
-	digest, err := state.StageContent(k.t.Context(), k, "acme", noise)
+	digest, err := statetest.PutContent(k.t.Context(), k, "acme", noise)
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestIncompleteUploadsAreDeleted(t *testing.T) {
 		}
 	})
 
-	if _, err := state.StageContent(ctx, k, "acme", noise); err == nil {
+	if _, err := statetest.PutContent(ctx, k, "acme", noise); err == nil {
 		t.Fatal("the upload was not interrupted")
 	}
 
@@ -154,7 +154,7 @@ func TestIncompleteUploadsAreDeleted(t *testing.T) {
 		t.Errorf("first collection: %+v", got)
 	}
 
-	digest, err := state.StageContent(t.Context(), k, "acme", noise) // again, completely
+	digest, err := statetest.PutContent(t.Context(), k, "acme", noise) // again, completely
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			k := newContentStore(t)
-			digest, err := state.StageContent(t.Context(), k, "acme", body)
+			digest, err := statetest.PutContent(t.Context(), k, "acme", body)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -310,7 +310,7 @@ func TestListKeepsItsContents(t *testing.T) {
 func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	k := newContentStore(t)
 	body := []byte("text")
-	if _, err := state.StageContent(t.Context(), k, "acme", body); err != nil {
+	if _, err := statetest.PutContent(t.Context(), k, "acme", body); err != nil {
 		t.Fatal(err)
 	}
 

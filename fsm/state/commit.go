@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// MaxCommit is the maximum size of an encoded commit in bytes. Split larger changes, and upload large contents with
-// StageContent.
+// MaxCommit is the maximum size of an encoded commit in bytes. Split larger changes. Run stores large contents in
+// commits of their own.
 const MaxCommit = 256 << 10
 
 // MaxLargeCommit replaces MaxCommit after Tx.AllowLarge. It must fit a message between nodes.

@@ -289,40 +289,6 @@ type Updater interface {
 	Update(ctx context.Context, fn func(tx *Tx) error) error
 }
 
-// StageContent uploads up to MaxContent bytes in commits of its own, before any row references them, and returns their
-// digest. domain is the organization whose key encrypts them. The content becomes visible all at once. A row must
-// reference it within the age that is passed to CollectContents, or it is deleted again. Existing content is not
-// uploaded a second time, and new content is refused if the disks have no room for it.
-func StageContent(ctx context.Context, u Updater, domain string, content []byte) (digest string, err error) {
-	digest = Digest(content)
-	var packed []byte
-	key := ""
-	stored := false
-	err = u.Update(ctx, func(tx *Tx) (err error) {
-		if key, err = tx.newContentKey(domain, digest); err != nil {
-			return err
-		}
-
-		stored = tx.exists(tableContents, key)
-		if stored {
-			// Remove the garbage collector's mark, if there is one.
-			keepContent(tx, key)
-			return nil
-		}
-
-		if packed, err = pack(tx.store(), content); err != nil {
-			return err
-		}
-
-		return CheckGrowth(tx, domain, int64(len(packed)))
-	})
-	if err != nil || stored {
-		return digest, err
-	}
-
-	return digest, storeContents(ctx, u, []newContent{{domain, key, newHead(content, digest), packed}})
-}
-
 // upload stores content (the bytes of a file) that is too large for one commit. It commits each chunk separately and
 // the head row last. Readers find content through its head, so they never see a partial upload, and the garbage
 // collector deletes the chunks of an upload that never completes.

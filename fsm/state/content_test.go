@@ -105,7 +105,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 		large[i] = 0xA5
 	}
 
-	big, err := state.StageContent(t.Context(), db, "acme", large)
+	big, err := statetest.PutContent(t.Context(), db, "acme", large)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +255,7 @@ func TestSmallContentTakesOneRow(t *testing.T) {
 		db, _, _ := sealing(t)
 		content := make([]byte, size)
 		_, _ = rand.Read(content) // never fails
-		digest, err := state.StageContent(t.Context(), db, "acme", content)
+		digest, err := statetest.PutContent(t.Context(), db, "acme", content)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -30,7 +30,7 @@ func BenchmarkUploadGiB(b *testing.B) {
 	for b.Loop() {
 		db := statetest.NewOptions(b, diskOptions(b, 0))
 		for n := range 256 {
-			_, err := state.StageContent(b.Context(), db, "a", randomContent(byte(n), 4<<20))
+			_, err := statetest.PutContent(b.Context(), db, "a", randomContent(byte(n), 4<<20))
 			must(b, err)
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)

@@ -458,7 +458,7 @@ func TestDeletedContentsFreeTheDisk(t *testing.T) {
 	db := statetest.NewOptions(t, diskOptions(t, 1<<20))
 	now := time.Now()
 	db.SetClock(func() time.Time { return now })
-	_, err := state.StageContent(t.Context(), db, "a", randomContent(1, 4<<20))
+	_, err := statetest.PutContent(t.Context(), db, "a", randomContent(1, 4<<20))
 	must(t, err)
 	db.Store().FlushForTest()
 	if n := db.Store().DiskBytes(); n < 4<<20 {
@@ -498,7 +498,7 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 		}
 
 		putJobs(t, db, 500*round, 500*round+500, 1000)
-		_, err := state.StageContent(t.Context(), db, "a", randomContent(byte(round), 4<<20))
+		_, err := statetest.PutContent(t.Context(), db, "a", randomContent(byte(round), 4<<20))
 		must(t, err)
 		if db.Store().Buffered() > 3*buffer {
 			t.Fatalf("the buffer has %d bytes", db.Store().Buffered())
@@ -531,7 +531,7 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 
 func TestDecodedContentIsSharedAcrossFlushes(t *testing.T) {
 	db := statetest.NewOptions(t, diskOptions(t, 0))
-	digest, err := state.StageContent(t.Context(), db, "a", []byte(`["a"]`))
+	digest, err := statetest.PutContent(t.Context(), db, "a", []byte(`["a"]`))
 	must(t, err)
 	first, err := state.DecodedContent[[]string](db.Local(), "a", digest)
 	must(t, err)

@@ -423,7 +423,7 @@ func TestContents(t *testing.T) {
 	}
 
 	noise = noise[1:]
-	digest, err := state.StageContent(t.Context(), db, "acme", noise)
+	digest, err := statetest.PutContent(t.Context(), db, "acme", noise)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -433,7 +433,7 @@ func TestContents(t *testing.T) {
 	}
 
 	at := db.Local().Index()
-	if _, err := state.StageContent(t.Context(), db, "acme", noise); err != nil || db.Local().Index() != at {
+	if _, err := statetest.PutContent(t.Context(), db, "acme", noise); err != nil || db.Local().Index() != at {
 		t.Errorf("staging what is stored wrote something: %v", err)
 	}
 

@@ -171,9 +171,8 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	return content, nil
 }
 
-// PutFileContent replaces a file's content. Content that does not fit a commit must be staged first with
-// state.StageContent. It can fail with a NotFound or TooLarge error, an Invalid error with line and column if the
-// template is invalid, or a Conflict error if the object is locked.
+// PutFileContent replaces a file's content. It can fail with a NotFound or TooLarge error, an Invalid error with line
+// and column if the template is invalid, or a Conflict error if the object is locked.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
 	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
 }

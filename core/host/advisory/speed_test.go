@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/resourcetype/patch"
 	"github.com/muster-hq/muster/internal/vuln/vulntest"
 	"github.com/muster-hq/muster/test/fleetseed"
@@ -46,7 +47,7 @@ func TestWarmQueryOfTenThousandHostsIsFast(t *testing.T) {
 			doc.Packages = append(doc.Packages, patch.Package{Name: fmt.Sprint("lib", i), Version: version, Source: fmt.Sprint("source", i/2)})
 		}
 
-		digest, err := state.StageContent(t.Context(), s.DB, org.ID, model.ToJSON(doc))
+		digest, err := statetest.PutContent(t.Context(), s.DB, org.ID, model.ToJSON(doc))
 		s.Must(err)
 		digests = append(digests, digest)
 	}

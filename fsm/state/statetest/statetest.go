@@ -272,3 +272,13 @@ func (db *DB) Restore(t testing.TB, snapshot []byte) {
 
 	db.index = sn.Info().Index
 }
+
+// PutContent stores content that no row references yet, in a transaction of its own, and returns its digest.
+func PutContent(ctx context.Context, u state.Updater, domain string, content []byte) (digest string, err error) {
+	err = u.Update(ctx, func(tx *state.Tx) (err error) {
+		digest, err = state.PutContent(tx, domain, content)
+		return err
+	})
+
+	return digest, err
+}
