@@ -297,9 +297,6 @@ func (a *Agent) Run(ctx context.Context) error {
 // Close closes the journal. Run and every Report must have returned.
 func (a *Agent) Close() error { return a.journal.Close() }
 
-// Counts returns how many orders are unfinished and how many messages are unconfirmed.
-func (a *Agent) Counts() journal.Counts { return a.journal.Counts() }
-
 // Probe is a liveness check. It blocks while the locks for accepting orders, the journal or the expectations are held,
 // as after a deadlock or on a hanging disk. It does not wait for the bus or for a running step.
 func (a *Agent) Probe() {

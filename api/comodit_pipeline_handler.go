@@ -20,7 +20,7 @@ func pipelineEndpoints() map[string]endpoint {
 		change:  model.PermOperate,
 		secrets: noSecrets,
 		doc: func(_ *call, r state.Reader, _ scope, row *model.PipelineRow) model.Pipeline {
-			return document.Pipeline(r, row, lookup.Show{})
+			return document.Pipeline(r, row)
 		},
 		create:  created(orchestrate.CreatePipeline),
 		update:  updated(orchestrate.UpdatePipeline),
@@ -188,7 +188,7 @@ func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
 
 // shown returns the parts that the path names, each with the name of its owner.
 func (k pipelineParts[D]) shown(c *call, r state.Reader, p *model.PipelineRow) ([]D, error) {
-	doc := document.Pipeline(r, p, lookup.Show{})
+	doc := document.Pipeline(r, p)
 	parts, err := k.all(c, &doc)
 	if err != nil {
 		return nil, err

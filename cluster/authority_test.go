@@ -253,7 +253,7 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 
 	check("after the rotations", n, pins[2])
 
-	if err := n.RestoreSnapshot(t.Context(), bytes.NewReader(before)); err != nil {
+	if err := n.RestoreSealed(t.Context(), bytes.NewReader(before), nil); err != nil {
 		t.Fatal(err)
 	}
 

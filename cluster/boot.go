@@ -294,17 +294,6 @@ func newClusterIdentity(name string) (*identity, error) {
 	return &identity{record: record{Node: name, Mode: modeAlone}, cas: pki.Authorities{ca}, gossipKey: raw[16:]}, err
 }
 
-// Forget deletes the log, snapshots and certificates of a stopped node, so that it can join a cluster. Other
-// files in the directory are kept. It fails while a server uses the directory.
-func Forget(dir string) error {
-	lock, err := storage.Lock(dir)
-	if err != nil {
-		return err
-	}
-
-	return errors.Join(forget(dir), lock.Close())
-}
-
 func forget(dir string) error {
 	for _, name := range []string{"raft", storeDir, restoreDir, "node.json", "pki"} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {

@@ -271,7 +271,7 @@ func TestCheckpointIsRestoredAfterItsRowsWereReplaced(t *testing.T) {
 	putRows(t, c.Node(0), 2)
 	r, err := cluster.OpenSnapshotDir(dir)
 	must(t, err)
-	must(t, c.Leader().RestoreSnapshot(t.Context(), r), r.Close())
+	must(t, c.Leader().RestoreSealed(t.Context(), r, nil), r.Close())
 	for i := range 3 {
 		must(t, readRows(t, c.Node(i), 1))
 		if c.Node(i).Store().DiskBytes() == 0 {
@@ -359,7 +359,7 @@ func TestRestoreThatWouldFillADiskIsRefused(t *testing.T) {
 	saved := saveSnapshot(t, c.Node(0))
 	putRows(t, c.Node(0), 2)
 	free.Store(64<<20 + int64(len(saved))/2)
-	err := c.Node(0).RestoreSnapshot(t.Context(), bytes.NewReader(saved))
+	err := c.Node(0).RestoreSealed(t.Context(), bytes.NewReader(saved), nil)
 	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "disk of node-0") {
 		t.Errorf("the restore: %v", err)
 	}

@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -191,3 +193,17 @@ func MajorityClock(n *Node) time.Time {
 	clock, _ := n.majorityClock()
 	return clock
 }
+
+// Forget deletes the log, snapshots and certificates of a stopped node, so that it can join a cluster. Other
+// files in the directory are kept. It fails while a server uses the directory.
+func Forget(dir string) error {
+	lock, err := storage.Lock(dir)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(forget(dir), lock.Close())
+}
+
+// GossipAddr returns the gossip address that other nodes use, "" without gossip.
+func (n *Node) GossipAddr() string { return n.self.Gossip }

@@ -349,7 +349,7 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := from.Leader().RestoreSnapshot(t.Context(), bytes.NewReader(saved.Bytes())); err != nil {
+	if err := from.Leader().RestoreSealed(t.Context(), bytes.NewReader(saved.Bytes()), nil); err != nil {
 		t.Fatal(err)
 	}
 

@@ -612,9 +612,6 @@ func (n *Node) Name() string { return n.cfg.Name }
 // ClusterAddr returns the cluster address that other nodes dial.
 func (n *Node) ClusterAddr() string { return n.self.Cluster }
 
-// GossipAddr returns the gossip address that other nodes use, "" without gossip.
-func (n *Node) GossipAddr() string { return n.self.Gossip }
-
 // Fingerprint returns the SHA-256 of the certificate of the nodes' authority in hex, which join tokens pin.
 func (n *Node) Fingerprint() string { return n.id.Identity().Fingerprint() }
 

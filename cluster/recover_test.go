@@ -151,7 +151,7 @@ func TestRecoverAfterRestore(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.WithStore(store))
 		n := c.Leader()
 		update(t, n, put("x", 1))
-		must(t, n.RestoreSnapshot(t.Context(), bytes.NewReader(saveSnapshot(t, n))))
+		must(t, n.RestoreSealed(t.Context(), bytes.NewReader(saveSnapshot(t, n)), nil))
 		c.Kill(0)
 
 		cfg := cluster.Config{Name: "node-0", DataDir: c.DataDir(0), Tables: clustertest.Tables()}

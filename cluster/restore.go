@@ -94,11 +94,6 @@ type restoreRequest struct {
 	resetTime bool // the new epoch begins at the time of this node's clock
 }
 
-// RestoreSnapshot is RestoreSealed for a snapshot that this cluster's keys can read.
-func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
-	return n.RestoreSealed(ctx, r, nil)
-}
-
 // RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch. The snapshot's
 // secrets are sealed, which means encrypted. keys may be nil if this cluster's own keys can read them. This node must
 // be a voter, and becomes the leader. The whole snapshot is verified before anything changes. Concurrent writes are

@@ -185,7 +185,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 	watched := c.Node(1).Local()
 	count(watched.Watched(ws), "nothing ever writes this")
 	var atCut int64 // those acknowledged after the restore was
-	if err := c.Node(c.FollowerIndex()).RestoreSnapshot(t.Context(), bytes.NewReader(backup)); err != nil {
+	if err := c.Node(c.FollowerIndex()).RestoreSealed(t.Context(), bytes.NewReader(backup), nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -235,14 +235,14 @@ func TestRestoreRefusesDamagedSnapshot(t *testing.T) {
 		"flipped": flipped,
 		"other":   []byte("PK\x03\x04 something else"),
 	} {
-		if err := n.RestoreSnapshot(t.Context(), bytes.NewReader(bad)); model.CodeOf(err) != model.Invalid {
+		if err := n.RestoreSealed(t.Context(), bytes.NewReader(bad), nil); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := n.RestoreSnapshot(ended, bytes.NewReader(good)); model.CodeOf(err) != model.Unavailable {
+	if err := n.RestoreSealed(ended, bytes.NewReader(good), nil); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("with a context that has ended: %v", err)
 	}
 
@@ -278,7 +278,7 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		lone = c.Node(i)
 		epoch = c.Node(i).Store().Epoch()
 		done := make(chan error, 1)
-		go func() { done <- lone.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
+		go func() { done <- lone.RestoreSealed(t.Context(), bytes.NewReader(backup), nil) }()
 
 		// The leader has the state; sending it to the others takes longer.
 		poll.Until(t, "the restored state at the leader", func() bool {

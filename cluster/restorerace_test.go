@@ -46,7 +46,7 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 	}
 
 	armed.Store(n)
-	err := n.RestoreSnapshot(t.Context(), bytes.NewReader(backup))
+	err := n.RestoreSealed(t.Context(), bytes.NewReader(backup), nil)
 	armed.Store(nil)
 	if err != nil {
 		t.Fatal(err)

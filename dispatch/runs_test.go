@@ -45,7 +45,10 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 	})
 
 	a.sendDocument(s, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
-	poll.Until(r.t, "the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
+	poll.Until(r.t, "the facts", func() bool {
+		_, ok := inventory.Get(r.db.Local(), agent.HostID, "facts")
+		return ok
+	})
 
 	var run inventory.Run
 	r.update(func(tx *state.Tx) (err error) {

@@ -8,7 +8,7 @@ import (
 
 // Pipeline returns the API document of a pipeline. It includes only the names of its host groups, so it contains no
 // secrets.
-func Pipeline(r state.Reader, p *model.PipelineRow, _ lookup.Show) model.Pipeline {
+func Pipeline(r state.Reader, p *model.PipelineRow) model.Pipeline {
 	doc := model.Pipeline{
 		UUID:         p.ID,
 		Version:      p.Version,

@@ -83,16 +83,6 @@ func OrganizationExists(r state.Reader, orgID string) bool {
 	return err == nil
 }
 
-// OrganizationByAccessKey finds the organization that an access key identifies. It can return a NotFound error.
-func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.OrganizationRow, error) {
-	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationOfAccess(accessKey))
-	if !ok || accessKey == "" {
-		return nil, model.Errorf(model.NotFound, "unknown access key")
-	}
-
-	return o, nil
-}
-
 // Organizations returns all organizations, sorted by name. It does not check permissions.
 func Organizations(r state.Reader) []*model.OrganizationRow {
 	all := state.List[model.OrganizationRow](r, model.AllOrganizations)

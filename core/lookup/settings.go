@@ -17,7 +17,6 @@ type Show struct {
 	NoSecret   bool   // omit secret settings, and mask the secret parts of the others
 	Obfuscate  bool   // mask secret values and the secret parts of values
 	Key        string // include only this key; "" includes all
-	AsGiven    bool   // do not add the schema of the parameter with the same key
 	WithSite   bool   // name the site that owns each object and setting
 	Clear      *bool  // if not nil, set to true when a secret is shown in plaintext
 
@@ -116,7 +115,7 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 	}
 
 	s := SettingDoc(row)
-	if len(s.Schema) == 0 && !show.AsGiven {
+	if len(s.Schema) == 0 {
 		s.Schema = declared.Schema
 	}
 

@@ -373,13 +373,6 @@ func (h *Hub) stop(with func(*conn)) {
 	h.wg.Wait()
 }
 
-// Connected reports whether the user is logged in.
-func (h *Hub) Connected(user string) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.users[user]) > 0
-}
-
 // Disconnect closes the user's connections and returns their number.
 func (h *Hub) Disconnect(user string) int {
 	h.mu.Lock()

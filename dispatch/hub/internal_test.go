@@ -12,6 +12,9 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 )
 
+// classTx is the AMQP class of transactions, which the hub does not implement.
+const classTx = 90
+
 // fuzzChannel returns a channel of a connection without a writer, on a hub with the queue "agent.1".
 func fuzzChannel(t testing.TB, user string) *channel {
 	t.Helper()

@@ -14,7 +14,6 @@ const (
 	classQueue      = 50
 	classBasic      = 60
 	classConfirm    = 85
-	classTx         = 90
 )
 
 // methodID contains the class and the method.

@@ -167,9 +167,6 @@ func (s *Store) useDisk(o Options) error {
 	return nil
 }
 
-// MaxSchema returns the latest schema that this node supports.
-func (s *Store) MaxSchema() uint32 { return s.maxSchema }
-
 // View returns the current state of this node.
 func (s *Store) View() *View {
 	p := s.pub.Load()
@@ -178,9 +175,6 @@ func (s *Store) View() *View {
 
 // AppliedIndex returns the index of the last log entry whose changes readers can see.
 func (s *Store) AppliedIndex() uint64 { return s.pub.Load().index }
-
-// Schema returns the cluster's schema.
-func (s *Store) Schema() uint32 { return s.pub.Load().schema }
 
 // Term returns the highest term that was opened.
 func (s *Store) Term() uint64 { return s.pub.Load().term }

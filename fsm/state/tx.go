@@ -98,9 +98,6 @@ func (tx *Tx) Size() int {
 // AllowLarge raises the limit of the commit to MaxLargeCommit, for a rare write that cannot be split.
 func (tx *Tx) AllowLarge() { tx.limit = MaxLargeCommit }
 
-// Schema returns the cluster's schema.
-func (tx *Tx) Schema() uint32 { return tx.base.pub.schema }
-
 // Term returns the Raft term in which a background task of the leader runs the transaction, or 0.
 func (tx *Tx) Term() uint64 { return tx.opts.Term }
 

@@ -92,8 +92,9 @@ func TestOrganizations(t *testing.T) {
 		return err
 	})
 
-	if o, err := lookup.OrganizationByAccessKey(w.DB.Local(), before.AccessKey); err != nil || o.ID != w.Org {
-		t.Errorf("by access key: %v", err)
+	o, ok := state.Find[model.OrganizationRow](w.DB.Local(), model.OrganizationOfAccess(before.AccessKey))
+	if !ok || o.ID != w.Org {
+		t.Error("the access key no longer identifies the organization")
 	}
 
 	h := w.Host("h1")

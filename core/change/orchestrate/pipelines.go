@@ -104,7 +104,7 @@ func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) err
 	}
 
 	p := *found
-	doc := document.Pipeline(tx, found, lookup.Show{})
+	doc := document.Pipeline(tx, found)
 	if err := edit(&doc); err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, er
 		return nil, err
 	}
 
-	doc := document.Pipeline(tx, found, lookup.Show{})
+	doc := document.Pipeline(tx, found)
 	doc.Name = name
 	return CreatePipeline(tx, orgID, doc)
 }

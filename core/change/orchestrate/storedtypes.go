@@ -36,7 +36,6 @@ type AnyStoredType interface {
 	Delete(tx *state.Tx, orgID, ownerID, name string) error
 	ShowsSecret(doc any) bool
 	Masked(doc any) any
-	WithoutSite(doc any) any
 	copyAll(tx *state.Tx, from, to string) error
 }
 
@@ -371,18 +370,6 @@ func (k StoredType[T, D, P]) Masked(doc any) any {
 
 	k.mask(&hidden)
 	return hidden
-}
-
-// WithoutSite returns a document without the name of the site that owns the object.
-func (k StoredType[T, D, P]) WithoutSite(doc any) any {
-	copied, _ := doc.(D)
-	mark, ok := any(&copied).(model.SiteMarked)
-	if !ok {
-		return doc
-	}
-
-	mark.SetSite("")
-	return copied
 }
 
 func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (*T, error) {

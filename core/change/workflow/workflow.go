@@ -182,7 +182,7 @@ func operationsOf(r state.Reader, row *model.OrchestrationRow) (all []model.Oper
 
 func addStages(r state.Reader, doc *model.Workflow, row *model.PipelineRow) {
 	doc.Description = row.Description
-	for _, stage := range document.Pipeline(r, row, lookup.Show{}).Stages {
+	for _, stage := range document.Pipeline(r, row).Stages {
 		for _, step := range stage.Steps {
 			flat := model.WorkflowStage{
 				Name:     stage.Name + "/" + step.Name,

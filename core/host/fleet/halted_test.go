@@ -1,6 +1,7 @@
 package fleet_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/core/coretest"
@@ -14,7 +15,9 @@ func TestHostsOfAStoppedRolloutAreNotUpdating(t *testing.T) {
 	index := new(fleet.Index)
 	expect := func(want model.HostStatus) {
 		t.Helper()
-		if got := index.Get(s.DB.Local(), s.Org).Host(s.IDs["h01"]).Summary; got.Status != want {
+		hosts := index.Get(s.DB.Local(), s.Org).Hosts()
+		i := slices.IndexFunc(hosts, func(h *fleet.Host) bool { return h.Row.ID == s.IDs["h01"] })
+		if got := hosts[i].Summary; got.Status != want {
 			t.Errorf("h01 is %s (%s), want %s", got.Status, got.Reason, want)
 		}
 	}

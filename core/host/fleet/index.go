@@ -6,7 +6,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -257,18 +256,6 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	slices.Sort(f.shared)
 	f.at = f.view.Position()
 	f.shared = slices.Compact(f.shared)
-}
-
-// Host returns a host by its id, or nil.
-func (f *Fleet) Host(id string) *Host {
-	i, ok := slices.BinarySearchFunc(f.hosts, id, func(h *Host, id string) int {
-		return strings.Compare(h.Summary.UUID, id)
-	})
-	if !ok {
-		return nil
-	}
-
-	return f.hosts[i]
 }
 
 // memoize returns a function that calls f once for each key. It is not safe for concurrent use.

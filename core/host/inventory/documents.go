@@ -33,12 +33,6 @@ func Get(r state.Reader, hostID, command string) (*model.DocumentRow, bool) {
 	return d, ok && d.Latest.Version > 0
 }
 
-// Has reports whether a host has a document of a command.
-func Has(r state.Reader, hostID, command string) bool {
-	_, ok := Get(r, hostID, command)
-	return ok
-}
-
 // FindVersion returns a version of the document that the inventory command produced on host h. The parameter when is a
 // version number, an RFC 3339 time that selects the version that was current then, or "" for the latest version. It
 // returns an Invalid error if when is none of these, and a NotFound error if the document or the version does not exist

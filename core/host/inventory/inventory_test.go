@@ -127,7 +127,8 @@ func TestAnswersBeyondLimitsFailWithReason(t *testing.T) {
 	f := newFixture(t)
 	expect := func(command, value, want string) {
 		t.Helper()
-		if got := f.ask(command, value); !strings.Contains(got.Error, want) || Has(f.Local(), "a", command) {
+		got := f.ask(command, value)
+		if _, stored := Get(f.Local(), "a", command); !strings.Contains(got.Error, want) || stored {
 			t.Errorf("%s %.30s: %+v, want the error %q", command, value, got, want)
 		}
 	}
