@@ -6,83 +6,11 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/rollout"
-	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
-
-// asActor returns the caller as it is stored in a job.
-func (c caller) asActor() model.JobActor {
-	m := model.JobActor{Name: c.name}
-	switch {
-	case c.user != nil:
-		m.UserID = c.user.ID
-	case c.key != nil:
-		m.KeyID = c.key.ID
-	}
-
-	return m
-}
-
-// callerOfActor returns the caller for a stored actor, as if it had just logged in. It returns false if the user or key
-// was deleted, is blocked or has expired.
-func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
-	if user, ok := state.Get[model.UserRow](r, m.UserID); ok && !user.Disabled {
-		return caller{name: user.Username, user: user, hasCodes: true}, true
-	}
-
-	if k, ok := state.Get[model.ApplicationKeyRow](r, m.KeyID); ok && account.InactiveReason(r, m, k.OrgID) == "" {
-		return caller{name: "key " + k.Name, key: k}, true
-	}
-
-	return caller{}, false
-}
-
-// scopeOfActor returns a stored actor's current scope in an organization. It returns false if the actor no longer
-// exists or has no access there.
-func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
-	c, exists := callerOfActor(r, m)
-	org, ok := state.Get[model.OrganizationRow](r, orgID)
-	if !ok || !exists {
-		return scope{}, false
-	}
-
-	at = scope{org: org, grants: c.grantsOf(r, orgID)}
-	return at, at.grants.At("", "").Has(model.PermVisit)
-}
-
-// JobWorld returns the services with which jobs run under the permissions that their actors have in the API.
-func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
-	actions.Select = selectFor(hosts)
-	return jobs.World{Actions: actions, Compare: compareActors}
-}
-
-// compareActors implements jobs.World.Compare. It compares the permissions of editor, who is changing a job, with the
-// permissions of actor, in whose name the job runs.
-func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
-	own := access.GrantsOf(r, editor, orgID)
-	other := access.GrantsOf(r, actor, orgID)
-	return jobs.Comparison{
-		Orphaned:    !other.At("", "").Has(model.PermOperate),
-		MayTakeOver: own.At("", "").Has(model.PermAdmin),
-		Covers:      own.Covers(other, model.PermAdmin), // no job needs that permission
-	}
-}
-
-// jobWorld is JobWorld for a request. A site declares the whole job, so whoever applies it may take it over from an
-// owner who has left, such as the previous CI key. They could also delete the job and create it again.
-func jobWorld(c *call) jobs.World {
-	world := JobWorld(c.rolloutServices(), c.srv.cfg.Fleet)
-	world.Compare = func(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
-		comparison := compareActors(r, orgID, editor, actor)
-		comparison.MayTakeOver = comparison.MayTakeOver || c.partOfSite
-		return comparison
-	}
-
-	return world
-}
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
@@ -168,25 +96,6 @@ func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 
 	j.skipped = c.rollout == nil && model.JobAction(row.Document.Action) == model.JobRunOrchestration
 	return spec.JobResult{Done: true}, nil
-}
-
-// startJob runs a job with the caller's permissions and the waves in the query, and returns its updated row.
-func startJob(c *call, tx *state.Tx, at scope, job *model.JobRow) (*model.JobRow, error) {
-	waves, err := parseWaves(c, tx.Before(), at)
-	if err != nil {
-		return nil, err
-	}
-
-	// An orchestration or a pipeline may plan changes for many hosts, so wait for the organization's share of the CPU.
-	if job.Document.RunsProcedure() {
-		state.Admit(tx, at.org.ID)
-	}
-
-	if c.rollout, c.selection, err = jobs.Run(tx, job.ID, c.caller.asActor(), waves, jobWorld(c)); err != nil {
-		return nil, err
-	}
-
-	return jobs.ByName(tx, at.org.ID, job.Name)
 }
 
 // await returns the response to a job that was started. With the query parameter wait (contract section 2.1), it first

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -75,24 +74,6 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
 }
 
-// startPipeline starts a run of a pipeline with the caller's permissions.
-func startPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (*model.PipelineRunRow, error) {
-	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
-		return nil, rollout.ErrPipelineWaves()
-	}
-
-	state.Admit(tx, at.org.ID)
-	req := rollout.PipelineRequest{Pipeline: p, Author: c.caller.asActor()}
-	run, found, err := c.rolloutServices().StartPipeline(tx, req)
-	if err != nil {
-		return nil, err
-	}
-
-	c.selection = found
-	c.summary = "run " + run.ID + " of workflow " + p.Name
-	return run, nil
-}
-
 // controlPipeline applies a verb, such as pause or resume, to the pipeline run in the path, and returns the run's
 // document.
 //
@@ -115,27 +96,6 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 
 	// These reads only build the response, so they need not conflict with concurrent writes.
 	return c.rolloutViewer(tx.Untracked(), at).PipelineContext(run), nil
-}
-
-// controlPipelineRun applies a verb to a run of a pipeline, and returns the updated run.
-func controlPipelineRun(
-	c *call, tx *state.Tx, at scope, run *model.PipelineRunRow, verb string,
-) (*model.PipelineRunRow, error) {
-	if !c.rolloutViewer(tx.Before(), at).MayPipeline(run, verb) {
-		return nil, errForbidden()
-	}
-
-	run, err := rollout.ControlPipeline(tx, run, verb)
-	if err != nil {
-		return nil, err
-	}
-
-	// The run continues. If this request needs an approval, the approver must see the remaining steps.
-	if verb != rollout.VerbPause && verb != rollout.VerbCancel {
-		c.gates.continued = run
-	}
-
-	return run, nil
 }
 
 // pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the

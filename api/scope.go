@@ -295,3 +295,8 @@ func (at scope) errNeeds(permission model.Permission) error {
 	return model.Errorf(model.Forbidden, "your groups do not allow this, because it requires the %s permission %s: "+
 		"ask an administrator of the organization", permission, place)
 }
+
+// mayRead reports whether the caller may read a host of the organization.
+func (at scope) mayRead(h *model.HostRow) bool {
+	return at.grants.At(h.EnvID(), h.ID).Has(model.PermView)
+}
