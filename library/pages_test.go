@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-//go:generate go test -count=1 -run TestPagesAreInSync . -args write
+//go:generate go test -vet=off -count=1 -run TestPagesAreInSync . -args write
 
 const (
 	pages     = "../docs/reference/library"

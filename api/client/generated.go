@@ -46,6 +46,7 @@ func (c *Client) CreateOrganization(ctx context.Context, body model.Organization
 //	GET /organizations/{org}
 //
 // Options:
+//   - [WithRequireSecrets]: Fail unless you may read the secrets of the whole organization.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -4266,7 +4267,7 @@ func (c *Client) ListWaivers(ctx context.Context, org string, opts ...Option) ([
 //
 // Options:
 //   - [WithQ]: Only the hosts that this selector matches.
-//   - [WithSort]: Key to sort by.
+//   - [WithSort]: Key to sort by. To read every page, use name: other keys let items move between pages.
 //   - [WithGroup]: Key to group by.
 //   - [WithOffset]: Skip this many items.
 //   - [WithLimit]: Return at most this many items.
@@ -4333,7 +4334,7 @@ func (c *Client) GetAnsibleInventory(ctx context.Context, org string, opts ...Op
 // Options:
 //   - [WithResource]: Only the drift of this resource.
 //   - [WithQ]: Only the hosts that this selector matches.
-//   - [WithSort]: Key to sort by.
+//   - [WithSort]: Key to sort by. To read every page, use name: other keys let items move between pages.
 //   - [WithGroup]: Key to group by.
 //   - [WithOffset]: Skip this many items.
 //   - [WithLimit]: Return at most this many items.
@@ -5485,14 +5486,14 @@ func WithRefused(value bool) Option { return withQuery("refused", value) }
 // WithRelease sets the query parameter release.
 func WithRelease(value string) Option { return withQuery("release", value) }
 
+// WithRequireSecrets sets the query parameter require_secrets.
+func WithRequireSecrets(value bool) Option { return withQuery("require_secrets", value) }
+
 // WithResource sets the query parameter resource.
 func WithResource(value string) Option { return withQuery("resource", value) }
 
 // WithResources sets the query parameter resources.
 func WithResources(value bool) Option { return withQuery("resources", value) }
-
-// WithRequireSecrets sets the query parameter require_secrets.
-func WithRequireSecrets(value bool) Option { return withQuery("require_secrets", value) }
 
 // WithReveal sets the query parameter reveal.
 func WithReveal(value bool) Option { return withQuery("reveal", value) }

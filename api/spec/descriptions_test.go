@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-//go:generate go test -run TestDescriptionsAreInSync . -update
+//go:generate go test -vet=off -run TestDescriptionsAreInSync . -update
 
 // TestDescriptionsAreInSync checks descriptions.json, which brings the comments and constants of the types into the
 // OpenAPI document.

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-//go:generate go test -run InSync$ . -update
+//go:generate go test -vet=off -run InSync$ . -update
 
 func TestReferenceIsInSync(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "reference", "api.md")

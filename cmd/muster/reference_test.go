@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-//go:generate go test -count=1 -run TestCommandReferenceIsInSync . -args write
+//go:generate go test -vet=off -count=1 -run TestCommandReferenceIsInSync . -args write
 
 // page returns the reference of a command and its subcommands, in Markdown.
 func page(cmd *cobra.Command) string {

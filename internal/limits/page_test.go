@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-//go:generate go test -count=1 -run TestPageIsInSync . -args write
+//go:generate go test -vet=off -count=1 -run TestPageIsInSync . -args write
 
 const pageHeader = `<!-- Generated from internal/limits/limits.go: go generate ./internal/limits -->
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-//go:generate go test -count=1 -run TestPageIsInSync . -update
+//go:generate go test -vet=off -count=1 -run TestPageIsInSync . -update
 
 var update = flag.Bool("update", false, "rewrite the tables of the benchmark page")
 

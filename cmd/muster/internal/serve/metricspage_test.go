@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/api"
 )
 
-//go:generate go test -count=1 -run TestMetricsPageIsInSync . -args write
+//go:generate go test -vet=off -count=1 -run TestMetricsPageIsInSync . -args write
 
 // metricsPage is the format of the reference page. Its arguments are the rows of the two tables.
 const metricsPage = `<!-- Generated from the definitions of the metrics: go generate ./cmd/muster/internal/serve -->
