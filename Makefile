@@ -25,9 +25,7 @@ help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
 build: ## build bin/muster and bin/muster-agent as static programs
-	@mkdir -p bin
-	$(GOBUILD) -o bin/muster ./cmd/muster
-	$(GOBUILD) -o bin/muster-agent ./cmd/muster-agent
+	$(GOBUILD) -o bin/ ./cmd/muster ./cmd/muster-agent
 
 packages: ## build deb and rpm packages for amd64 and arm64 in dist/; SERVER_ARCHS=amd64 builds only one server
 	@rm -rf dist .cache/packages

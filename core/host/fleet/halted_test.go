@@ -1,7 +1,6 @@
 package fleet_test
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/muster-hq/muster/core/coretest"
@@ -15,9 +14,12 @@ func TestHostsOfAStoppedRolloutAreNotUpdating(t *testing.T) {
 	index := new(fleet.Index)
 	expect := func(want model.HostStatus) {
 		t.Helper()
-		hosts := index.Get(s.DB.Local(), s.Org).Hosts()
-		i := slices.IndexFunc(hosts, func(h *fleet.Host) bool { return h.Row.ID == s.IDs["h01"] })
-		if got := hosts[i].Summary; got.Status != want {
+		selected, err := index.Get(s.DB.Local(), s.Org).Select("name:h01", fleet.FullAccess())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if got := selected.Hosts[0].Summary; got.Status != want {
 			t.Errorf("h01 is %s (%s), want %s", got.Status, got.Reason, want)
 		}
 	}
