@@ -25,6 +25,8 @@ func TestLoadingRaisesGOGCUnlessConfigured(t *testing.T) {
 		}
 	}
 
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+
 	before := percent()
 	done := heap.Loading()
 	if p := percent(); p <= before {

@@ -95,10 +95,12 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 		t.Fatalf("apply: exit %d, %s%s", code, out, errs)
 	}
 
+	target.ok("promote Prod --yes --detach")
 	target.unchanged()
 	expectSame := func(line string) {
 		t.Helper()
-		if got, want := target.ok(line), source.ok(line); got != want || want == "" {
+		want := source.ok(line)
+		if got := target.ok(line); got != want || want == "" {
 			t.Errorf("muster %s prints %q in the copy, want %q", line, got, want)
 		}
 	}
