@@ -1,8 +1,10 @@
 package redact
 
 import (
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/internal/pattern"
 )
@@ -59,19 +61,22 @@ func hasWord(name string, matches func(name, word string) bool, words string) bo
 	return false
 }
 
-// wordPattern returns a regular expression for words, which also matches spellings such as API_KEY and db-pass.
-func wordPattern(words string) string {
-	return "(?i:" + strings.NewReplacer("key", "[_-]?key", "pass", "[_-]?pass").Replace(words) + ")"
+// withWords is like pattern.Lazy, and replaces WORDS in the expression with words. They also match spellings such as
+// API_KEY and db-pass.
+func withWords(words, expression string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp {
+		spellings := strings.NewReplacer("key", "[_-]?key", "pass", "[_-]?pass").Replace(words)
+		return regexp.MustCompile(strings.Replace(expression, "WORDS", "(?i:"+spellings+")", 1))
+	})
 }
 
 var (
 	// secretPath matches the paths of files that consist of credentials.
-	secretPath = pattern.Lazy(`(?i)(` + wordPattern(secretWords) +
-		`|shadow-?|pgpass|netrc|[._-]key|secrets|credentials)$`)
+	secretPath = withWords(secretWords, `(?i)(WORDS|shadow-?|pgpass|netrc|[._-]key|secrets|credentials)$`)
 
 	// secretLead matches the name of a setting whose value is probably secret, with the punctuation after it.
-	secretLead = pattern.Lazy(`(?i)((` + wordPattern(suspectWords) +
-		`|community|\bauth\b|(\b|_)(pass|pwd|psk)\b)[\w.-]*|key["']?\s*[=:])[\s"'=:>,(]*`)
+	secretLead = withWords(suspectWords,
+		`(?i)((WORDS|community|\bauth\b|(\b|_)(pass|pwd|psk)\b)[\w.-]*|key["']?\s*[=:])[\s"'=:>,(]*`)
 
 	// harmlessLine matches lines that would be masked for no reason: switches, and nginx's directives for proxies.
 	harmlessLine = pattern.Lazy(`(?i)^[\s#]*([\w.-]+[\s=:]+(yes|no|on|off|true|false);?\s*$|` +
@@ -81,12 +86,12 @@ var (
 	secretValue = pattern.Lazy(`\$\w{1,8}\$[^\s:"']{8,}|[^\s/:@]*:[^\s/@]+@|[A-Za-z0-9+=]{32,}`)
 
 	// secretMember matches a secret name in JSON text, and its string without the closing quote.
-	secretMember = pattern.Lazy(`("\w*` + wordPattern(secretWords) + `": ?")(?:[^"\\]|\\.)*`)
+	secretMember = withWords(secretWords, `("\w*WORDS": ?")(?:[^"\\]|\\.)*`)
 )
 
 // IsSecretFile reports whether a file seems to consist of credentials. /etc/passwd doesn't, in spite of its name.
 func IsSecretFile(path, content string) bool {
-	return (secretPath().MatchString(path) && !strings.HasSuffix(path, "/passwd")) ||
+	return (secretPath().MatchString(path) && path != "/etc/passwd") ||
 		strings.Contains(content, "PRIVATE KEY")
 }
 

@@ -144,7 +144,8 @@ func FuzzMask(f *testing.F) {
 				t.Errorf("%q is not valid UTF-8", got)
 			}
 
-			if split, whole := maskInParts(secrets, text, 1), maskInParts(secrets, text, len(text)); split != whole {
+			whole := maskInParts(secrets, text, len(text))
+			if split := maskInParts(secrets, text, 1); split != whole {
 				t.Errorf("the stream is %q in parts, but %q as a whole", split, whole)
 			}
 		}
