@@ -68,7 +68,7 @@ func (d *demo) steps() []step {
 }
 
 func (d *demo) startNodes(ctx context.Context) (string, error) {
-	s, err := site.Start(ctx, site.Config{Bin: d.bin, Dir: d.dir, Nodes: 3})
+	s, err := site.Start(ctx, site.Config{Bin: d.bin, Dir: d.dir, Nodes: 3, Detach: true})
 	if err != nil {
 		return "", err
 	}

@@ -22,6 +22,8 @@ type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{}
 	err  error
+
+	isDetached bool // it keeps running when this process ends
 }
 
 // NewProcess returns a program that runs beside a site, such as another system to compare with. Its output is
@@ -64,10 +66,9 @@ func (p *Process) Start() error {
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C in the terminal must reach only this process
 
-	// A demonstration may leave its processes running, but a test must not.
-	start := (*exec.Cmd).Start
-	if testing.Testing() {
-		start = StartChild
+	start := StartChild
+	if p.isDetached {
+		start = (*exec.Cmd).Start
 	}
 
 	if err := start(cmd); err != nil {

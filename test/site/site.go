@@ -36,6 +36,7 @@ type Config struct {
 	BusPasswordFile string   // passed as --bus-password-file
 	Args            []string // more arguments for each node
 	Admin           bool     // nodes get --admin-listen; they always do with Bus
+	Detach          bool     // nodes and agents keep running when this process ends
 	Debug           bool     // nodes log at debug
 	// StartLimit bounds each wait for a ready node, a leader or voters. The default of a minute is enough for little
 	// data on a busy machine.
@@ -208,6 +209,7 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 
 	// There is no load balancer that needs time to notice a shutdown. A test can override this with a flag.
 	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...)
+	n.isDetached = s.cfg.Detach
 	return n, os.MkdirAll(n.Dir, 0o755)
 }
 
@@ -441,6 +443,7 @@ func (s *Site) StartAgent(cfg AgentConfig) (*Agent, error) {
 
 	argv = append(argv, cfg.Args...)
 	a.Process = newProcess(cfg.Host, filepath.Join(dir, "log"), nil, argv...)
+	a.isDetached = s.cfg.Detach
 	s.Agents = append(s.Agents, a)
 	return a, a.Start()
 }
