@@ -124,12 +124,6 @@ func (d *DataKey) Open(value []byte, at Place) ([]byte, error) {
 	return clear, nil
 }
 
-// Sealed reports whether the header of a value names this key.
-func (d *DataKey) Sealed(value []byte) bool {
-	_, ok := d.sealed(value)
-	return ok
-}
-
 // sealed reports whether the header of value names this key and its domain, and returns the header's size. It doesn't
 // allocate.
 func (d *DataKey) sealed(value []byte) (size int, ok bool) {

@@ -69,7 +69,6 @@ type Store struct {
 	tables      *Tables
 	version     string
 	maxSchema   uint32
-	eventBytes  int
 
 	layout    layout // nil without a directory
 	databases *databases
@@ -109,16 +108,15 @@ func NewStore(o Options) (*Store, error) {
 	}
 
 	s := &Store{
-		history:    newHistory(o.Window, 0),
-		enc:        enc,
-		dec:        dec,
-		decoded:    &sync.Map{},
-		usage:      storageUsage{byOrg: map[string]int64{}},
-		tables:     o.Tables,
-		version:    o.Version,
-		maxSchema:  o.MaxSchema,
-		eventBytes: o.EventBytes,
-		keys:       keyCache{ring: o.Keys},
+		history:   newHistory(o.Window, 0),
+		enc:       enc,
+		dec:       dec,
+		decoded:   &sync.Map{},
+		usage:     storageUsage{byOrg: map[string]int64{}},
+		tables:    o.Tables,
+		version:   o.Version,
+		maxSchema: o.MaxSchema,
+		keys:      keyCache{ring: o.Keys},
 	}
 
 	if s.tables == nil {
