@@ -1,7 +1,14 @@
 package resourcetype
 
+import (
+	"slices"
+	"sync"
+)
+
 // List returns the definitions of the built-in resource types.
-func List() []Definition {
+func List() []Definition { return slices.Clone(definitions()) }
+
+var definitions = sync.OnceValue(func() []Definition {
 	return []Definition{
 		archives(),
 		git(),
@@ -26,4 +33,4 @@ func List() []Definition {
 		containers(),
 		playbooks(),
 	}
-}
+})

@@ -45,7 +45,7 @@ type Definition struct {
 
 // Get returns the definition of a built-in resource type.
 func Get(name string) (Definition, bool) {
-	for _, d := range List() {
+	for _, d := range definitions() {
 		if d.Name == name {
 			return d, true
 		}

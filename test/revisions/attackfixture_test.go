@@ -362,14 +362,8 @@ func (f *fixture) open(t *testing.T) *arena {
 	w.tokens = slices.Clone(f.tokens)
 	w.cluster = w.server.adopt(t, f.db.Fork(t, f.snapshot))
 	w.clock.Store(f.firstDay.Add(time.Hour).UnixNano())
-	for _, original := range f.machines {
-		m := *original
-		m.files = maps.Clone(m.files)
-		m.packages = maps.Clone(m.packages)
-		m.commands = maps.Clone(m.commands)
-		m.due = maps.Clone(m.due)
-		m.events = nil
-		w.machines = append(w.machines, &m)
+	for _, m := range f.machines {
+		w.machines = append(w.machines, m.clone())
 	}
 
 	return w

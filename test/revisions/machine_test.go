@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -49,6 +50,19 @@ type machine struct {
 	orders int      // number of orders that it has received
 	events []string // what the orders did, such as "write /etc/web T1 v1 w1" or "run reload-web"
 	failed []step   // the steps of the last order that failed or were skipped
+}
+
+// clone returns a separate machine in the same state, without its events.
+func (m *machine) clone() *machine {
+	copied := *m
+	copied.files = maps.Clone(m.files)
+	copied.handMade = maps.Clone(m.handMade)
+	copied.packages = maps.Clone(m.packages)
+	copied.commands = maps.Clone(m.commands)
+	copied.due = maps.Clone(m.due)
+	copied.migratedIn = maps.Clone(m.migratedIn)
+	copied.events = nil
+	return &copied
 }
 
 func (m *machine) path() string { return org + "/environments/" + m.env + "/hosts/" + m.name }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,9 +20,36 @@ type shop struct {
 
 const webSelector = "label.tier:web"
 
+// firstShop is built by the first test that needs it. All tests get copies, because building a shop takes longer than
+// most of them.
+var firstShop struct {
+	once     sync.Once
+	shop     *shop
+	snapshot []byte
+}
+
 func newShop(t *testing.T) *shop {
 	t.Helper()
 	t.Parallel()
+	firstShop.once.Do(func() {
+		firstShop.shop = buildShop(t)
+		firstShop.snapshot = firstShop.shop.db.Save(t)
+	})
+	if firstShop.snapshot == nil {
+		t.Fatal("another test has failed to build the shop")
+	}
+
+	c := newServer(t).adopt(t, firstShop.shop.db.Fork(t, firstShop.snapshot))
+	c.clock.Store(firstShop.shop.clock.Load())
+	for _, m := range firstShop.shop.machines {
+		c.machines = append(c.machines, m.clone())
+	}
+
+	return &shop{cluster: c, p1: c.machines[0], p2: c.machines[1], p3: c.machines[2], s1: c.machines[3]}
+}
+
+func buildShop(t *testing.T) *shop {
+	t.Helper()
 	s := &shop{cluster: newServer(t).newCluster(t)}
 	s.start(site(
 		createApplication(application("web")), setTemplate("web", "T1 ${v} ${w}"),

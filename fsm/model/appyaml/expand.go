@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model/yamldoc"
@@ -38,12 +39,17 @@ type Options struct {
 	Extra map[string]*yamldoc.Shape
 }
 
+// sharedShape is built once, because that takes longer than expanding most applications.
+var sharedShape = sync.OnceValue(Shape)
+
 // Expand checks an application's YAML and replaces its short forms, so that app becomes the API's document. Every node
 // that it adds has the position of what the user wrote. It records mistakes in m, and app is unusable if there are any.
 func Expand(m *yamldoc.Mistakes, app *yamldoc.Node, opts Options) {
 	format := app.Get("format")
 	isComodIT := format != nil && format.Scalar == formatComodIT
-	shape := Shape()
+	shape := new(*sharedShape())
+	shape.Keys = slices.Clone(shape.Keys)
+	shape.Fields = maps.Clone(shape.Fields)
 	if isComodIT {
 		shape = documentShape()
 	}

@@ -526,7 +526,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 
 // ask runs a command with a code on standard input, and returns its error and output.
 func (sh *shell) ask(line string) string {
-	root := Root("dev", func(k string) string { return sh.env[k] })
+	root := RootFor(strings.Fields(line), "dev", func(k string) string { return sh.env[k] })
 	var errs strings.Builder
 	root.SetIn(strings.NewReader("123456\n"))
 	root.SetOut(&errs)

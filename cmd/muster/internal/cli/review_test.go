@@ -11,7 +11,7 @@ import (
 // runWithInput runs a command line without --yes, and returns its standard error and exit status.
 func (sh *shell) runWithInput(in io.Reader, line string) (string, int) {
 	var stderr strings.Builder
-	root := Root("dev", func(k string) string { return sh.env[k] })
+	root := RootFor(strings.Fields(line), "dev", func(k string) string { return sh.env[k] })
 	root.SetIn(in)
 	root.SetOut(io.Discard)
 	root.SetErr(&stderr)

@@ -13,7 +13,7 @@ import (
 // typing runs a command line that must succeed with a standard input, and returns its standard output.
 func (sh *shell) typing(in, line string) string {
 	sh.t.Helper()
-	root := Root("dev", func(k string) string { return sh.env[k] })
+	root := RootFor(strings.Fields(line), "dev", func(k string) string { return sh.env[k] })
 	var out, errs bytes.Buffer
 	root.SetIn(strings.NewReader(in))
 	root.SetOut(&out)

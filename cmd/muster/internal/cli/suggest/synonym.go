@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 )
@@ -32,6 +33,11 @@ type synonym struct {
 	operator    string
 	replacement string
 }
+
+var (
+	synonymsOfCommands = sync.OnceValue(func() []synonym { return parseSynonyms(commandSynonyms) })
+	synonymsOfFlags    = sync.OnceValue(func() []synonym { return parseSynonyms(flagSynonyms) })
+)
 
 func parseSynonyms(text string) (all []synonym) {
 	for line := range strings.Lines(text) {
@@ -72,7 +78,7 @@ func findSynonym(root *cobra.Command, words []string) (best synonym, rest []stri
 		words[0] = cmd.Name()
 	}
 
-	for _, entry := range parseSynonyms(commandSynonyms) {
+	for _, entry := range synonymsOfCommands() {
 		if len(entry.words) > len(best.words) && entry.matches(words...) {
 			best = entry
 		}
@@ -83,7 +89,7 @@ func findSynonym(root *cobra.Command, words []string) (best synonym, rest []stri
 
 // findFlagSynonym returns the first synonym of a flag that applies to cmd and has one of the operators.
 func findFlagSynonym(cmd *cobra.Command, flag string, operators ...string) (synonym, bool) {
-	for _, entry := range parseSynonyms(flagSynonyms) {
+	for _, entry := range synonymsOfFlags() {
 		if entry.matches(flag) && slices.Contains(operators, entry.operator) && entry.appliesTo(cmd) {
 			return entry, true
 		}
