@@ -19,7 +19,7 @@ export GOFLAGS := -gcflags=all=-dwarf=false $(filter-out -trimpath -tags=% -gcfl
 # Tests run the programs from `make build` instead of building their own.
 export MUSTER_TEST_BIN := $(CURDIR)/bin
 
-.PHONY: help build packages setup test test-lab test-full test-parts race check fuzz fuzz-templates bench bench-agent demo demo-provision clean
+.PHONY: help build packages setup test test-slow test-lab test-full test-parts race check fuzz fuzz-templates bench bench-agent demo demo-provision clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
@@ -59,11 +59,13 @@ setup: ## install what check and the lab tests need, after asking (needs root on
 check: ## check formatting, lint, shell scripts, the web interface's types, go.mod and generated files
 	@scripts/check
 
-# The random attacks in test/revisions use one core for several minutes, so that package starts first.
-test: build ## run the tests that need only Go; they need no root and don't change the machine
-	@scripts/gotest -timeout=25m ./test/revisions ./...
+# test/gotest/parts.go lists the tests of the next five targets, and the programs that each of them installs.
+test: build ## run the quick tests; they need only Go, and don't change the machine
+	@scripts/gotest -quick
 
-# test/gotest/parts.go lists the tests of the next three targets, and the programs that each of them installs.
+test-slow: build ## run the other tests that need only Go, such as the end-to-end tests
+	@scripts/gotest -part ci-slow
+
 race: build ## run the core packages' short tests under the race detector
 	@scripts/gotest -part ci-race
 

@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [check, test, race]
+        target: [check, test, test-slow, race]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:

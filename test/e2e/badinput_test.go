@@ -28,9 +28,9 @@ import (
 // badHost is the host of the test's agent.
 const badHost = "web1"
 
-// TestBadInput gives the programs invalid input. Each time the user must see what to change, and the state of
+// TestProgramsRefuseBadInput gives the programs invalid input. Each time the user must see what to change, and the state of
 // the cluster must stay the same.
-func TestBadInput(t *testing.T) {
+func TestProgramsRefuseBadInput(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
 	token := r.enrollToken(1)

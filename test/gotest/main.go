@@ -3,6 +3,7 @@
 // Usage:
 //
 //	gotest ARGUMENT...               run go test with the arguments
+//	gotest -quick                    run the tests of make test
 //	gotest -only TAG ARGUMENT...     run only the tests in files with the build tag; packages must start with ./
 //	gotest -part [NAME...]           run the named parts, or all parts of make test-full
 //	gotest -parts                    list the parts of make test-full
@@ -66,6 +67,8 @@ func run(args []string, out io.Writer) error {
 
 	var err error
 	switch mode {
+	case "-quick":
+		err = runQuick(r)
 	case "-part":
 		err = runParts(r, args[1:])
 	case "-only":
@@ -87,6 +90,32 @@ func listParts(out io.Writer) {
 			fmt.Fprintf(out, "%-13s %s\n", p.name, p.summary)
 		}
 	}
+}
+
+// runQuick runs the tests without a build tag, except for the slow ones.
+func runQuick(r *report) error {
+	tests, err := findTests(".")
+	if err != nil {
+		return err
+	}
+
+	quick, slow, err := splitUntagged(tests)
+	if err != nil {
+		return err
+	}
+
+	packages := packagesOf(quick)
+	r.packages = len(packages)
+	fmt.Fprintf(r.out, "Testing %d packages, the largest first. Two cores need about five minutes, plus the first build.\n",
+		len(packages))
+
+	args := slices.Concat(tagFlags(""), []string{"-timeout=25m", "-skip=" + patternOf(slow)}, packages)
+	if err := goTest(r, invocation{env: []string{rareCollections}, args: args}); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(r.out, "Skipped %d slow tests, which make test-slow runs.\n", len(slow))
+	return nil
 }
 
 // runTagged runs the tests that have a build tag. args are the tag, followed by flags and packages for go test.
@@ -191,8 +220,8 @@ type invocation struct {
 // goTest runs the invocations one after the other and adds their results to the report. Failed tests are not an error.
 func goTest(r *report, runs ...invocation) error {
 	for _, inv := range runs {
-		// make check runs vet. Without debug information, the test binaries link faster.
-		args := append([]string{"test", "-json", "-count=1", "-vet=off", "-ldflags=-w"}, inv.args...)
+		// make check runs vet. Without symbols and debug information, the test binaries link faster.
+		args := append([]string{"test", "-json", "-count=1", "-vet=off", "-ldflags=-s -w"}, inv.args...)
 		cmd := exec.Command("go", args...)
 		cmd.Dir = inv.dir
 		cmd.Env = append(cmd.Environ(), inv.env...)

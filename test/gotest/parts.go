@@ -9,16 +9,52 @@ const (
 // parts returns the parts of CI, followed by the parts of make test-full.
 //
 // A test belongs to the first part that selects it, so parts that name tests come before parts that take the rest of a
-// package or a build tag. Tests without a tag run in make test. A part selects them only if they do more with
-// MUSTER_LONG, need something that CI lacks, or are outside the main module.
+// package or a build tag. Tests without a tag run in make test, unless slowPart selects them. A part of make
+// test-full selects them only if they do more with MUSTER_LONG, need something that CI lacks, or are outside the main
+// module.
 //
-// On two cores, a part of make test-full must finish in 60 minutes, and all of .ci/run in 25.
+// On two cores, make test must finish in 5 minutes, all of .ci/run in 20, and a part of make test-full in 60.
 func parts() []part {
 	return append(ciParts(), fullParts()...)
 }
 
+// slowPart returns the tests that need only Go, but don't fit into make test. Try to make a test cheaper before you
+// add it.
+func slowPart() part {
+	return part{
+		name:    "ci-slow",
+		summary: "whole installations, failures in clusters, and inputs at their limits",
+		inCI:    true,
+		tests: []selector{
+			// These start many processes.
+			untagged("./test/e2e"),
+			untagged("./test/guides", "TestPagesShowWhatTheirCommandsPrint"),
+			untagged("./test/monitoring", "TestNodeHasTheDocumentedMetrics"),
+			untagged("./agent/resource/git", "Test*Submodule*"),
+
+			// These run clusters under load, or wait for their timeouts.
+			untagged("./cluster", "TestLeader*", "TestRestore*", "Test*UnderLoad", "Test*Slow*", "Test*Quorum*",
+				"TestLinearizableUnderFaults", "TestFlippedBitInEachFile", "TestBusyCluster*", "Test*Replaced*"),
+
+			// These send many requests to every route, or reach a limit.
+			untagged("./api", "TestHostileInputOnEveryRoute", "TestRandomPlansMatchWrites", "TestProposedEditsReveal*",
+				"TestEachGroupCanDo*", "TestEveryReadCosts*", "TestDeletingManyHosts", "TestDeletionTooLarge*",
+				"TestLongLinkChains", "TestNoRouteGoesAroundAGate", "TestEveryWriteIsBoundByItsPlan"),
+			untagged("./cmd/muster/internal/cli", "TestLargeSite*", "TestManyFiles*", "TestEveryFieldHasAnEffect"),
+			untagged("./core/change/orchestrate", "Test*Thousands*", "TestFilesBeyondTheLimitsAreRefused"),
+			untagged("./core/change/plan", "TestPreviewFailsWhenItsTemplatesExhaust*"),
+			untagged("./fsm/state", "TestHeapDoesNotGrowWithHistory"),
+			untagged("./internal/freemarker", "TestEachLimitCutsOff"),
+			untagged("./test/costs"),
+			untagged("./test/revisions", "TestApproverSeesNewSecretsOfHostsThatThePlanOmits", "Test*AtTheLimit*",
+				"TestReferencesOfAHostShareALimit"),
+		},
+	}
+}
+
 func ciParts() []part {
 	return []part{
+		slowPart(),
 		{
 			name:    "ci-race",
 			summary: "the core packages under the race detector",

@@ -6,15 +6,18 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
 const repository = "../.."
 
+var repositoryTests = sync.OnceValues(func() ([]test, error) { return findTests(repository) })
+
 // assignRepository returns all tests of the repository, and the part of each test that has one.
 func assignRepository(t *testing.T) ([]test, map[test]part) {
 	t.Helper()
-	tests, err := findTests(repository)
+	tests, err := repositoryTests()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,10 +48,25 @@ func TestEveryTestRunsInMakeTestOrInAPart(t *testing.T) {
 	}
 }
 
+// go test skips by name in all packages, so a namesake of a slow test might run nowhere.
+func TestSlowTestsHaveNoNamesakes(t *testing.T) {
+	tests, _ := assignRepository(t)
+	quick, slow, err := splitUntagged(tests)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, q := range quick {
+		if i := slices.IndexFunc(slow, func(s test) bool { return s.name == q.name }); i >= 0 {
+			t.Errorf("%s is in both %s and %s: rename one of them", q.name, q.file, slow[i].file)
+		}
+	}
+}
+
 // CI enables neither long tests nor the published client. A test that asks for one of them would never run completely
 // unless make test-full selects it.
 func TestOptInTestsBelongToTestFull(t *testing.T) {
-	optIn := regexp.MustCompile(`testenv\.(IsLong|Long|RequireLong|PublishedClient)\(`)
+	optIn := regexp.MustCompile(`testenv\.(IsLong|Long|Seeds|RequireLong|PublishedClient)\(`)
 	tests, partOf := assignRepository(t)
 	for _, test := range tests {
 		if p, hasPart := partOf[test]; hasPart && !p.inCI {

@@ -74,6 +74,9 @@ type report struct {
 	running map[string]*packageRun
 	results []*result // of finished packages
 	failed  bool
+
+	packages int // how many will run, or 0 if that is unknown
+	finished int
 }
 
 func newReport(out io.Writer) *report {
@@ -203,16 +206,22 @@ func (r *report) finishPackage(p *packageRun, e event) {
 		hasFailedTest = hasFailedTest || res.action == actionFail
 	}
 
+	r.finished++
+	progress := ""
+	if r.packages > 0 {
+		progress = fmt.Sprintf("%3d/%d ", r.finished, r.packages)
+	}
+
 	switch e.Action {
 	case actionPass:
-		fmt.Fprintf(r.out, "ok   %6.1f s  %s\n", e.Elapsed, p.name)
+		fmt.Fprintf(r.out, "%sok   %6.1f s  %s\n", progress, e.Elapsed, p.name)
 	case actionFail:
 		r.printLines(p.crash)
 		if !hasFailedTest {
 			r.printExcerpt(p.result("").output)
 		}
 
-		fmt.Fprintf(r.out, "FAIL %6.1f s  %s\n", e.Elapsed, p.name)
+		fmt.Fprintf(r.out, "%sFAIL %6.1f s  %s\n", progress, e.Elapsed, p.name)
 	}
 }
 

@@ -15,12 +15,16 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 )
 
 // benchModule is the directory of the only module with tests besides the main module.
 const benchModule = "test/bench"
+
+// rareCollections makes the compiler and the tests use more memory and less time.
+const rareCollections = "GOGC=300"
 
 var (
 	testName = regexp.MustCompile(`^(Test|Fuzz)($|[^a-z])`)
@@ -162,6 +166,11 @@ func assign(parts []part, tests []test) (map[string][]test, error) {
 				assigned[p.name] = append(assigned[p.name], selected...)
 			}
 		}
+
+		// Like the tests of make test, the slow ones may run again with MUSTER_LONG.
+		if p.name == slowPart().name {
+			remaining = append(remaining, assigned[p.name]...)
+		}
 	}
 
 	return assigned, errors.Join(errs...)
@@ -211,7 +220,12 @@ func (p part) invocations(tests []test) []invocation {
 	}
 
 	if p.inCI {
-		return invocations(tests, []string{"-timeout=20m"})
+		runs := invocations(tests, []string{"-timeout=20m"})
+		if p.name == slowPart().name {
+			runs[0].env = []string{rareCollections}
+		}
+
+		return runs
 	}
 
 	runs := invocations(tests, []string{"-timeout=60m"})
@@ -234,7 +248,7 @@ func raceInvocation(packages []string) invocation {
 		args = append(args, "-gcflags=golang.org/x/crypto/"+hash+"=-race=false")
 	}
 
-	return invocation{env: []string{"CGO_ENABLED=1", "GOGC=300"}, args: append(args, packages...)}
+	return invocation{env: []string{"CGO_ENABLED=1", rareCollections}, args: append(args, packages...)}
 }
 
 // invocations returns a run of go test for each combination of module and build tag among the tests.
@@ -248,17 +262,39 @@ func invocations(tests []test, flags []string) []invocation {
 	var runs []invocation
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
 		group := groups[key]
-		var names []string
-		for _, t := range group {
-			names = append(names, t.name)
-		}
-
-		filter := "-run=^(" + strings.Join(names, "|") + ")$"
+		filter := "-run=" + patternOf(group)
 		args := slices.Concat(tagFlags(group[0].tag), flags, []string{filter}, packagesOf(group))
 		runs = append(runs, invocation{dir: group[0].module(), args: args, tests: group})
 	}
 
 	return runs
+}
+
+// patternOf returns the regular expression with which go test matches the names of the tests.
+func patternOf(tests []test) string {
+	var names []string
+	for _, t := range tests {
+		names = append(names, t.name)
+	}
+
+	return "^(" + strings.Join(names, "|") + ")$"
+}
+
+// splitUntagged separates the tests of make test from the tests of slowPart.
+func splitUntagged(tests []test) (quick, slow []test, err error) {
+	assigned, err := assign([]part{slowPart()}, tests)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	slow = assigned[slowPart().name]
+	for _, t := range tests {
+		if t.tag == "" && t.module() == "." && !slices.Contains(slow, t) {
+			quick = append(quick, t)
+		}
+	}
+
+	return quick, slow, nil
 }
 
 // tagFlags returns the flags that compile the tests with a build tag, and limit how many of them run concurrently.
@@ -270,8 +306,8 @@ func tagFlags(tag string) []string {
 		return []string{"-tags=load,nomsgpack", "-p=1"}
 	case "torture": // a test needs the machine to itself
 		return []string{"-tags=torture,nomsgpack", "-p=1", "-parallel=1"}
-	default:
-		return []string{"-tags=nomsgpack"}
+	default: // many packages wait for timers or disks
+		return []string{"-tags=nomsgpack", fmt.Sprint("-p=", runtime.GOMAXPROCS(0)+1)}
 	}
 }
 
