@@ -101,7 +101,9 @@ func (c *Type) withSnapshot(ctx context.Context, do func(snap snapshot) error) e
 	defer c.mu.Unlock()
 
 	lock, script, err := lockAndReadScript()
-	defer lock.Close()
+	if lock != nil {
+		defer lock.Close()
+	}
 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the firewall rules: %w", err)

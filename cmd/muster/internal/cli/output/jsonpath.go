@@ -114,7 +114,7 @@ func parseExpression(s string) (e jp.Expr, err error) {
 	}
 
 	if e, err = jp.ParseString(s); err != nil {
-		return nil, fmt.Errorf("-o jsonpath: %q is not a JSONPath (RFC 9535): %s", s, err)
+		return nil, fmt.Errorf("-o jsonpath: %q is not a JSONPath (RFC 9535): %w", s, err)
 	}
 
 	return e, nil
