@@ -103,7 +103,7 @@ func TestUserCannotDisguiseCause(t *testing.T) {
 	const sudo = "STAMP h sudo:    admin : TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND="
 	padding := strings.Repeat("\u2800", maxText) // printable, but blank
 	ranBy := func(program string) string {
-		return strings.Replace(auditEvent, `auid=0 exe="/usr/bin/vim"`, fmt.Sprintf("auid=1001 uid=1001 exe=%X", program), 1)
+		return strings.Replace(auditEvent, `auid=0 exe="/usr/bin/vim"`, fmt.Sprintf("auid=987654 uid=987654 exe=%X", program), 1)
 	}
 	moment := yesterday()
 	for _, s := range []sample{
@@ -116,9 +116,9 @@ func TestUserCannotDisguiseCause(t *testing.T) {
 		{"auth.log", sudo + "rm /etc/`by_alice/..\n", "files", "/etc/x",
 			"unverified, from syslog: `sudo rm /etc` by admin on pts/0"},
 		{"audit/audit.log", ranBy("/bin (7) in a login of alice"), "files", "/etc/a b",
-			"the process ... (99) in a login of 1001"},
+			"the process ... (99) in a login of 987654"},
 		{"audit/audit.log", ranBy("/tmp/muster-agent"), "files", "/etc/a b",
-			"the process /tmp/muster-agent (99) in a login of 1001"},
+			"the process /tmp/muster-agent (99) in a login of 987654"},
 	} {
 		if got := s.finder(t, moment).Find(t.Context(),
 			Drift{Type: s.resourceType, ID: s.id, Since: moment}); got != s.want {
