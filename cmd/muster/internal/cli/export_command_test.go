@@ -6,6 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/core/coretest"
+	"github.com/muster-hq/muster/core/host/enrollment"
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/systems"
 )
 
 // movingSite has the applications, roles and hosts of the organization that moves. Every secret contains "planted".
@@ -88,6 +96,7 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 	t.Parallel()
 	source := newShell(t).fillWithSecrets()
 	target := exported{newShell(t), filepath.Join(source.dir, "moved")}
+	source.enrollDebian()
 	source.ok("export --with-secrets " + target.folder)
 	target.ok("validate " + target.folder)
 	out, errs, code := target.run("apply --detach " + target.folder)
@@ -97,6 +106,7 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 
 	target.ok("promote Prod --yes --detach")
 	target.unchanged()
+	target.enrollDebian()
 	expectSame := func(line string) {
 		t.Helper()
 		want := source.ok(line)
@@ -112,7 +122,12 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 		expectSame(listApps)
 		for app := range strings.FieldsSeq(source.ok(listApps)) {
 			for file := range strings.FieldsSeq(source.ok(get + "applications/" + app + " -o jsonpath=$.files[*].name")) {
-				expectSame(hostPath + "/applications/" + app + "/files/" + file)
+				render := hostPath + "/applications/" + app + "/files/" + file
+				if _, errs, _ := source.run(render); strings.Contains(errs, "has no file") { // its condition is false
+					target.expect(render, exitFailed, "has no file")
+				} else {
+					expectSame(render)
+				}
 			}
 		}
 	}
@@ -142,6 +157,23 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 	}
 
 	target.expectSecretsArePrivate()
+}
+
+// enrollDebian enrolls a Debian machine for each host of movingSite, because the library's applications read facts.
+func (sh *shell) enrollDebian() {
+	sh.t.Helper()
+	w := &coretest.World{T: sh.t, DB: sh.db, Org: lookup.Organizations(sh.db.Local())[0].ID}
+	for name, envName := range map[string]string{"shop1": "Prod", "db1": "Prod", "shop2": "Test"} {
+		env, err := lookup.ByName[model.EnvironmentRow](sh.db.Local(), w.Org, envName)
+		w.Must(err)
+		w.Env = env.ID
+		w.Token(name, 1, time.Time{})
+		w.Do(func(tx *state.Tx) error { return enrollment.SetTokenHosts(tx, w.Org, name, "", true) })
+
+		request := coretest.Enrollment(name, name, name)
+		request.Report = enrollment.ReportFacts(model.ToJSON(systems.Supported()[0].SampleFacts()))
+		w.Do(func(tx *state.Tx) error { return coretest.Err(enrollment.Enroll(tx, request)) })
+	}
 }
 
 // expectSecretsArePrivate checks that neither other users nor Git get a file with a planted secret.
