@@ -109,7 +109,8 @@ func runQuick(r *report) error {
 	fmt.Fprintf(r.out, "Testing %d packages, the largest first. Two cores need about five minutes, plus the first build.\n",
 		len(packages))
 
-	args := slices.Concat(tagFlags(""), []string{"-timeout=25m", "-skip=" + patternOf(slow)}, packages)
+	skip := "-skip=" + patternOf(inPackages(slow, packages))
+	args := slices.Concat(tagFlags(""), []string{"-timeout=25m", skip}, packages)
 	if err := goTest(r, invocation{env: []string{rareCollections}, args: args}); err != nil {
 		return err
 	}

@@ -30,24 +30,29 @@ func slowPart() part {
 			untagged("./test/e2e"),
 			untagged("./test/guides", "TestPagesShowWhatTheirCommandsPrint"),
 			untagged("./test/monitoring", "TestNodeHasTheDocumentedMetrics"),
+			untagged("./test/demo", "TestDemo?*"),
 			untagged("./agent/resource/git", "Test*Submodule*"),
 
-			// These run clusters under load, or wait for their timeouts.
-			untagged("./cluster", "TestLeader*", "TestRestore*", "Test*UnderLoad", "Test*Slow*", "Test*Quorum*",
-				"TestLinearizableUnderFaults", "TestFlippedBitInEachFile", "TestBusyCluster*", "Test*Replaced*"),
+			// Each of these starts a cluster.
+			untagged("./cluster"),
 
-			// These send many requests to every route, or reach a limit.
+			// These render the whole library for every system.
+			untagged("./library", "TestEveryApplicationExpandsOnEachOfItsSystems"),
+			untagged("./cmd/muster/internal/sitecheck", "TestExamplesAndLibraryHaveNoFindings"),
+
+			// These try every route or command in many ways, or reach a limit.
 			untagged("./api", "TestHostileInputOnEveryRoute", "TestRandomPlansMatchWrites", "TestProposedEditsReveal*",
 				"TestEachGroupCanDo*", "TestEveryReadCosts*", "TestDeletingManyHosts", "TestDeletionTooLarge*",
 				"TestLongLinkChains", "TestNoRouteGoesAroundAGate", "TestEveryWriteIsBoundByItsPlan"),
-			untagged("./cmd/muster/internal/cli", "TestLargeSite*", "TestManyFiles*", "TestEveryFieldHasAnEffect"),
+			untagged("./cmd/muster/internal/cli", "TestLargeSite*", "TestManyFiles*", "TestEvery*HasAnEffect"),
+			untagged("./cmd/muster", "TestEveryFormerCommand*"),
 			untagged("./core/change/orchestrate", "Test*Thousands*", "TestFilesBeyondTheLimitsAreRefused"),
 			untagged("./core/change/plan", "TestPreviewFailsWhenItsTemplatesExhaust*"),
 			untagged("./fsm/state", "TestHeapDoesNotGrowWithHistory"),
 			untagged("./internal/freemarker", "TestEachLimitCutsOff"),
 			untagged("./test/costs"),
 			untagged("./test/revisions", "TestApproverSeesNewSecretsOfHostsThatThePlanOmits", "Test*AtTheLimit*",
-				"TestReferencesOfAHostShareALimit"),
+				"TestReferencesOfAHostShareALimit", "TestOperatorsCannotRunTheirOwnCode"),
 		},
 	}
 }

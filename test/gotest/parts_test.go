@@ -56,6 +56,7 @@ func TestSlowTestsHaveNoNamesakes(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	slow = inPackages(slow, packagesOf(quick))
 	for _, q := range quick {
 		if i := slices.IndexFunc(slow, func(s test) bool { return s.name == q.name }); i >= 0 {
 			t.Errorf("%s is in both %s and %s: rename one of them", q.name, q.file, slow[i].file)

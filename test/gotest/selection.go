@@ -297,6 +297,11 @@ func splitUntagged(tests []test) (quick, slow []test, err error) {
 	return quick, slow, nil
 }
 
+// inPackages returns the tests that are in one of the packages.
+func inPackages(tests []test, packages []string) []test {
+	return slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return !slices.ContainsFunc(packages, t.isIn) })
+}
+
 // tagFlags returns the flags that compile the tests with a build tag, and limit how many of them run concurrently.
 func tagFlags(tag string) []string {
 	switch tag {
