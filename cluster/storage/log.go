@@ -178,7 +178,7 @@ func Open(o Options) (*Storage, error) {
 		if _, err := os.Stat(path); other != o.Store && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf(
 				"the raft log in %s is kept by the store %q, and this node is configured to use %q: set raft-store to %q, "+
-					"or remove the node from its cluster, empty its data directory and let it join again",
+					"or, if the cluster has other nodes, remove this node, empty its data directory and let it join again",
 				o.Dir, other, o.Store, other)
 		}
 	}

@@ -79,6 +79,19 @@ func (t *Tree) writeDocuments(w siteWriter, site string) error {
 	return writeYAML(SiteFile, top, w.file)
 }
 
+// ExportWarnings names what a site can't express about a fetched tree: an application that a host has only through a
+// role, but with settings or services of its own.
+func (t *Tree) ExportWarnings() (warnings []string) {
+	for _, o := range t.Objects {
+		if isByRole(o) {
+			warnings = append(warnings, o.Title()+" has its own settings or services, so the site installs it directly: "+
+				"once you apply the site, the host keeps the application even if it leaves the role")
+		}
+	}
+
+	return warnings
+}
+
 // DeclaredIDs returns the IDs of the objects and settings in the server's tree t that a site declares.
 func (t *Tree) DeclaredIDs(site *Tree) (ids []string) {
 	onServer := t.byPath()

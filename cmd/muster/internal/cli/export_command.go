@@ -23,7 +23,10 @@ omitted and listed. DIR defaults to the current directory.
 To copy the organization to another cluster, pass --with-secrets, and run muster apply there. The
 site then lists every host, and reads each secret from a file in DIR/secrets. Those files are not
 encrypted, but only you can read them, and Git ignores them. You need the secrets permission in the
-whole organization.`,
+whole organization.
+
+An export has the latest configuration, including changes that still wait for a rollout or a
+promotion. To move an organization, follow the steps in docs/reference/cluster.md.`,
 		example: "  muster export ./site --org acme\n  muster export ./acme --org acme --with-secrets",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("with-secrets", false, "write the secrets to private files that the site refers to")
@@ -56,6 +59,7 @@ func exportSite(s *session, dir, org string) error {
 		return err
 	}
 
+	s.noteWarnings(tree.ExportWarnings())
 	for _, name := range tree.Masked() {
 		s.note("%s", output.OneLine("secret omitted: "+name))
 	}

@@ -97,8 +97,13 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 	source := newShell(t).fillWithSecrets()
 	target := exported{newShell(t), filepath.Join(source.dir, "moved")}
 	source.enrollDebian()
-	source.ok("export --with-secrets " + target.folder)
-	target.ok("validate " + target.folder)
+	source.expect("export --with-secrets "+target.folder, exitDone, "Prod/shop1/shop has its own settings")
+
+	// Whoever removed a generated secret because of a warning would replace it on the host.
+	if out, errs, code := target.run("validate " + target.folder); code != exitDone || strings.Contains(out+errs, "cookie") {
+		t.Errorf("validate: exit %d, %s%s", code, out, errs)
+	}
+
 	out, errs, code := target.run("apply --detach " + target.folder)
 	if code != exitDone || strings.Contains(out+errs, "planted") {
 		t.Fatalf("apply: exit %d, %s%s", code, out, errs)
@@ -150,8 +155,14 @@ func TestExportWithSecretsCopiesAnOrganizationToAnotherCluster(t *testing.T) {
 	}
 
 	// The same values are secret in the copy.
+	_, got, _ := target.run("export " + t.TempDir())
 	_, want, _ := source.run("export " + t.TempDir())
-	target.expect("export "+t.TempDir(), exitDone, want)
+	for line := range strings.Lines(want) {
+		if strings.Contains(line, "secret omitted") && !strings.Contains(got, line) {
+			t.Errorf("an export of the copy doesn't print %q", line)
+		}
+	}
+
 	if _, err := os.Stat(filepath.Join(target.folder, "applications/postgresql.yaml")); err == nil {
 		t.Error("the site has its own copy of a library application")
 	}

@@ -110,7 +110,7 @@ func (c *checker) checkSettingTexts() {
 	for _, s := range c.settings {
 		c.checkLiteral(s, s.node, used)
 		key := s.row.BaseKey()
-		if used[key] || len(c.applications) == 0 || c.isMentionedElsewhere(key) {
+		if used[key] || len(c.applications) == 0 || c.isMentionedElsewhere(key) || c.isGeneratedSecret(s) {
 			continue
 		}
 
@@ -121,6 +121,18 @@ func (c *checker) checkSettingTexts() {
 			c.warn(s.node, "nothing in this site reads the setting %q: remove it, or correct its key", s.Key)
 		}
 	}
+}
+
+// isGeneratedSecret reports whether a host's setting APPLICATION:KEY supplies a secret that Muster would generate.
+func (c *checker) isGeneratedSecret(s *setting) bool {
+	name, key := model.SplitKey(s.Key)
+	app := c.application(name)
+	if s.owner.Type.Name != "host" || app == nil || app.row == nil {
+		return false
+	}
+
+	param := model.ParameterFor(app.row, key)
+	return param != nil && param.Generate > 0
 }
 
 // usedKeys returns the keys that the site's applications declare or read. isComplete is false if they may read others.
