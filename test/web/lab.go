@@ -125,7 +125,7 @@ func (l *Lab) commandFault(t testing.TB, line string) string {
 	shell.Env = []string{"PATH=" + l.Bin(t), "MUSTER_SERVER=http://127.0.0.1:1/api"}
 	out, _ := shell.CombinedOutput() // it always fails; the text says how far it came
 	if regexp.MustCompile(
-		`unknown (command|flag|shorthand)|: see muster .*--help|invalid argument|Usage:\n.* COMMAND\n|/bin/sh:`).
+		`unknown (command|flag|shorthand)|[:;] see muster .*--help|invalid argument|Usage:\n.* COMMAND\n|/bin/sh:`).
 		Match(out) {
 		return string(out)
 	}
