@@ -31,7 +31,7 @@ func TestSecondClickAfterLostAnswersWritesNothing(t *testing.T) {
 func TestDraftHasOnlyEditedFieldsAndEndsWithSignOut(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Shared browser")
-	p := s.NewUser("drafter", "{O}/groups/admin").Open("{O}/webhooks")
+	p := s.NewUser("signs-out", "{O}/groups/admin").Open("{O}/webhooks")
 	p.Click("Add webhook")
 	p.Fill("Name", "private")
 	p.Wait(`Object.values(localStorage).includes('{"name":"private"}')`)
