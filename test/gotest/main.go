@@ -106,7 +106,7 @@ func runQuick(r *report) error {
 
 	packages := packagesOf(quick)
 	r.packages = len(packages)
-	fmt.Fprintf(r.out, "Testing %d packages, the largest first. Two cores need about five minutes, plus the first build.\n",
+	fmt.Fprintf(r.out, "Testing %d packages, the largest first. This takes several minutes on two cores.\n",
 		len(packages))
 
 	skip := "-skip=" + patternOf(inPackages(slow, packages))
