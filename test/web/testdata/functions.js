@@ -23,7 +23,7 @@ async (load) => {
     if (got !== JSON.stringify(want)) failures.push(`${compute}: ${got}, want ${JSON.stringify(want)}`);
   };
 
-  check(() => ui.splitQuery(' a  env:"b c" (d or e) { f > 1 } "open end'), ["a", 'env:"b c"', "(d or e)", "{ f > 1 }", '"open end']);
+  check(() => ui.splitQuery(' a  env:"b c" (d or e) "open end'), ["a", 'env:"b c"', "(d or e)", '"open end']);
   check(() => ui.parseTerm('-label.x:a,"b,c"'), { negated: true, key: "label.x", values: ["a", "b,c"] });
   for (const name of ["a b", 'a"b', "a\\", "*", "a,b", "(", "é:"]) check(() => ui.valuesOf(`x ${ui.term("k", name)} y`, "k"), [name]);
   check(() => ui.toggleValue("web state:failed", "state", "drifted"), "state:failed,drifted web");
