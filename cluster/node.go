@@ -216,7 +216,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
-	n.rpc = newRPC(n.mux, n.handleRequest, n.cfg.Timing.QueueBytes, n.log)
+	n.rpc = newRPC(n.mux, n.handleRequest, n.cfg.Timing, n.log)
 
 	// Authorization reads raft's configuration and the member rows, so it can begin only now.
 	n.membership.Store(membershipOf(n.Local()))

@@ -35,6 +35,8 @@ type rpc struct {
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
 
+	maxSilence time.Duration // see link
+
 	mu    sync.Mutex
 	links map[linkKey]*link
 }
@@ -50,8 +52,16 @@ type linkKey struct {
 	sample        bool
 }
 
-func newRPC(mux *transport.Mux, h handler, maxBytes int, log *slog.Logger) *rpc {
-	r := &rpc{mux: mux, handle: h, max: int64(maxBytes), log: log, links: map[linkKey]*link{}}
+func newRPC(mux *transport.Mux, h handler, timing Timing, log *slog.Logger) *rpc {
+	r := &rpc{
+		mux:        mux,
+		handle:     h,
+		max:        int64(timing.QueueBytes),
+		maxSilence: timing.Attempt,
+		log:        log,
+		links:      map[linkKey]*link{},
+	}
+
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -169,6 +179,10 @@ func (r *rpc) link(ctx context.Context, key linkKey) (*link, error) {
 		}
 
 		l = &link{ready: make(chan struct{}), dead: make(chan struct{}), pending: map[uint64]chan frame{}}
+		if !key.sample { // a late sample must stop using the network at once
+			l.maxSilence = r.maxSilence
+		}
+
 		r.links[key] = l
 		r.wg.Go(func() { r.dial(key.addr, l) })
 	}
@@ -212,7 +226,7 @@ func (r *rpc) dial(addr string, l *link) {
 
 		l.mu.Lock()
 
-		// link.call uses this to tell a slow request from a dead connection.
+		// failIfSilent uses this to tell a slow request from a dead connection.
 		l.lastResponse = time.Now()
 		waiter := l.pending[f.id]
 		delete(l.pending, f.id)
@@ -228,7 +242,8 @@ func (r *rpc) dial(addr string, l *link) {
 // link is the client side of a connection to another node. It breaks once and is then replaced.
 type link struct {
 	ready, dead chan struct{}
-	bytes       atomic.Int64 // of unanswered requests
+	bytes       atomic.Int64  // of unanswered requests
+	maxSilence  time.Duration // how long a request must go without any response before its timeout breaks the link
 
 	mu           sync.Mutex
 	out          *sender // nil until ready
@@ -310,16 +325,31 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	case <-ctx.Done():
 		l.mu.Lock()
 		delete(l.pending, id)
-		silent := l.lastResponse.Before(sent)
 		l.mu.Unlock()
 
-		// If nothing at all has arrived since we sent the request, assume that the connection is dead. TCP would take minutes
-		// to notice.
-		if silent && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			l.fail(errors.New("the node does not answer"))
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			l.failIfSilent(sent)
 		}
 
 		return nil, fmt.Errorf("%w: %w", errUnknown, context.Cause(ctx))
+	}
+}
+
+// failIfSilent breaks the link if nothing at all has arrived since a request was sent. TCP would take minutes to notice
+// that the connection is dead.
+func (l *link) failIfSilent(sent time.Time) {
+	// Other calls share the connection, so one caller's short timeout must not decide for them.
+	if left := l.maxSilence - time.Since(sent); left > 0 {
+		time.AfterFunc(left, func() { l.failIfSilent(sent) })
+		return
+	}
+
+	l.mu.Lock()
+	isSilent := l.lastResponse.Before(sent)
+	l.mu.Unlock()
+
+	if isSilent {
+		l.fail(errors.New("the node does not answer"))
 	}
 }
 

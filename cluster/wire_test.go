@@ -114,14 +114,15 @@ func TestMemberProblems(t *testing.T) {
 	}
 }
 
-func TestRPC(t *testing.T) {
+// startRPCPair starts the nodes alfa and bravo, and returns alfa and the address of bravo.
+func startRPCPair(t *testing.T, timing Timing, handle handler) (*rpc, string) {
+	t.Helper()
 	ca, err := pki.NewAuthority("c")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	stuck := make(chan struct{})
-	end := func(name string) *rpc {
+	start := func(name string) *rpc {
 		id, err := ca.Issue(pki.Subject{Name: name}, pki.Never())
 		if err != nil {
 			t.Fatal(err)
@@ -133,18 +134,7 @@ func TestRPC(t *testing.T) {
 		}
 
 		mux := transport.New(ln, pki.NewHolder(id, nil), transport.Options{})
-		r := newRPC(mux, func(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error) {
-			switch op {
-			case 's':
-				close(stuck)
-				<-ctx.Done()
-				return nil, ctx.Err()
-			case 'f':
-				return nil, errNotLeading
-			}
-
-			return append([]byte(peer.Name+":"), body...), nil
-		}, 1<<20, slog.New(slog.DiscardHandler))
+		r := newRPC(mux, handle, timing.withDefaults(), slog.New(slog.DiscardHandler))
 		r.start()
 
 		t.Cleanup(func() {
@@ -155,9 +145,77 @@ func TestRPC(t *testing.T) {
 		return r
 	}
 
-	a := end("alfa")
-	b := end("bravo")
-	addr := b.mux.Addr().String()
+	return start("alfa"), start("bravo").mux.Addr().String()
+}
+
+func TestTimeoutEndsOtherCallsOnlyAfterLongSilence(t *testing.T) {
+	for name, test := range map[string]struct {
+		attempt  time.Duration
+		responds bool
+		want     error
+	}{
+		"late response": {attempt: time.Hour, responds: true},
+		"no response":   {attempt: 200 * time.Millisecond, want: errUnknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			arrived := make(chan struct{}, 2)
+			delay, respond := context.WithCancel(t.Context())
+			defer respond()
+
+			handle := func(context.Context, transport.Peer, byte, []byte) ([]byte, error) {
+				arrived <- struct{}{}
+				<-delay.Done()
+				return nil, nil
+			}
+
+			r, addr := startRPCPair(t, Timing{Attempt: test.attempt}, handle)
+			patient := make(chan error, 1)
+			go func() {
+				_, err := r.call(t.Context(), addr, opInfo, nil)
+				patient <- err
+			}()
+
+			<-arrived
+
+			// Unlike r.call, the link sends the request even if its deadline has passed.
+			l, err := r.link(t.Context(), linkKey{addr: addr})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			expired, cancel := context.WithTimeout(t.Context(), 0)
+			defer cancel()
+			if _, err := l.call(expired, opInfo, nil); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("the call with a timeout returned %v", err)
+			}
+
+			if test.responds {
+				respond()
+			}
+
+			if err := <-patient; !errors.Is(err, test.want) {
+				t.Errorf("the call without a timeout returned %v, want %v", err, test.want)
+			}
+		})
+	}
+}
+
+func TestRPC(t *testing.T) {
+	stuck := make(chan struct{})
+	handle := func(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error) {
+		switch op {
+		case 's':
+			close(stuck)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		case 'f':
+			return nil, errNotLeading
+		}
+
+		return append([]byte(peer.Name+":"), body...), nil
+	}
+
+	a, addr := startRPCPair(t, Timing{}, handle)
 	if out, err := a.call(t.Context(), addr, 'e', []byte("hi")); err != nil || string(out) != "alfa:hi" {
 		t.Errorf("%q, %v", out, err)
 	}
