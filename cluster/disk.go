@@ -149,7 +149,26 @@ const (
 	sluggishWrite = 100 * time.Millisecond
 	// sluggishPeriod is how long the leader's disk must stay much slower, so that a burst of other I/O is not enough.
 	sluggishPeriod = 3 * time.Second
+
+	slowerDisk = "this node's disk is much slower than the other voters' disks"
 )
+
+// checkDiskLag takes this node out of service while its disk is saturated and a majority has much faster disks. A
+// request waits for several writes on the node that serves it, so it can time out although none of them is stuck.
+func (n *Node) checkDiskLag(ctx context.Context) {
+	_, mean := n.disk.Disk.RecentWrites()
+	lags := n.disk.Disk.Saturated() && n.voterWithFasterDisk(ctx, mean) != ""
+	if lagged := n.diskLags.Swap(lags); lagged || !lags {
+		return
+	}
+
+	n.log.Warn("not ready: "+slowerDisk, "data", n.cfg.DataDir)
+
+	// An orderly transfer would wait for several more writes.
+	if n.IsLeader() {
+		n.stepDown(ctx, slowerDisk)
+	}
+}
 
 // watchDiskSpeed is the duty that transfers the leadership if this node's disk stays much slower than the disks of a
 // majority. Every commit waits for the leader's disk, so writes far below Timing.SlowWrite can overload the cluster.
@@ -164,7 +183,8 @@ func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
 		}
 
 		lastIndex = index
-		successor := n.voterWithFasterDisk(ctx)
+		shortest, _ := n.disk.Disk.RecentWrites()
+		successor := n.voterWithFasterDisk(ctx, shortest)
 		switch {
 		case successor == "":
 			slowSince = time.Time{}
@@ -172,7 +192,7 @@ func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
 			slowSince = time.Now()
 		case time.Since(slowSince) >= sluggishPeriod:
 			slowSince = time.Time{}
-			n.log.Warn("transferring leadership: this node's disk is much slower than the other voters' disks", "to", successor)
+			n.log.Warn("transferring leadership: "+slowerDisk, "to", successor)
 			if err := n.handOver(ctx, successor); err != nil && ctx.Err() == nil {
 				n.log.Warn("leadership could not be transferred, although this node's disk is slow", "error", err)
 			}
@@ -182,10 +202,10 @@ func (n *Node) watchDiskSpeed(ctx context.Context, _ *Lead) error {
 	return ctx.Err()
 }
 
-// voterWithFasterDisk returns the name of the best successor if this node's writes are sluggish, and a majority without
-// it writes much faster. Otherwise it returns "". All nodes store the same entries, so their durations are comparable.
-func (n *Node) voterWithFasterDisk(ctx context.Context) string {
-	own, _ := n.disk.Disk.RecentWrites()
+// voterWithFasterDisk returns the name of the best successor if own, the duration of this node's writes, is sluggish,
+// and a majority without it writes much faster. Otherwise it returns "". All nodes store the same entries, so their
+// durations are comparable.
+func (n *Node) voterWithFasterDisk(ctx context.Context, own time.Duration) string {
 	if own < sluggishWrite {
 		return ""
 	}

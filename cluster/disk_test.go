@@ -231,3 +231,16 @@ func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
 
 	t.Logf("the leader changed after %s", time.Since(start))
 }
+
+// No single write reaches Timing.SlowWrite, but a request on the follower would wait for several.
+func TestFollowerWithSaturatedDiskDoesNotCount(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 3, clustertest.StableLeader())
+	_, stop := keepWriting(t, c)
+	f := c.FollowerIndex()
+	c.SlowDisk(f, 1500*time.Millisecond)
+	waitUnhealthy(t, c, f, "disk is much slower")
+	c.SlowDisk(f, 0)
+	waitTolerance(t, c, 1)
+	stop()
+}

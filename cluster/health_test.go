@@ -213,10 +213,11 @@ func TestBusyClusterKeepsItsLeaderAndStaysReady(t *testing.T) {
 	leader := c.Leader()
 	term := leader.Store().Term()
 	for i := range 3 {
-		c.SlowDisk(i, 300*time.Millisecond)
+		c.SlowDisk(i, 600*time.Millisecond)
 	}
 
-	for range 4 {
+	// That many writes saturate the disks.
+	for range 7 {
 		must(t, leader.Update(t.Context(), increment("x")))
 		for _, n := range c.Nodes() {
 			must(t, n.Ready(), n.Serving().Err())

@@ -79,6 +79,7 @@ type Node struct {
 	serving   atomic.Pointer[servingPeriod]
 	restoring atomic.Bool // a restore runs on this node
 	stopping  atomic.Bool // set by AnnounceStop
+	diskLags  atomic.Bool // see checkDiskLag
 
 	membership  atomic.Pointer[membership]
 	authorizing atomic.Bool              // set once raft runs, so that other nodes can be authorized
@@ -265,6 +266,7 @@ func (n *Node) startBackground(bg context.Context) {
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.directoryChecker())
 	n.repeat(bg, healthInterval, n.readChecker())
 	n.repeat(bg, healthInterval, n.commitChecker())
+	n.repeat(bg, healthInterval, n.checkDiskLag)
 
 	if n.forming.Load() {
 		n.spawn(func() { n.awaitFounders(bg) })
@@ -629,7 +631,7 @@ func (n *Node) HasLeader() bool {
 }
 
 // Ready is the definition of a working member. It returns nil if this node works, and otherwise an Unavailable error
-// that says why not. A node works if its disk accepts writes, it knows a leader or did until a moment ago, it has all
+// that says why not. A node works if its disk keeps up, it knows a leader or did until a moment ago, it has all
 // cluster keys, the cluster has finished forming, it may vote and lead, and it has recently served a linearizable read.
 // Ready never blocks.
 func (n *Node) Ready() error {
@@ -644,6 +646,10 @@ func (n *Node) Ready() error {
 
 	if reason := n.disk.Disk.Blocked(); reason != "" {
 		return model.Errorf(model.Unavailable, "%s", reason)
+	}
+
+	if n.diskLags.Load() {
+		return model.Errorf(model.Unavailable, slowerDisk)
 	}
 
 	if n.hasLostLeader() {

@@ -10,6 +10,9 @@ import (
 // slowWriteMemory is how long a slow write counts as a problem of the disk.
 const slowWriteMemory = 30 * time.Second
 
+// longWrite is the duration from which a write counts toward DiskMonitor.Saturated.
+const longWrite = 500 * time.Millisecond
+
 // DiskMonitor tracks a disk's free space and how long writes to the log take.
 type DiskMonitor struct {
 	slow     time.Duration            // a longer write is slow
@@ -27,6 +30,7 @@ type DiskMonitor struct {
 	noReserve atomic.Bool               // see NoReserve
 
 	recent atomic.Pointer[[3]time.Duration] // durations of the last writes, the newest first
+	streak atomic.Int64                     // nanoseconds spent in consecutive long writes; see streakWith
 }
 
 type slowWrite struct {
@@ -37,6 +41,10 @@ type slowWrite struct {
 // time runs and measures a write to the log. Raft writes from one goroutine.
 func (w *DiskMonitor) time(f func() error) error {
 	start := max(time.Since(w.begin), 1)
+	if w.isIdle() {
+		w.streak.Store(0)
+	}
+
 	w.writing.Store(int64(start))
 	err := f()
 	w.written.Store(int64(time.Since(w.begin)))
@@ -44,6 +52,12 @@ func (w *DiskMonitor) time(f func() error) error {
 	elapsed := time.Since(w.begin) - start
 	if w.synced != nil {
 		w.synced(elapsed)
+	}
+
+	if elapsed < longWrite {
+		w.streak.Store(0)
+	} else {
+		w.streak.Store(int64(w.streakWith(elapsed)))
 	}
 
 	recent := [3]time.Duration{elapsed}
@@ -68,6 +82,26 @@ func (w *DiskMonitor) RecentWrites() (shortest, mean time.Duration) {
 	}
 
 	return slices.Min(recent[:]), (recent[0] + recent[1] + recent[2]) / 3
+}
+
+// Saturated reports whether consecutive long writes have together taken as much time as one stuck write. One quick
+// write, or an equally long time without any, ends the saturation.
+func (w *DiskMonitor) Saturated() bool {
+	var current time.Duration
+	if start := w.writing.Load(); start != 0 {
+		current = time.Since(w.begin) - time.Duration(start)
+	}
+
+	return !w.isIdle() && w.streakWith(current) >= w.slow
+}
+
+// streakWith returns the streak after one more write. A single write can't saturate the disk, however long it takes.
+func (w *DiskMonitor) streakWith(write time.Duration) time.Duration {
+	return time.Duration(w.streak.Load()) + min(write, w.slow/2)
+}
+
+func (w *DiskMonitor) isIdle() bool {
+	return w.writing.Load() == 0 && time.Since(w.begin)-time.Duration(w.written.Load()) > w.slow
 }
 
 // Stuck returns how long the current write has taken if that is too long, or else 0.
