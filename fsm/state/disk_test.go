@@ -487,6 +487,10 @@ func liveHeap() int64 {
 
 // In memory, these rows and contents would take over 80 MiB.
 func TestHeapDoesNotGrowWithHistory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: only measures memory")
+	}
+
 	const buffer, allowed = 2 << 20, 32 << 20 // the cache of blocks may take half of that
 	o := diskOptions(t, buffer)
 	o.Window = 1 << 10

@@ -65,7 +65,14 @@ func ciParts() []part {
 			summary: "the core packages under the race detector",
 			inCI:    true,
 			setup:   []string{setupRace},
-			race:    []string{"./agent", "./cluster/...", "./dispatch", "./dispatch/hub", "./fsm", "./fsm/state"},
+			race:    true,
+			tests: []selector{
+				untagged("./agent"), untagged("./dispatch"), untagged("./dispatch/hub"), untagged("./fsm"),
+				untagged("./fsm/state"), untagged("./cluster/storage"), untagged("./cluster/transport"),
+				untagged("./cluster", "TestLeaderKilledUnderLoad", "TestLeaderChangesWhenDiskIsStuck", "TestDutiesAreFenced",
+					"TestJoiningNodeGetsSnapshot", "TestRestoreKeepsConcurrent*", "TestRemoveAndLeave", "TestReadsAreMonotonic*",
+					"TestSmallCommitsOvertakeWaiting*", "TestRPC"),
+			},
 		},
 		{
 			name:    "ci-lab",
@@ -205,6 +212,20 @@ func fullParts() []part {
 			tests:   []selector{lab("./..."), untagged("./cmd/muster/internal/cli", "TestCompletionScripts")},
 		},
 		{
+			name:    "race",
+			summary: "all cluster tests and the other concurrent packages under the race detector",
+			setup:   []string{setupRace},
+			race:    true,
+			tests: []selector{
+				untagged("./api"), untagged("./api/auth"), untagged("./agent/inventory"), untagged("./agent/journal"),
+				untagged("./agent/session"), untagged("./agent/sys"), untagged("./cluster/..."),
+				untagged("./cmd/muster/internal/serve"), untagged("./dispatch/bus/..."), untagged("./dispatch/provision/..."),
+				untagged("./dispatch/schedule"), untagged("./dispatch/session"), untagged("./dispatch/stream"),
+				untagged("./dispatch/webhook"), untagged("./dispatch/wire"), untagged("./drivers/..."),
+				untagged("./internal/limits"),
+			},
+		},
+		{
 			name:    "torture",
 			summary: "random failures in clusters and random sequences of changes, each for the duration LONG",
 			setup:   []string{setupLab},
@@ -227,17 +248,6 @@ func fullParts() []part {
 			summary: "tests that compare durations, and so need an otherwise idle machine",
 			setup:   []string{setupLab, "etcd-server"},
 			tests:   []selector{torture("./...")},
-		},
-		{
-			name:    "race",
-			summary: "the other concurrent packages under the race detector",
-			setup:   []string{setupRace},
-			race: []string{
-				"./api", "./api/auth", "./agent/inventory", "./agent/journal", "./agent/session", "./agent/sys",
-				"./cmd/muster/internal/serve", "./dispatch/bus/...", "./dispatch/provision/...",
-				"./dispatch/schedule", "./dispatch/session", "./dispatch/stream", "./dispatch/webhook", "./dispatch/wire",
-				"./drivers/...", "./internal/limits",
-			},
 		},
 	}
 }

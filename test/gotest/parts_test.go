@@ -101,17 +101,6 @@ func TestSelectorWithoutTestIsAnError(t *testing.T) {
 	}
 }
 
-func TestRacePackagesExist(t *testing.T) {
-	tests, _ := assignRepository(t)
-	for _, p := range parts() {
-		for _, pattern := range p.race {
-			if !slices.ContainsFunc(tests, func(t test) bool { return t.isIn(pattern) }) {
-				t.Errorf("part %s: %s has no tests", p.name, pattern)
-			}
-		}
-	}
-}
-
 func TestEveryPartIsDocumented(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(repository, "docs/develop/testing.md"))
 	if err != nil {

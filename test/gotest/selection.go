@@ -142,8 +142,8 @@ type part struct {
 
 	tests []selector
 
-	// race lists packages whose short tests run under the race detector.
-	race []string
+	// race runs the tests with -short under the race detector, in addition to their ordinary run.
+	race bool
 }
 
 // assign returns the tests of each part, by the part's name. A test belongs to the first part that selects it. A
@@ -167,8 +167,8 @@ func assign(parts []part, tests []test) (map[string][]test, error) {
 			}
 		}
 
-		// Like the tests of make test, the slow ones may run again with MUSTER_LONG.
-		if p.name == slowPart().name {
+		// Like the tests of make test, these may run again in a later part.
+		if p.race || p.name == slowPart().name {
 			remaining = append(remaining, assigned[p.name]...)
 		}
 	}
@@ -215,8 +215,8 @@ func (p part) install(out io.Writer) error {
 
 // invocations returns the runs of go test for the part, which has been assigned the tests.
 func (p part) invocations(tests []test) []invocation {
-	if len(p.race) > 0 {
-		return []invocation{raceInvocation(p.race)}
+	if p.race {
+		return []invocation{raceInvocation(tests)}
 	}
 
 	if p.inCI {
@@ -240,15 +240,15 @@ func (p part) invocations(tests []test) []invocation {
 	return runs
 }
 
-func raceInvocation(packages []string) invocation {
-	args := []string{"-race", "-short", "-timeout=30m"}
+func raceInvocation(tests []test) invocation {
+	args := []string{"-race", "-short", "-timeout=30m", "-run=" + patternOf(tests)}
 
 	// Password hashes share no memory between callers, and take ten times as long when they are instrumented.
 	for _, hash := range []string{"argon2", "blake2b", "scrypt"} {
 		args = append(args, "-gcflags=golang.org/x/crypto/"+hash+"=-race=false")
 	}
 
-	return invocation{env: []string{"CGO_ENABLED=1", rareCollections}, args: append(args, packages...)}
+	return invocation{env: []string{"CGO_ENABLED=1", rareCollections}, args: append(args, packagesOf(tests)...)}
 }
 
 // invocations returns a run of go test for each combination of module and build tag among the tests.
