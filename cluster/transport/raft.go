@@ -89,6 +89,9 @@ var (
 	errBacklog = errors.New("the follower is too far behind for a pipeline")
 )
 
+// pooledConnections is how many idle connections raft keeps to each peer.
+const pooledConnections = 3
+
 // NewRaft returns a transport for raft over m.
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 	stream := &streamLayer{
@@ -101,7 +104,7 @@ func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                stream,
-		MaxPool:               3,
+		MaxPool:               pooledConnections,
 		Timeout:               rpcTimeout,
 		Logger:                o.Log,
 		ServerAddressProvider: byID{},

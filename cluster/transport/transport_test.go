@@ -335,3 +335,33 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestVoteIsRequestedAgainIfThePooledConnectionIsStale(t *testing.T) {
+	ca := authority(t)
+	var addr string
+	tr := transport.NewRaft(node(t, ca, "alfa", transport.Options{}), transport.RaftOptions{
+		Advertise: "alfa.example:8001",
+		Log:       hclog.NewNullLogger(),
+		Locate:    func(raft.ServerID) []string { return []string{addr} },
+	})
+
+	t.Cleanup(func() { _ = tr.Close() })
+	for _, when := range []string{"before the restart", "after the restart"} {
+		mux := node(t, ca, "bravo", transport.Options{})
+		addr = mux.Addr().String()
+		peer := transport.NewRaft(mux, transport.RaftOptions{Advertise: "bravo.example:8001", Log: hclog.NewNullLogger()})
+		go func() {
+			request := <-peer.Consumer()
+			request.Respond(&raft.RequestVoteResponse{Granted: true}, nil)
+		}()
+
+		var vote raft.RequestVoteResponse
+		err := tr.RequestVote("bravo/1", raft.ServerAddress(addr), &raft.RequestVoteRequest{}, &vote)
+		if err != nil || !vote.Granted {
+			t.Errorf("%s: granted %t, %v", when, vote.Granted, err)
+		}
+
+		_ = mux.Close()
+		_ = peer.Close()
+	}
+}

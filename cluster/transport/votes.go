@@ -3,6 +3,8 @@ package transport
 import (
 	"context"
 	"errors"
+	"io"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 )
@@ -21,7 +23,7 @@ func (t *RaftTransport) RequestVote(
 		return errAbstains
 	}
 
-	return t.NetworkTransport.RequestVote(id, target, args, resp)
+	return retryIfStale(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote asks a peer whether it would vote for this node, unless this node abstains.
@@ -32,7 +34,21 @@ func (t *RaftTransport) RequestPreVote(
 		return errAbstains
 	}
 
-	return t.NetworkTransport.RequestPreVote(id, target, args, resp)
+	return retryIfStale(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, resp) })
+}
+
+// retryIfStale sends a request, and repeats it if the peer had closed the connection. Followers don't use their pooled
+// connections between elections, so these can be from before the peer's last restart. Raft would wait for another
+// election timeout instead.
+func retryIfStale(send func() error) error {
+	for range pooledConnections {
+		err := send()
+		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+			return err
+		}
+	}
+
+	return send()
 }
 
 // Consumer returns the requests of other nodes.
