@@ -203,10 +203,13 @@ func TestLeaderStaysAfterOneSlowWrite(t *testing.T) {
 	}
 }
 
-// Each write to the leader's log stays far below Timing.SlowWrite.
+// The leader's disk is neither stuck nor saturated.
 func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.SlowWrite = time.Hour
+	}))
+
 	l := c.LeaderIndex()
 	term := c.Node(l).Store().Term()
 	for i := range 3 {

@@ -11,7 +11,7 @@ import (
 const slowWriteMemory = 30 * time.Second
 
 // longWrite is the duration from which a write counts toward DiskMonitor.Saturated.
-const longWrite = 500 * time.Millisecond
+const longWrite = 250 * time.Millisecond
 
 // DiskMonitor tracks a disk's free space and how long writes to the log take.
 type DiskMonitor struct {
@@ -87,12 +87,13 @@ func (w *DiskMonitor) RecentWrites() (shortest, mean time.Duration) {
 // Saturated reports whether consecutive long writes have together taken as much time as one stuck write. One quick
 // write, or an equally long time without any, ends the saturation.
 func (w *DiskMonitor) Saturated() bool {
-	var current time.Duration
-	if start := w.writing.Load(); start != 0 {
-		current = time.Since(w.begin) - time.Duration(start)
+	streak := time.Duration(w.streak.Load())
+	start := time.Duration(w.writing.Load())
+	if current := time.Since(w.begin) - start; start != 0 && current >= longWrite {
+		streak = w.streakWith(current)
 	}
 
-	return !w.isIdle() && w.streakWith(current) >= w.slow
+	return streak >= w.slow && !w.isIdle()
 }
 
 // streakWith returns the streak after one more write. A single write can't saturate the disk, however long it takes.
