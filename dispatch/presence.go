@@ -140,7 +140,8 @@ func (p *presence) mayBeCopied(agentID string) bool {
 // otherwise.
 //
 // It returns true if the agent has just connected: it is new to this leader, was down, has restarted, or has moved to
-// another hub. The caller should then send the agent's open order again.
+// another hub. It also does if the agent is no longer suspected of being copied. The caller should then send the
+// agent's orders.
 func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time) bool {
 	started := hb.Started
 	p.mu.Lock()
@@ -155,6 +156,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 
 	delete(p.stopped, agentID)
 	last, known := p.seen[agentID]
+	wasSuspected := mayBeCopied(p.connected[agentID], p.heartbeat)
 
 	// Only heartbeats carry the start time of the agent's process, so keep the last known one.
 	if started.IsZero() {
@@ -191,7 +193,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 		p.addTransition(transition)
 	}
 
-	return connected
+	return connected || (wasSuspected && !mayBeCopied(p.connected[agentID], p.heartbeat))
 }
 
 // markStopped handles the final heartbeat that an agent sends before a clean stop, by queuing a down transition. done

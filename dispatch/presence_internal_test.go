@@ -180,3 +180,30 @@ func TestLateLeaderGivesSilentAgentsMoreTime(t *testing.T) {
 		}
 	}
 }
+
+// No row changes when a suspicion ends, so nothing else would wake the outbox.
+func TestAgentIsDueForOrdersAsSoonAsItIsNoLongerSuspectedOfBeingCopied(t *testing.T) {
+	t.Parallel()
+	start := time.Now()
+	p := newPresence(heartbeat, start)
+	arrive := func(hub string, opened, sent, arrived time.Duration) bool {
+		hb := wire.Presence{Version: "1", Started: start, Connected: start.Add(opened), Age: sent - opened}
+		return p.markSeen("a", hub, hb, start.Add(arrived))
+	}
+
+	// The agent leaves a hub that is cut off, and that hub delivers its last heartbeat late.
+	const moved = 15 * time.Second
+	arrive("old", 0, 0, 0)
+	arrive("new", moved, moved, moved)
+	arrive("old", 0, 10*time.Second, 24*time.Second)
+	arrive("new", moved, 25*time.Second, 25*time.Second)
+	if !p.mayBeCopied("a") {
+		t.Fatal("the late heartbeat has raised no suspicion")
+	}
+
+	for now := 35 * time.Second; p.mayBeCopied("a"); now += 10 * time.Second {
+		if isDue := arrive("new", moved, now, now); isDue == p.mayBeCopied("a") {
+			t.Fatalf("after %s: due %t, suspected %t", now, isDue, p.mayBeCopied("a"))
+		}
+	}
+}
