@@ -76,16 +76,17 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
 }
 
-func (r rolloutRig) startHosts(n int) {
+func (r rolloutRig) startHosts(n int) (agents []*site.Agent) {
 	token := r.enrollToken(n)
 	for i := range n {
 		name := fmt.Sprintf("web%02d", i)
-		if _, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: r.shared(name)}); err != nil {
-			r.t.Fatal(err)
-		}
-
+		agent, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: r.shared(name)})
+		r.must(err)
 		r.waitState(name, model.HostReady)
+		agents = append(agents, agent)
 	}
+
+	return agents
 }
 
 func (r rolloutRig) shared(name string) string { return filepath.Join(r.dir, "hosts", name) }
@@ -170,3 +171,56 @@ func (r rolloutRig) checkRuns(batch, hosts int, retried ...string) {
 		}
 	}
 }
+
+// TestStoppedReleaseHoldsLateHostsUntilItIsCorrected releases a value that fails on the hosts that were offline.
+func TestStoppedReleaseHoldsLateHostsUntilItIsCorrected(t *testing.T) {
+	t.Parallel()
+	r := rolloutRig{startSite(t, site.Config{Nodes: 1})}
+	late := r.startHosts(3)[1:]
+	apply := func(status int, version, motd, flags string, parts ...string) {
+		t.Helper()
+		dir := filepath.Join(r.dir, "shop")
+		r.must(os.MkdirAll(filepath.Join(dir, "applications"), 0o755))
+		for name, content := range map[string]string{
+			"muster.yaml":            lateSite,
+			"applications/motd.yaml": "files: [{path: /motd, content: " + motd + "}]",
+			"applications/shop.yaml": "files: [{path: /shop-" + version + ", content: shop}]",
+		} {
+			r.must(os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
+		}
+
+		r.run(status, "apply --yes "+dir+" "+flags, parts...)
+	}
+
+	expectFiles := func(want string) {
+		t.Helper()
+		found, err := filepath.Glob(r.shared("web02/shop-*"))
+		if err != nil || len(found) != 1 || filepath.Base(found[0]) != want {
+			t.Fatalf("web02 has %q, want %s: %v", found, want, err)
+		}
+	}
+
+	apply(0, "v1", "first", "")
+	for _, agent := range late {
+		r.must(agent.Stop())
+		r.awaitMuster(0, "host list agent:offline", agent.Host)
+	}
+
+	r.must(os.MkdirAll(r.shared("web01/shop-v2/obstacle"), 0o755))
+	apply(4, "v2", "second", "--batch 1")
+	r.must(late[0].Start())
+	r.awaitMuster(0, "rollout list", "stopped")
+	r.must(late[1].Start())
+	r.awaitMuster(0, "host list agent:online", "web02")
+
+	apply(4, "v2", "third", "--emergency outage", "web02", "is stopped")
+	expectFiles("shop-v1")
+
+	apply(0, "v3", "third", "")
+	expectFiles("shop-v3")
+}
+
+const lateSite = `site: shop
+environments: {production: {gates: {approvalAbove: 100}}}
+roles: {all: {hosts: "*", applications: [motd, shop]}}
+`

@@ -5,15 +5,23 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // The tests in this file are about hosts that miss a release, enroll during a rollout, or recover from a failure.
 
 // stopAfterRelease releases a value that fails in Prod while Prod is offline. It returns the rollout, which has stopped
-// at p1 and holds back p2 and p3.
-func (s *shop) stopAfterRelease() string {
+// at p1 and holds back p2 and p3. The same revision also makes the other edits.
+func (s *shop) stopAfterRelease(others ...request) string {
+	s.t.Helper()
+	return s.stopAfterReleaseOf(bad, "batch=1", others...)
+}
+
+// stopAfterReleaseOf is like stopAfterRelease, for any value and waves.
+func (s *shop) stopAfterReleaseOf(value, query string, others ...request) string {
 	s.t.Helper()
 	late := []*machine{s.p1, s.p2, s.p3}
 	s.do(set(staging, "v", "s1"))
@@ -21,14 +29,14 @@ func (s *shop) stopAfterRelease() string {
 		s.setOffline(m, true)
 	}
 
-	id := s.do(site(set(prod, "v", bad), set(staging, "v", "s2")).with("batch=1"))
+	id := s.do(site(append(others, set(prod, "v", value), set(staging, "v", "s2"))...).with(query))
 	for _, m := range late {
 		s.setOffline(m, false)
 	}
 
 	s.settle()
 	s.expectState(id, model.RolloutStopped)
-	s.expectFile("web", "T1 bad w1", s.p1)
+	s.expectFile("web", "T1 "+value+" w1", s.p1)
 	s.forget()
 	return id
 }
@@ -90,16 +98,109 @@ func TestEachRolloutOfASharedChangeCanPauseIt(t *testing.T) {
 	}
 }
 
-func TestCorrectionPassesAStoppedRolloutThatIsReleased(t *testing.T) {
+func TestEditOfAnotherPartOfAStoppedReleaseDoesNotPassIt(t *testing.T) {
 	for _, query := range []string{"", "batch=1"} {
 		t.Run(query, func(t *testing.T) {
 			s := newShop(t)
-			s.stopAfterRelease()
-			s.do(set(prod, "v", "v3").with(query))
-			s.expectFile("web", "T1 v3 w1", s.p1, s.p2, s.p3)
-			s.expectNever(bad, s.p2, s.p3)
+			id := s.stopAfterRelease(setTemplate("motd", "M2"))
+			s.do(setTemplate("motd", "M3").with(query))
+			s.expectUntouched(s.p2, s.p3)
+			s.expectState(id, model.RolloutStopped)
 		})
 	}
+}
+
+func TestEmergencyNamesTheHostsThatAStoppedRolloutHolds(t *testing.T) {
+	s := newShop(t)
+	holder := s.stopAfterRelease()
+	s.closeWindow() // without a gate, a request is no emergency
+	id := s.do(setTemplate("motd", "M2").with("emergency=outage"))
+	s.expectFile("motd", "M2", s.p1, s.s1)
+	s.expectUntouched(s.p2, s.p3)
+
+	progress := get[model.RolloutProgress](s.cluster, rolloutPath(id))
+	var held []string
+	for _, host := range progress.Waiting {
+		if strings.Contains(host.Waiting, "rollout "+holder+" is stopped") {
+			held = append(held, host.Host)
+		}
+	}
+
+	if !progress.Blocked || !slices.Equal(held, []string{"p2", "p3"}) {
+		t.Errorf("the rollout is %+v, want it blocked by p2 and p3, which wait for rollout %s", progress, holder)
+	}
+}
+
+func TestStoppedReleaseContinuesInItsOwnWavesAfterACorrection(t *testing.T) {
+	for value, waves := range map[string]string{bad: "batch=1", sick: "batch=1&check=true"} {
+		for _, query := range []string{"", "batch=2", "emergency=outage"} {
+			t.Run(value+" "+query, func(t *testing.T) {
+				s := newShop(t)
+				id := s.stopAfterReleaseOf(value, waves)
+				s.write("PUT", prod, object{"gates": object{"approvalAbove": 100}}) // an emergency needs a gate to pass
+				correction := s.start(set(prod, "v", "v3").with(query))
+
+				// p2 never finishes, so p3 must not start.
+				for range 8 {
+					s.lead()
+					s.work(s.p1)
+					s.work(s.p3)
+				}
+
+				s.expectFile("web", "T1 v3 w1", s.p1)
+				s.expectUntouched(s.p3)
+
+				s.settle()
+				s.expectFile("web", "T1 v3 w1", s.p2, s.p3)
+				s.expectNever(value, s.p2, s.p3)
+				s.expectState(id, model.RolloutSucceeded)
+				s.expectState(correction, model.RolloutSucceeded)
+			})
+		}
+	}
+}
+
+func TestStoppedReleaseStaysStoppedUnlessItIsCorrectedForAllHosts(t *testing.T) {
+	for name, attempt := range map[string]func(*shop){
+		"fails again":          func(s *shop) { s.do(set(prod, "v", bad+"2")) },
+		"fails the check":      func(s *shop) { s.do(set(prod, "v", sick)) },
+		"only the failed host": func(s *shop) { s.do(set(s.p1.path(), "v", "v3")) },
+		"not released":         func(s *shop) { s.pauseAfter(s.p1, set(prod, "v", "v3")) },
+		"an edit after an override": func(s *shop) {
+			s.start(set(s.p1.path(), "v", "v3"))
+			s.work(s.p1)
+			s.start(set(prod, "w", "w2"))
+			s.work(s.p1)
+			s.settle()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			id := s.stopAfterReleaseOf(bad, "batch=1&check=true")
+			attempt(s)
+			s.expectUntouched(s.p2, s.p3)
+			s.expectState(id, model.RolloutStopped)
+		})
+	}
+}
+
+func TestHostCatchesUpInItsWindowAfterAnyAbsence(t *testing.T) {
+	const week = 7 * 24 * time.Hour
+
+	s := newShop(t)
+	s.closeWindow()
+	s.openWindow()
+	s.setOffline(s.p3, true)
+	id := s.do(set(prod, "v", "v2"))
+	s.advance(2*week + 12*time.Hour)
+	_, err := orchestrate.NewChangeCleaner(s.db, orchestrate.ChangeRetention{Expiry: week}, nil).Expire(t.Context())
+	s.must(err)
+
+	s.reconnect(s.p3)
+	s.expectUntouched(s.p3)
+	s.openWindow()
+	s.expectFile("web", "T1 v2 w1", s.p3)
+	s.expectState(id, model.RolloutSucceeded)
 }
 
 func TestRevertOfAReleasedRolloutSendsItsLateHostsNothing(t *testing.T) {
@@ -166,6 +267,8 @@ func TestCanceledRevertLeavesItsUnsentChangesInAPausedRollout(t *testing.T) {
 			}
 
 			s.do(set(prod, "v", "v3"))
+			s.expectUntouched(s.p2, s.p3)
+			s.do(control(open[0].ID, "resume"))
 			s.expectFile("web", "T1 v3 w1", s.p1, s.p2, s.p3)
 			s.expectNever(bad, s.p2, s.p3)
 			s.expectState(open[0].ID, model.RolloutSucceeded)

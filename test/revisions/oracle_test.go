@@ -69,7 +69,8 @@ type trackedRollout struct {
 
 	// After the release:
 	hasEnded bool
-	holds    map[string]bool // the hosts that are waiting for it; nil unless it is paused or stopped
+	holds    map[string]bool                // the hosts that are waiting for it; nil unless it is paused or stopped
+	failed   map[*machine]map[string]string // the machines that have failed it, with their files at that time
 }
 
 func (t *trackedRollout) rows() desired {
@@ -229,6 +230,7 @@ func (o *oracle) valueBefore(t *trackedRollout, written row) (value string) {
 func (o *oracle) recordWrite(added *revision, id string, w waves) {
 	t := &trackedRollout{id: id, waves: w, isGated: o.hasWindow, state: model.RolloutRunning}
 	t.hosts = map[string]model.RolloutState{}
+	t.failed = map[*machine]map[string]string{}
 	t.sawWindow = !o.hasWindow || o.isNight
 	t.isAlone = !slices.ContainsFunc(o.revisions, func(r *revision) bool { return r != added && !r.isReleased })
 	number, _ := strconv.Atoi(o.lastResponse.header.Get(spec.HeaderRevision))
@@ -325,13 +327,23 @@ func (o *oracle) observe() {
 
 // observeLateHosts records which hosts a released rollout holds back.
 func (o *oracle) observeLateHosts(t *trackedRollout) {
-	current := o.rollout(t.id).State
+	status := o.rollout(t.id)
+	if status.Counts.Failed > 0 {
+		o.recordFailures(t)
+	}
+
+	current := status.State
 	if !current.Open() {
 		t.hasEnded = true
 		t.holds = nil
 	}
 
-	// A stopped rollout is running while it retries a host, so only a resume ends the hold.
+	// A stopped rollout is also running while it retries a host, so the machines decide whether it may continue.
+	if current == model.RolloutRunning && !t.isPaused && t.holds != nil && t.areFailuresCorrected() {
+		o.seen["continuation"]++
+		t.holds = nil
+	}
+
 	if t.holds == nil && current != model.RolloutPaused && current != model.RolloutStopped {
 		return
 	}
@@ -343,6 +355,28 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 			t.holds[h.Host] = true
 		}
 	}
+}
+
+// recordFailures remembers the files of the machines that have just failed a rollout.
+func (o *oracle) recordFailures(t *trackedRollout) {
+	for _, h := range o.rolloutHosts(t.id) {
+		if m := o.machine(h.Host); h.State == model.RolloutFailed && t.failed[m] == nil {
+			t.failed[m] = maps.Clone(m.files)
+		}
+	}
+}
+
+// areFailuresCorrected reports whether each machine that has failed a rollout has since applied other files without an
+// error. The rollout reference permits it to continue then: "Once they have all succeeded with it, the stopped rollout
+// continues in its own waves."
+func (t *trackedRollout) areFailuresCorrected() bool {
+	for m, files := range t.failed {
+		if len(m.failed) > 0 || maps.Equal(m.files, files) {
+			return false
+		}
+	}
+
+	return len(t.failed) > 0
 }
 
 // observeOrders checks the new orders and the unsent changes. An agent's commit moves no view, so it needs no more.

@@ -171,35 +171,11 @@ func (o *oracle) checkHolds(m *machine, content string, sentBefore map[string]st
 	for token := range strings.FieldsSeq(content) {
 		for _, r := range o.revisions {
 			isHeld := r.rollout != nil && r.rollout.holds[m.name] && r.contains(token)
-			if isHeld && !slices.Contains(known, token) && !o.isCorrected(r, m) {
+			if isHeld && !slices.Contains(known, token) {
 				o.violated(5, "%s receives %s, although the rollout of revision %d holds it back", m.name, token, r.number)
 			}
 		}
 	}
-}
-
-// isCorrected reports whether a host may have a later revision that overlaps the rollout of a released revision.
-func (o *oracle) isCorrected(r *revision, m *machine) bool {
-	rows := r.rollout.rows()
-	for _, own := range r.rollout.revisions {
-		maps.Copy(rows, stateOf(own.withdraws, func(*revision) bool { return true }))
-	}
-
-	return slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
-		if later.isRevert && later.isCanceled {
-			return true // the reverted rollout has ended, and its values are desired again
-		}
-
-		overlaps := later.isRevert || later.rows.overlaps(rows) || (later.rows.touchesWebRole() && rows.touchesWebRole())
-		return later.rollout != r.rollout && later.mayHave(m) && overlaps
-	})
-}
-
-// touchesWebRole reports whether d has the role web or one of its settings, which may refer to the role.
-func (d desired) touchesWebRole() bool {
-	return slices.ContainsFunc(d.sortedRows(), func(r row) bool {
-		return r.owner == "web" || r == row{roleRow, "", "web"}
-	})
 }
 
 func (r *revision) contains(token string) bool {

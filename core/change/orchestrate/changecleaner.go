@@ -16,7 +16,7 @@ import (
 
 // ChangeRetention limits how long changes wait for their hosts, and how many processed changes are kept.
 type ChangeRetention struct {
-	Expiry time.Duration // how long a change waits for a disconnected agent
+	Expiry time.Duration // how long an action, or a change that was sent, waits for a disconnected agent
 	Age    time.Duration // older processed changes are deleted
 	Max    int           // processed changes per host; the oldest are deleted
 }
@@ -124,6 +124,11 @@ func expireChanges(tx *state.Tx, ids []string, cutoff time.Time) (n int, err err
 // agent has been disconnected since before cutoff. If so, since is the time of the disconnection. A suspended
 // organization has no overdue changes, and their age starts again when it is resumed.
 func disconnectedSince(r state.Reader, c *model.Change, cutoff time.Time) (since time.Time, overdue bool) {
+	// An unsent configuration change always leads to the host's current view, so it never becomes outdated.
+	if len(c.Moves) > 0 {
+		return time.Time{}, false
+	}
+
 	if !c.Created.Before(cutoff) || lookup.Suspended(r, c.OrgID) ||
 		!lookup.LimitStart(r, c.OrgID, c.Created).Before(cutoff) {
 		return time.Time{}, false

@@ -65,7 +65,7 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	var rows strings.Builder
 	if state.Any[model.RoleRow](r, model.AssignedRolesOf(orgID)) {
 		for _, role := range state.List[model.RoleRow](r, model.ObjectsOf(orgID)) {
-			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs,
+			fmt.Fprintln(&rows, role.ID, role.Assigned, role.Priority, role.AppIDs, role.After,
 				strconv.Quote(role.Name), strconv.Quote(role.Selector))
 		}
 
@@ -374,8 +374,6 @@ func followMembership(tx *state.Tx, m model.MembershipRow, appID string) error {
 		installed.ByRole = true
 	case !ok || !installed.ByRole:
 		return nil
-	case isAssigned && installed.Dormant:
-		installed.Position = nextPosition(tx, m.HostID)
 	}
 
 	installed.Dormant = !isAssigned

@@ -140,18 +140,18 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 		}
 
 		s.expectShop("h00")
-		s.ExpectFiles("h00", "listen 81;", "red")
+		s.ExpectFiles("h00", "red", "listen 81;")
 		s.Do(s.label("h01", `"role": "shop"`))
 		s.Do(how(s.PutSetting(s.role("shops"), "color", `"blue"`)))
 		s.Do(s.label("h00", ""))
 		s.expectShop("h01")
-		s.ExpectFiles("h01", "listen 81;", "blue")
+		s.ExpectFiles("h01", "blue", "listen 81;")
 		s.Do(how(s.update("shops", `{"q": "name:h02"}`)))
 		s.expectShop("h02")
 		id := s.role("shops").ID
 		s.Do(how(func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, s.Org, id) }))
 		s.expectShop()
-		s.ExpectFiles("h02", "listen 81;", "blue", "listen 80;")
+		s.ExpectFiles("h02", "blue", "listen 81;", "listen 80;")
 		view := s.DB.Local()
 		if _, left := state.Get[model.RoleRow](view, id); left || len(lookup.SettingRows(view, id)) > 0 {
 			t.Error("the role or its settings are left")

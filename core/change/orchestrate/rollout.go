@@ -463,8 +463,7 @@ func chooseSender(r state.Reader, change *model.Change, ro *model.RolloutRow, mu
 // a host at any time, even one that is offline.
 func KeepsOtherBatches(ro *model.RolloutRow) bool { return ro.InWaves() && ro.Action == nil }
 
-// IsHeldByOther reports whether a change must keep waiting for a rollout other than ro. It need not if ro is an
-// emergency, or corrects the revisions that the change was waiting to deliver.
+// IsHeldByOther reports whether a change must keep waiting for a rollout other than ro. See agents.MayPass.
 func IsHeldByOther(r state.Reader, change *model.Change, ro *model.RolloutRow) bool {
 	holder, ok := state.Get[model.RolloutRow](r, change.Rollout)
 	return ok && holder.ID != ro.ID && agents.HeldBackReason(r, change) != "" && !agents.MayPass(r, ro, holder)
@@ -547,7 +546,7 @@ func handOver(tx *state.Tx, ro *model.RolloutRow, change model.Change) error {
 	rest.Waves = model.Waves{Batch: ro.Waves.Batch, MaxFailures: ro.Waves.MaxFailures}
 	rest.Active = rest.InWaves()
 
-	// A cancel changes no machine, and the reverted rollout may have been stopped. The revisions let a correction pass.
+	// A cancel changes no machine, and the reverted rollout may have been stopped.
 	if len(unreverted) > 0 {
 		rest.Revisions = unreverted
 		rest.Active = true

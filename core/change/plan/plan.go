@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -242,8 +243,22 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 	}
 }
 
-// ContextsByPosition lists the applications in a host's view, in order of installation. An application that another
-// one names in followedBy comes after that one.
+// sortByRoles moves the installations of the assigned applications to the front, in that order.
+func sortByRoles(contexts []*model.ContextRow, assigned []string) {
+	rank := func(installed *model.ContextRow) int {
+		if i := slices.Index(assigned, installed.AppID); i >= 0 {
+			return i
+		}
+
+		return len(assigned)
+	}
+
+	slices.SortStableFunc(contexts, func(a, b *model.ContextRow) int { return rank(a) - rank(b) })
+}
+
+// ContextsByPosition lists the applications in a host's view in the order in which they are applied: as its roles
+// assign them, and then the others in order of installation. An application that another one names in followedBy comes
+// after that one.
 func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
 	hasFollowers := false
 
@@ -254,6 +269,10 @@ func ContextsByPosition(r revision.View, hostID string) []*model.ContextRow {
 			hasFollowers = hasFollowers || (exists && len(app.Document.FollowedBy) > 0)
 			return !exists
 		})
+	if len(contexts) > 1 {
+		sortByRoles(contexts, lookup.Membership(r, hostID).AppIDs)
+	}
+
 	if hasFollowers {
 		moveFollowers(r, contexts)
 	}

@@ -199,8 +199,9 @@ func (b *deltaBuilder) addRole(old, current, row *model.RoleRow) {
 
 	sameHosts := old.Assigned == current.Assigned && old.Selector == current.Selector
 
-	// After decides the order in which a host with several roles installs their applications.
-	sameApps := slices.Equal(old.AppIDs, current.AppIDs) && slices.Equal(old.After, current.After)
+	// After and the name decide the order in which a host with several roles applies their applications.
+	samePlace := slices.Equal(old.After, current.After) && old.Name == current.Name
+	sameApps := slices.Equal(old.AppIDs, current.AppIDs) && samePlace
 	if (old.Assigned || current.Assigned) && (!sameHosts || !sameApps) {
 		b.delta.Roles = true
 	}

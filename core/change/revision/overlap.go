@@ -148,19 +148,3 @@ func Overlapping(r state.Reader, track model.TrackID, diff Diff) (overlapping []
 
 	return overlapping
 }
-
-// AnyOverlap reports whether one of the revisions with the IDs in a overlaps one of the revisions in b.
-func AnyOverlap(r state.Reader, orgID string, a, b []string) bool {
-	footprints := func(ids []string) (all []footprint) {
-		for _, id := range ids {
-			if row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(orgID, id)); ok && row.Before != "" {
-				all = append(all, footprintOf(r, LoadDiff(r, orgID, row.Before, row.After)))
-			}
-		}
-
-		return all
-	}
-
-	others := footprints(b)
-	return slices.ContainsFunc(footprints(a), func(f footprint) bool { return slices.ContainsFunc(others, f.overlaps) })
-}

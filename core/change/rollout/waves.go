@@ -165,6 +165,12 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
 	}
 
+	if stopReason == "" && s.isCorrected(r) {
+		ro.Halt = ""
+		ro.Reason = ""
+		return step{rollout: &ro}
+	}
+
 	if stopReason != "" && ro.Halt == "" {
 		ro.Halt = model.RolloutStopped
 		ro.Reason = stopReason
@@ -178,33 +184,6 @@ func (w World) nextWave(r state.Reader, s status) step {
 	}
 
 	return w.startWave(r, s, onlyRetries)
-}
-
-// isRepaired reports whether a host's change has failed in a stopped rollout, and a later change has since resolved all
-// the host's failures. That may have been a reapply, or a correction in another object.
-func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
-	isStoppedEdit := s.Halt == model.RolloutStopped && s.Edit != nil
-
-	// A failure with a reason has another cause than a task, such as a health check.
-	hasFailedTask := s.stateOf(row) == model.RolloutFailed && row.Reason == "" && len(row.Changes) > 0
-	if !isStoppedEdit || !hasFailedTask {
-		return false
-	}
-
-	// Most failed hosts have no later change, which is much cheaper to find out than their failures.
-	counter, ok := state.Get[model.ChangeCounter](r, row.HostID)
-	if !ok || counter.Next <= slices.Max(row.Changes)+1 || agents.FirstOpen(r, row.HostID) != nil {
-		return false
-	}
-
-	return orchestrate.HasMachine(r, row.HostID) && !hasFailures(r, row.HostID)
-}
-
-// endWithoutWork reports the work of a failed host as done. If the rollout has a health check, the host must still pass
-// that.
-func endWithoutWork(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	markRunning(row, ro)
-	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 }
 
 // fillWave returns a step that adds hosts to the current wave if it has fewer than were planned for it. That happens

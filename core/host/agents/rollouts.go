@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -111,19 +110,13 @@ func waitsOnlyFor(r state.Reader, row *model.RolloutHostRow, c *model.Change) bo
 	return row.State == model.RolloutPending && slices.Contains(row.Changes, c.OrderNum) && !needsTurn(r, row)
 }
 
-// MayPass reports whether ro may send a change that holder is holding back. That is the case if ro is the holder, is
-// an emergency, or corrects the holder's revisions or host list.
+// MayPass reports whether ro may send a change that holder is holding back. That is the case if ro is the holder, has
+// reverted or replaced it, or has a newer value of its host list. An emergency skips the holder's waves, but never a
+// pause or a stop.
 func MayPass(r state.Reader, ro, holder *model.RolloutRow) bool {
-	if ro.ID == holder.ID || ro.Clearance.Emergency {
-		return true
-	}
-
-	if ro.Created.Before(holder.Created) {
-		return false
-	}
-
-	isSameList := ro.HostList != "" && ro.HostList == holder.HostList
-	return isSameList || revision.AnyOverlap(r, ro.OrgID, holder.Revisions, ro.Revisions)
+	isNewerList := ro.HostList != "" && ro.HostList == holder.HostList && !ro.Created.Before(holder.Created)
+	isUrgent := ro.Clearance.Emergency && holder.HaltIn(r.Epoch()) == ""
+	return ro.ID == holder.ID || ro.ID == holder.ReplacedBy || isNewerList || isUrgent
 }
 
 // MaySend reports whether an order should be created for the first open change of an agent's host. A configuration
