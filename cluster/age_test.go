@@ -11,7 +11,7 @@ import (
 // The age of an isolated node covers every write that it lacks.
 func TestAgeIsAnUpperBound(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	ctx := t.Context()
 	f := c.FollowerIndex()
 	if err := c.Leader().Update(ctx, put("x", 1)); err != nil {

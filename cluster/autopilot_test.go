@@ -58,7 +58,7 @@ func removeDeadQuickly() clustertest.Option {
 
 func TestDeadMembersAreRemovedWhileQuorumIsSafe(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 4, clustertest.StableLeader(), removeDeadQuickly()) // each new leader starts counting again
+	c := clustertest.New(t, 4, removeDeadQuickly())
 	first := c.FollowerIndex()
 	name := c.Node(first).Name()
 	c.Kill(first)

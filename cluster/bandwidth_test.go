@@ -73,7 +73,7 @@ func newClusterWithUplinks(t *testing.T, options ...clustertest.Option) (*cluste
 		}
 	})
 
-	c := clustertest.New(t, 3, append(options, clustertest.StableLeader(), shape)...)
+	c := clustertest.New(t, 3, append(options, shape)...)
 	waitTolerance(t, c, 1)
 	return c, &links
 }

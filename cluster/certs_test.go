@@ -227,7 +227,7 @@ func (v testClient) call(n *cluster.Node, op byte) bool {
 // A certificate of the authority alone only allows joining.
 func TestOnlyMembersAreServed(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.LongAttempts())
+	c := clustertest.New(t, 3, clustertest.LongAttempts())
 	removed := c.FollowerIndex()
 	folder := func(i int) pki.Dir { return cluster.KeyDir(c.DataDir(i), nil) }
 	load := func(i int) *pki.Identity {

@@ -263,7 +263,7 @@ func TestLeaderWithDamagedCheckpointSendsNothing(t *testing.T) {
 
 func TestCheckpointIsRestoredAfterItsRowsWereReplaced(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, onDisk(), clustertest.StableLeader())
+	c := clustertest.New(t, 3, onDisk())
 	putRows(t, c.Node(0), 1)
 	dir := filepath.Join(t.TempDir(), "checkpoint")
 	_, err := c.Node(1).SaveCheckpoint(t.Context(), dir)

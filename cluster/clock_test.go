@@ -16,7 +16,7 @@ import (
 func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 	t.Parallel()
 	skews := []time.Duration{0, 5 * time.Hour, -7 * time.Hour}
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(skews[i]) }
 	}))
 	var latest time.Time

@@ -245,7 +245,7 @@ func TestDutiesAreFenced(t *testing.T) {
 		return nil
 	}
 
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Duties = []cluster.NamedDuty{{Name: "test", Run: duty}}
 	}))
 	first := <-leads

@@ -229,8 +229,9 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got := count(v, name); got != 1 || tries != 4 {
-			t.Errorf("after %d tries, each of which was applied, it reads %d", tries, got)
+		// An election adds tries.
+		if got := count(v, name); got != 1 || tries < 4 {
+			t.Errorf("after %d tries, the counter is %d, want at least 4 tries and 1", tries, got)
 		}
 	}
 }

@@ -104,7 +104,7 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 func TestLeaderStaysWhenEveryDiskIsNearlyFull(t *testing.T) {
 	t.Parallel()
 	var free space
-	c := clustertest.New(t, 3, clustertest.StableLeader(), free.option(nil))
+	c := clustertest.New(t, 3, free.option(nil))
 	l := c.LeaderIndex()
 	for i := range free { // the leader last, so that no better node is left
 		at := (l + 1 + i) % 3
@@ -184,7 +184,7 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 func TestLeaderStaysAfterOneSlowWrite(t *testing.T) {
 	t.Parallel()
 	const diskCheck = 50 * time.Millisecond
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.SlowWrite = 250 * time.Millisecond
 		cfg.Timing.DiskCheck = diskCheck
 	}))
@@ -206,7 +206,7 @@ func TestLeaderStaysAfterOneSlowWrite(t *testing.T) {
 // The leader's disk is neither stuck nor saturated.
 func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.SlowWrite = time.Hour
 	}))
 
@@ -238,7 +238,7 @@ func TestLeaderChangesOnlyWhenItsDiskIsSlowerThanTheOthers(t *testing.T) {
 // No single write reaches Timing.SlowWrite, but a request on the follower would wait for several.
 func TestFollowerWithSaturatedDiskDoesNotCount(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	_, stop := keepWriting(t, c)
 	f := c.FollowerIndex()
 	c.SlowDisk(f, 1500*time.Millisecond)

@@ -36,7 +36,7 @@ func TestElectionBeginsEarlyWhenLeaderProcessEnds(t *testing.T) {
 
 func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	for range 4 {
 		old := c.LeaderIndex()
 		if err := c.Node(old).TransferLeadership(t.Context(), ""); err != nil {

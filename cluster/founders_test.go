@@ -164,7 +164,7 @@ func TestNewClusterServesOnceAllExpectedNodesVote(t *testing.T) {
 		},
 	}
 
-	clustertest.New(t, 3, clustertest.Together(), clustertest.StableLeader(),
+	clustertest.New(t, 3, clustertest.Together(),
 		clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Duties = []cluster.NamedDuty{duty} }))
 	poll.Until(t, "the duty", func() bool { return voters.Load() > 0 })
 	if voters.Load() != 3 {

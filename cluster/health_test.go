@@ -57,7 +57,7 @@ func waitOtherLeader(t *testing.T, c *clustertest.Cluster, old int) {
 
 func TestFollowerThatMakesNoProgressIsNotReady(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth())
+	c := clustertest.New(t, 3, quickHealth())
 	waitTolerance(t, c, 1)
 	f := c.FollowerIndex()
 	release := sync.OnceFunc(cluster.PauseApply(c.Node(f)))
@@ -77,7 +77,7 @@ func TestFollowerThatMakesNoProgressIsNotReady(t *testing.T) {
 
 func TestFollowerWithFrozenDiskDoesNotCountInIdleCluster(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth())
+	c := clustertest.New(t, 3, quickHealth())
 	waitTolerance(t, c, 1)
 	l := c.LeaderIndex()
 	frozen := (l + 1) % 3
@@ -95,7 +95,7 @@ func TestFollowerWithFrozenDiskDoesNotCountInIdleCluster(t *testing.T) {
 
 func TestRequestsDoNotWaitForFrozenDiskOfFollower(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth())
+	c := clustertest.New(t, 3, quickHealth())
 	f := c.FollowerIndex()
 	c.HoldDisk(f)
 	must(t, c.Leader().Update(t.Context(), increment("x")))
@@ -120,7 +120,7 @@ func TestNodeThatIsAboutToStopDoesNotCount(t *testing.T) {
 
 func TestFollowersThatCannotReachEachOtherTolerateNoFailure(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	waitTolerance(t, c, 1)
 	l := c.LeaderIndex()
 	c.Cut((l+1)%3, (l+2)%3)
@@ -164,7 +164,7 @@ func TestNodeWithHungDutyDoesNotCount(t *testing.T) {
 	defer release()
 
 	var started atomic.Bool
-	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth(),
+	c := clustertest.New(t, 3, quickHealth(),
 		clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 			cfg.Duties = []cluster.NamedDuty{{Name: "hang", Run: func(context.Context, *cluster.Lead) error {
 				if i == 0 {
@@ -186,7 +186,7 @@ func TestNodeWithHungDutyDoesNotCount(t *testing.T) {
 
 func TestIsolatedLeaderIsNotConfirmed(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	l := c.LeaderIndex()
 	c.Isolate(l)
 	if c.Node(l).ConfirmLeadership() {
@@ -196,7 +196,7 @@ func TestIsolatedLeaderIsNotConfirmed(t *testing.T) {
 
 func TestLeaderThatCannotCommitStepsDown(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), quickHealth())
+	c := clustertest.New(t, 3, quickHealth())
 	l := c.LeaderIndex()
 	defer cluster.PauseApply(c.Node(l))()
 
@@ -208,7 +208,7 @@ func TestLeaderThatCannotCommitStepsDown(t *testing.T) {
 
 func TestBusyClusterKeepsItsLeaderAndStaysReady(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	waitTolerance(t, c, 1)
 	leader := c.Leader()
 	term := leader.Store().Term()
@@ -267,7 +267,7 @@ func (f *firewall) block(addr string) {
 func TestLeaderThatAcceptsNoConnectionsHandsOver(t *testing.T) {
 	t.Parallel()
 	wall := &firewall{conns: map[net.Conn]string{}}
-	c := clustertest.New(t, 3, clustertest.StableLeader(),
+	c := clustertest.New(t, 3,
 		clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Transport.Dial = wall.dial }))
 	l := c.LeaderIndex()
 	wall.block(c.Node(l).ClusterAddr())

@@ -288,7 +288,7 @@ func writeNotes(ctx context.Context, c *clustertest.Cluster, written *atomic.Int
 func TestRestoreNeedsClusterKey(t *testing.T) {
 	t.Parallel()
 	from := clustertest.New(t, 1, withNotes())
-	to := clustertest.New(t, 3, withNotes(), clustertest.StableLeader())
+	to := clustertest.New(t, 3, withNotes())
 	key := waitKey(t, from)
 	own := waitKey(t, to)
 	update(t, from.Leader(), putNote("a", "acme"))

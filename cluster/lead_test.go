@@ -26,7 +26,7 @@ func TestFirstEpochUsesNodeClock(t *testing.T) {
 
 func TestLeaderHandsOverWhenTermCannotBeOpened(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	old := c.LeaderIndex()
 	tries := 0
 	opened := cluster.OpenTermWithRetry(t.Context(), c.Node(old), func(try int) error {

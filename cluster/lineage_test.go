@@ -264,7 +264,7 @@ func TestCopyOfRunningNodeStops(t *testing.T) {
 func TestRequestedEpochKeepsRowsAndRestartsDuties(t *testing.T) {
 	t.Parallel()
 	leads := make(chan *cluster.Lead, 16)
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Duties = []cluster.NamedDuty{{Name: "test", Run: func(_ context.Context, lead *cluster.Lead) error {
 			leads <- lead
 			return nil

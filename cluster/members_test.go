@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
@@ -26,7 +27,7 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			nodes := clustertest.New(t, 2, clustertest.StableLeader())
+			nodes := clustertest.New(t, 2)
 			l := nodes.LeaderIndex()
 			gone := nodes.Node(1 - l)
 			stays := nodes.Node(l)
@@ -76,7 +77,7 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 
 func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.LongAttempts())
+	c := clustertest.New(t, 3, clustertest.LongAttempts())
 	l := c.LeaderIndex()
 	dead := (l + 1) % 3
 	live := (l + 2) % 3
@@ -111,7 +112,9 @@ func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 
 func TestLeadershipIsNotTransferredToDeadMember(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3)
+
+	// Each failed transfer takes 15 election timeouts.
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.Multiplier = 4 }))
 	l := c.LeaderIndex()
 	dead := (l + 1) % 3
 	name := c.Node(dead).Name()

@@ -52,7 +52,7 @@ func (a *queryHandler) config(_ int, cfg *cluster.Config) {
 func TestQueryLeader(t *testing.T) {
 	t.Parallel()
 	a := &queryHandler{err: map[string]error{}, gate: map[string]chan struct{}{}, asked: make(chan string, 100)}
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(a.config))
+	c := clustertest.New(t, 3, clustertest.WithConfig(a.config))
 	want := c.Leader().Name() + " what?"
 	for _, n := range c.Nodes() {
 		if got, err := n.QueryLeader(t.Context(), []byte("what?")); err != nil || string(got) != want {

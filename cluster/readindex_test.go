@@ -14,7 +14,7 @@ import (
 // must wait for that write.
 func TestReadsAreMonotonicAcrossNodes(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	leader := c.Leader()
 	follower := c.Node(c.FollowerIndex())
 	release := cluster.PauseApply(leader)

@@ -72,7 +72,7 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 	for _, s := range []struct{ from, to int }{{1, 3}, {3, 1}, {3, 5}} {
 		t.Run(fmt.Sprintf("%d to %d", s.from, s.to), func(t *testing.T) {
 			t.Parallel()
-			c := clustertest.New(t, s.to, clustertest.StableLeader()) // a leader that steps down during a restore stops
+			c := clustertest.New(t, s.to)
 			via := c.Node(0)
 			if s.to > 1 {
 				via = c.Node(c.FollowerIndex())

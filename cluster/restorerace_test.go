@@ -20,7 +20,7 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Pointer[cluster.Node]
 	var added atomic.Int64
-	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.RaftStore = storage.Bolt // storage.WAL does not allow gaps
 		cfg.Now = func() time.Time { // the restore reads the clock before and after it reads the state
 			if n := armed.Load(); n != nil && calledFrom("restoreOnce") {

@@ -76,7 +76,7 @@ func dialBus(n *cluster.Node, pin string) error {
 func TestRestoreBringsBackIDAndAuthorityOfBus(t *testing.T) {
 	t.Parallel()
 	lost := clustertest.New(t, 1)
-	c := clustertest.New(t, 2, clustertest.StableLeader())
+	c := clustertest.New(t, 2)
 	keys := exportedKeys(t, lost)
 	pin := busPin(t, lost.Node(0))
 	var snapshot bytes.Buffer

@@ -59,7 +59,7 @@ func TestFollowerCatchesUpOverSlowLink(t *testing.T) {
 				}
 			})
 
-			c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.WithStore(storage.Bolt), throttle)
+			c := clustertest.New(t, 3, clustertest.WithStore(storage.Bolt), throttle)
 			slow := c.FollowerIndex()
 			slowAddr.Store(c.Node(slow).ClusterAddr())
 			c.Kill(slow)

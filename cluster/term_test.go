@@ -14,7 +14,7 @@ import (
 // acknowledged writes.
 func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	if err := c.Leader().Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 // An invalid commit in the log would stop every node.
 func TestInvalidForwardedCommitIsRefused(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3)
 	f := c.Node(c.FollowerIndex())
 	commit, err := f.Store().Attempt(state.TxOptions{}, put("x", 1))
 	if err != nil {
@@ -82,7 +82,7 @@ func TestInvalidForwardedCommitIsRefused(t *testing.T) {
 // is in a later epoch, its state was never committed.
 func TestReadWaitsForLeaderEpoch(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 1, clustertest.StableLeader())
+	c := clustertest.New(t, 1)
 	n := c.Leader()
 	own := n.Store().Epoch()
 	if asked, err := cluster.CatchUpWithEpochs(t.Context(), n, own+1, own+1, own); asked != 3 || err != nil {

@@ -57,15 +57,6 @@ func WithConfig(edit func(i int, c *cluster.Config)) Option {
 	return func(c *Cluster) { c.edits = append(c.edits, edit) }
 }
 
-// StableLeader sets long election timeouts, for tests that depend on the leader: nodes on a busy machine may
-// pause for a moment.
-func StableLeader() Option {
-	return WithConfig(func(_ int, c *cluster.Config) {
-		c.Timing.Heartbeat = 1500 * time.Millisecond
-		c.Timing.LeaderLease = time.Second
-	})
-}
-
 // LongAttempts lets nodes wait long for one another's responses, for tests in which a late response must not count as
 // none.
 func LongAttempts() Option {
@@ -202,9 +193,7 @@ func (c *Cluster) start(i int) {
 	cfg.BeforeWrite = m.write
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
 
-	// These timeouts are shorter than the defaults, but still tolerate a busy machine.
-	cfg.Timing.Heartbeat = 400 * time.Millisecond
-	cfg.Timing.LeaderLease = 300 * time.Millisecond
+	// The election timeouts keep their defaults. With shorter ones, a busy machine causes elections that no test expects.
 	cfg.Timing.Reconcile = 500 * time.Millisecond
 	cfg.Autopilot.Stabilization = 100 * time.Millisecond
 	cfg.Timing.BufferBytes, _ = strconv.Atoi(os.Getenv("MUSTER_TEST_BUFFER")) // 0 is the default

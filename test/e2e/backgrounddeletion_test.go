@@ -103,7 +103,7 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 		}}
 	}
 
-	r = newAPICluster(t, 3, clustertest.StableLeader(), clustertest.WithConfig(duties))
+	r = newAPICluster(t, 3, clustertest.WithConfig(duties))
 	close(ready)
 	ctx := t.Context()
 	many := 500
