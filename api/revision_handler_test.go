@@ -267,7 +267,7 @@ func TestHostIsBehindReleasedRevisionsWithTheReason(t *testing.T) {
 	direct := w.revisePort(waveEnv, "82", "")
 	w.Settle()
 	w.expectRevision(direct, model.RevisionReleased, "h00", "h01 h02")
-	w.expectPosition("h01", "behind "+inWaves, "behind "+direct+": agent offline")
+	w.expectPosition("h01", "behind "+inWaves+": agent offline", "behind "+direct+": waits for its wave")
 
 	w.SetOnline("h01", true)
 	w.Settle()

@@ -41,7 +41,7 @@ func TestSiteWithReferencesIsAppliedExportedAndRenamed(t *testing.T) {
 	e.prints("plan "+e.folder, exitDone, "!generate 32", "h00 receives acme/db_password")
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	site.ExpectFiles("h00", "hello v1 82", "82 32 true")
+	site.ExpectFiles("h00", "82 32 true", "hello v1 82")
 	e.unchanged()
 
 	copied := exported{e.shell, e.folder + "2"}
