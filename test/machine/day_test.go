@@ -34,6 +34,15 @@ type subject struct {
 	deviated   int
 }
 
+// inTimeline returns the name of the resource in the host's timeline, which shows files by their paths.
+func (s *subject) inTimeline() string {
+	if strings.HasPrefix(s.onMachine, "/") {
+		return s.onMachine
+	}
+
+	return s.id
+}
+
 // waitingDpkg defines a dpkg that waits while the agent holds the lock.
 const waitingDpkg = `dpkg() { for i in $(seq 600); do command dpkg "$@" && return; sleep 0.2; done; false; }; `
 
@@ -143,7 +152,7 @@ func (r *rig) driftHistory() map[string]string {
 	r.must(json.Unmarshal([]byte(r.muster("host", "timeline", host, "--kind", "drift", "--limit", "1000", "-o", "json")),
 		&entries))
 	history := map[string]string{}
-	form := regexp.MustCompile(`^applications/([^ :]+)(?: has (d)rifted| was (c)orrected|(.*))`)
+	form := regexp.MustCompile(`^(?:applications/)?([^ :]+)(?: of application \w+)?(?: has (d)rifted| was (c)orrected|(.*))`)
 	for _, e := range entries {
 		parts := form.FindStringSubmatch(e.Message)
 		history[parts[1]] += strings.Join(parts[2:], "")
@@ -188,7 +197,7 @@ func TestDayInAMinute(t *testing.T) {
 			acts = s.deviations
 			s.deviated++
 			deviations++
-			want[s.id] += "dc"
+			want[s.inTimeline()] += "dc"
 			if !connected {
 				offline++
 			}

@@ -103,8 +103,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.contains(r.muster("app", "schema", "ini"), "key (string, required, id)", "\nini:\n")
 
 	// A busy agent answers too late.
-	shown := r.waitMuster([]string{"app", "install", "shop", host, "--dry-run"}, "changed: ")
-	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
+	shown := r.waitMuster([]string{"app", "install", "shop", host, "--dry-run"}, "value from ")
+	r.contains(shown, `changed (not created by Muster): value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
 		t.Errorf("the dry run predicts a failure, or has changed the machine:\n%s", shown)
 	}

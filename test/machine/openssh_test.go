@@ -111,7 +111,11 @@ func signalCases() []sshCase {
 	return []sshCase{
 		{"killed command", "", "", "ssh $A 'kill -KILL $$'", "status 255"},
 		{"killed child", "", "", `ssh $A 'sh -c "kill -TERM \$\$"; exit $?'`, "status 143"},
-		{"signal dispositions", "", "", "ssh $A 'grep -E ^Sig[BI] /proc/self/status'", "SigIgn:\t0000000000000000"},
+		// The guest can inherit that glibc's private signal 32 is ignored, and no program can reset that.
+		{
+			"signal dispositions", "", "", "ssh $A 'grep -E ^Sig[BI] /proc/self/status' | sed 's/80000000$/00000000/'",
+			"SigIgn:\t0000000000000000",
+		},
 		{"own process group", "", "", `ssh $A 'trap "echo caught" TERM; kill 0; echo alive'`, "caught\nalive"},
 		{"Ctrl-C", "", "", `mkfifo p; { read line < p; printf '\3'; } |
 ssh -tt $A 'stty -echo; trap "exit 9" INT; echo; while :; do sleep 0.1; done' > out &

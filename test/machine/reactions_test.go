@@ -38,10 +38,10 @@ func reactsOffline(r *rig) {
 	first := r.sh(process)
 	r.muster("setting", "set", "sites", `["a", "b"]`, "--host", host)
 	r.muster("setting", "set", "sites", `["b"]`, "--host", host)
-	r.expect("cat /run/loaded; stat -c %U /tmp/database", "a\nab\nb\ndaemon")
+	r.expect("cat /run/loaded; stat -c %U /tmp/database", "ab\nb\ndaemon") // the installation starts it without a reload
 
 	r.sh("echo edited >/srv/web/b")
-	r.waitSh("test $(wc -l </run/loaded) = 4") // the agent has the policy
+	r.waitSh("test $(wc -l </run/loaded) = 3") // the agent has the policy
 	r.setConnected(false)
 	r.sh("rm /tmp/database")
 	r.waitSh("test -e /tmp/database")
@@ -49,7 +49,7 @@ func reactsOffline(r *rig) {
 	r.sh("systemctl restart muster-agent") // without waiting for its back-off
 
 	r.contains(r.musterFails("setting", "set", "sites", `["b", "bad"]`, "--host", host), "it was not changed")
-	r.expect("ls /srv/web; tail -n +4 /run/loaded; "+process, "b\nb\n"+first)
+	r.expect("ls /srv/web; tail -n +3 /run/loaded; "+process, "b\nb\n"+first)
 	r.muster("app", "uninstall", "web", host)
 	r.sh("test -e /tmp/database")
 }

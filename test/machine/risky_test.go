@@ -41,7 +41,8 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 		"risky: undone unless the agent reaches the bus again within 5 s")
 	const why = "undone: the agent did not reach the bus again within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong)...)
-	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
+	r.contains(out, why)
+	r.contains(r.muster("host", "show", host), "put back: /etc/addresses", "restart service addresses")
 	r.contains(r.sh("cat /etc/addresses"), moved)
 	r.contains(r.muster("host", "show", host, "-o", "wide"), "ERROR", why, "not applied: content changed")
 	r.contains(r.muster("host", "timeline", host), why)
@@ -55,7 +56,8 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 		"d", "#!/bin/sh\nip link set eth0 down\necho no way back >&2\nexit 1\n", "u", "#!/bin/sh\nip link set eth0 up\n")
 	r.muster("host", "create", "web2")
 	out = r.musterFails("app", "install", app, "-l", "web*", "--canary", host)
-	r.contains(out, "undone: task 2 failed", "no way back", "run `/opt/net/up`", "stopped", "1 failed, 1 waiting")
+	r.contains(out, "undone: task 2 failed", "no way back", "stopped", "1 failed, 1 waiting")
+	r.contains(r.muster("host", "show", host), "run `/opt/net/up`")
 	r.sh("test ! -e /opt/net")
 }
 
@@ -124,8 +126,8 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
 	r.muster("host", "reapply", host) // it changes nothing, so nothing is checked
-	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host),
-		"undone: the check", "then: run /srv/load")
+	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host), "undone: the check")
+	r.contains(r.muster("host", "show", host), "then: run /srv/load")
 	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
 
 	r.write("/alone.json",
