@@ -216,10 +216,8 @@ func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 	}
 
 	for _, k := range TemplatedFor(r, OwnerOfOrganizationID(orgID)) {
-		for _, p := range *k.ParameterList() {
-			if s := model.ParseSecrecy(p.SettingSchema()); s != nil {
-				out[p.Key] = out[p.Key].Or(s)
-			}
+		for key, secrecy := range secretParametersOf(r, k) {
+			out[key] = out[key].Or(secrecy)
 		}
 	}
 
@@ -346,4 +344,19 @@ func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting
 	}
 
 	return node
+}
+
+// secretParametersOf is like SecretParameters for one object. It parses the schemas once for each transaction.
+func secretParametersOf(r state.Reader, k model.TemplatedRow) map[string]*model.Secrecy {
+	type key struct{ row model.TemplatedRow }
+	return state.Cached(r, key{k}, func() map[string]*model.Secrecy {
+		marked := map[string]*model.Secrecy{}
+		for _, p := range *k.ParameterList() {
+			if secrecy := model.ParseSecrecy(p.SettingSchema()); secrecy != nil {
+				marked[p.Key] = marked[p.Key].Or(secrecy)
+			}
+		}
+
+		return marked
+	})
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -38,6 +39,14 @@ type Entry struct {
 	Declaration
 
 	preserved
+	known knownRef
+}
+
+// knownRef is the result of Entry.Ref for an expanded entry. Finding it decodes the attributes, and planning asks
+// often.
+type knownRef struct {
+	ref        ResourceRef
+	attributes json.RawMessage // a copy of the entry may get others
 }
 
 // Place says when an entry is applied. Entries with the same place are applied in the order of their list.
@@ -77,6 +86,11 @@ func ListOf(name string) string {
 
 // Ref implements Resource. The key is the id on the machine.
 func (e *Entry) Ref() ResourceRef {
+	if e.binding.Expanded && e.known.ref.Type == e.Type && e.known.ref.Name == e.Name &&
+		bytes.Equal(e.known.attributes, e.Attributes) {
+		return e.known.ref
+	}
+
 	name := e.Name
 	if e.binding.Each != "" {
 		name = plainName(name)

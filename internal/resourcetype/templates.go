@@ -87,16 +87,6 @@ func memberType(t reflect.Type, name string) reflect.Type {
 	return nil
 }
 
-func fieldNamed(t reflect.Type, name string) reflect.StructField {
-	for _, f := range reflect.VisibleFields(t) {
-		if tag, _, _ := strings.Cut(f.Tag.Get("json"), ","); tag == name {
-			return f
-		}
-	}
-
-	return reflect.StructField{}
-}
-
 // field returns the field of an attribute. It is zero for an unknown attribute, and for the zero Definition.
 func (d Definition) field(attribute string) reflect.StructField {
 	if d.New == nil {
@@ -242,4 +232,24 @@ func (d Definition) checkLiterals(id string, given map[string]any, templated []s
 	}
 
 	return err
+}
+
+// fieldNamed returns the field of a struct, or of one that it embeds, with a name in JSON. Rendering asks for each
+// attribute, so this avoids reflect.VisibleFields, which allocates a lot.
+func fieldNamed(t reflect.Type, name string) (embedded reflect.StructField) {
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if tag, _, _ := strings.Cut(f.Tag.Get("json"), ","); tag == name {
+			return f
+		}
+
+		if f.Anonymous && f.Type.Kind() == reflect.Struct && embedded.Type == nil {
+			if inner := fieldNamed(f.Type, name); inner.Type != nil {
+				embedded = inner
+				embedded.Index = slices.Concat(f.Index, inner.Index)
+			}
+		}
+	}
+
+	return embedded
 }
