@@ -99,6 +99,7 @@ type Dispatcher struct {
 	policies *policies
 	brokers  brokerHealth
 	work     *workQueues // handles the messages of each agent in order
+	results  *groupCommitter
 
 	messages, bytes, heartbeats *limits.Rates // of agents and enrolling users
 	// These limit how often a sender's excess and invalid messages are logged.
@@ -128,6 +129,7 @@ func New(cfg Config) *Dispatcher {
 		presence:   newPresence(cfg.Heartbeat, time.Now()),
 		policies:   newPolicies(cfg.Heartbeat),
 		brokers:    brokerHealth{known: map[string]brokerFault{}},
+		results:    newGroupCommitter(cfg.Store),
 		work:       newWorkQueues(workers, cfg.Limits.FetchedMessages),
 		messages:   limits.NewRates(cfg.Limits.MessagesPerSecond, int(burst*cfg.Limits.MessagesPerSecond)),
 		bytes:      limits.NewRates(float64(cfg.Limits.BytesPerSecond), burst*cfg.Limits.BytesPerSecond),

@@ -494,17 +494,7 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 	isRepeat := agents.ResultRecorded(d.cfg.Store.Local(), agent.ID, result.Order)
 	d.noteActivity(l, agent.ID)
 	if !isRepeat {
-		record := func(tx *state.Tx) error {
-			return agents.RecordResult(tx, agent.ID, result.Order, stepOutcomes(result))
-		}
-
-		// If the full result can never be committed, for example because it is too large, keep at least the outcomes.
-		recordWithoutDetails := func(tx *state.Tx) error {
-			result.Details = nil
-			return record(tx)
-		}
-
-		if err := d.commitMessage(ctx, "result of agent "+agent.ID, record, recordWithoutDetails); err != nil {
+		if err := d.commitResult(ctx, agent, result); err != nil {
 			return err
 		}
 	}
@@ -516,6 +506,31 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 	}
 
 	return d.sendReceipt(ctx, l, agent, result.Sequence)
+}
+
+// commitResult commits a result together with those of other agents, or alone if that fails.
+func (d *Dispatcher) commitResult(ctx context.Context, agent *model.Agent, result wire.Result) error {
+	what := "result of agent " + agent.ID
+	record := func(tx *state.Tx) error {
+		return agents.RecordResult(tx, agent.ID, result.Order, stepOutcomes(result))
+	}
+
+	err := d.results.commit(ctx, agent.OrgID, record)
+	if err == nil {
+		return nil
+	}
+
+	if affectsAllHosts(ctx, err) && isTransient(err) {
+		return fmt.Errorf("record %s: %w", what, err)
+	}
+
+	// If the full result can never be committed, for example because it is too large, keep at least the outcomes.
+	recordWithoutDetails := func(tx *state.Tx) error {
+		result.Details = nil
+		return record(tx)
+	}
+
+	return d.commitMessage(ctx, what, record, recordWithoutDetails)
 }
 
 // onAlert commits an agent's report that a resource has drifted or is compliant again, and confirms it with a signed

@@ -52,7 +52,7 @@ func newOutbox(d *Dispatcher) *outbox {
 	}
 }
 
-// hostsPerCommit is the number of orders that are created in one commit.
+// hostsPerCommit is the number of orders that are created, or results that are recorded, in one commit.
 const hostsPerCommit = 32
 
 // runOutbox turns open changes into orders and publishes them until they are answered. It returns when ctx ends.
