@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // failure is the last unresolved failure of one action on one resource.
@@ -19,6 +20,7 @@ type failure struct {
 	AppID       string // id of the application that its task belongs to
 	exec        string // path of the file that the task runs, or ""
 	isExpansion bool   // the application could not be expanded
+	mustRun     bool   // it is a handler's run of a command, which applying the command doesn't make up for
 	handles     string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
@@ -106,6 +108,8 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 	switch t.Type {
 	case typeExecutables:
 		f.exec = t.Resource
+	case resourcetype.Commands:
+		f.mustRun = action != "" && !t.IfNotified && !t.Once
 	case typeApplications:
 		f.isExpansion = true
 	}
@@ -124,16 +128,18 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 		maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.Change == c.Retries })
 	}
 
-	done := map[[2]string]bool{}
+	done := map[[2]string]string{} // the verb of each task that has succeeded, by its subject
 	for k := range c.Tasks {
 		if t := &c.Tasks[k]; t.Status == model.TaskOK {
 			what, part := Subject(t)
-			done[[2]string{what, part}] = true
+			done[[2]string{what, part}] = t.Verb
 		}
 	}
 
 	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
-		return f.Num < c.OrderNum && (done[key] || done[[2]string{key[0], ""}])
+		_, isRepeated := done[key]
+		verb, isReplaced := done[[2]string{key[0], ""}]
+		return f.Num < c.OrderNum && (isRepeated || (isReplaced && (!f.mustRun || verb == VerbRelease)))
 	})
 }
 
