@@ -128,8 +128,8 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 // matchListsAgainstViews computes the host lists that a transaction has written again, now that its revision is hidden
 // from some hosts. A host enters or leaves a list only when it has the labels or roles that cause that.
 //
-// isHeld says that the revision is hidden from all hosts. A list with the same selector then keeps its members, because
-// an update that is due for another reason would otherwise have to wait for the turns of its readers.
+// isHeld says that the revision is hidden from all hosts. A list with a selector that some view already has then keeps
+// that view's members. They would otherwise change there without anybody planning the list's readers.
 func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 	for _, written := range state.Changed[model.SettingRow](tx) {
 		if written.New == nil || written.New.Hosts == "" {
@@ -143,8 +143,8 @@ func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 		}
 
 		list.Value = value
-		if isHeld && written.Old != nil && written.Old.Hosts == list.Hosts {
-			list.Value = written.Old.Value
+		if members, ok := membersInViews(tx.Before(), &list); ok && isHeld {
+			list.Value = members
 		}
 
 		if err := state.Put(tx, &list); err != nil {
@@ -155,6 +155,17 @@ func matchListsAgainstViews(tx *state.Tx, orgID string, isHeld bool) error {
 	// The caller plans these rows with the rest of the write.
 	markDelivered(tx)
 	return nil
+}
+
+// membersInViews returns the members of a host list in any version of the state where it has the same selector.
+func membersInViews(r state.Reader, list *model.SettingRow) (json.RawMessage, bool) {
+	for _, version := range revision.Versions(r, list.Owner.OrgID) {
+		if old, ok := state.Get[model.SettingRow](version, list.Key()); ok && old.Hosts == list.Hosts {
+			return old.Value, true
+		}
+	}
+
+	return nil, false
 }
 
 // changesHostList reports whether the transaction is the reason why a host list should have a new value. A list that
