@@ -56,6 +56,19 @@ func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.E
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
 }
 
+// caveat says why the chain's application doesn't get the value that its settings specify, or returns "".
+func (c Chain) caveat(r state.Reader, effective Effective) string {
+	if effective.isWithheld {
+		return WithheldError(r, c.readerName(), effective.stored, c.destination()).Error()
+	}
+
+	if _, isHeld := c.heldValue(r, effective); isHeld {
+		return "the application keeps this earlier value of the property: see why the host is not applied"
+	}
+
+	return ""
+}
+
 // explain returns the effective value of a setting at an owner, such as a host or an environment, together with every
 // setting that competes for it and the path of any links. Whatever the permission check see hides is masked or omitted.
 // computed evaluates a parameter default that is a template. It returns a NotFound error if the owner does not exist,
@@ -87,30 +100,21 @@ func explain(
 		return out, model.Errorf(model.NotFound, "setting %q is neither set nor declared here", key)
 	}
 
+	out.Problem = chain.caveat(r, effective)
 	if chain.isComputed(r, key) { // the candidate shows the template, and the value shows its result
 		var err error
 		if effective.Value, err = computed(key); err != nil {
-			out.Problem = err.Error()
+			out.Problem = cmp.Or(out.Problem, err.Error())
 		}
-	}
-
-	// A setting can take its value from a property of the machine, such as its IP address. If a newly reported value would
-	// make the application drop a resource, the application keeps using ("holds") the earlier one.
-	if _, held := chain.heldValue(r, effective); held {
-		out.Problem = "the application keeps this earlier value of the property: see why the host is not applied"
-	}
-
-	if effective.isWithheld {
-		out.Problem = WithheldError(r, chain.readerName(), effective.stored, chain.destination()).Error()
 	}
 
 	out.Way = linkPath(r, chosen)
 	out.Hidden = chosen != nil && chosen.Kind() != model.SettingProperty && !see(chosen.Owner, false)
 	switch {
-	case out.Hidden:
-	case effective.problem() != nil:
+	case out.Hidden: // the caller may not read the owner of the chosen setting
+	case effective.problem() != nil: // it refers to a key without a value
 		out.Problem = effective.problem().Error()
-	case effective.composed != nil:
+	case effective.composed != nil: // it refers to other keys, and the caller must be allowed to see each of them
 		sources := newMarks(r, owner.OrgID).sourcesOfParts(chain, effective)
 		out.Value = see.shownParts(effective, secrecy, sources).Value
 		out.Way = referencePaths(r, chain, effective, see)

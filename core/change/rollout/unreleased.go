@@ -144,38 +144,53 @@ func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 	return nil
 }
 
+// startTurn gives a host its turn in a rollout of unreleased revisions. In one commit, it moves the host's view, plans
+// its change and creates the order, so that no value waits for an agent while it can still be canceled.
 func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHostRow) error {
-	// A host that has been here before gets another turn for a retry, or because it links to a later host.
-	isRepeated := row.State == model.RolloutFailed || row.Follows
-	mustRecover := row.Failing == model.FailingThis
-	if err := orchestrate.TakeTurn(tx, ro, row.HostID, mustRecover && !ro.Reverts); err != nil {
+	// A host that is failing these revisions must also finish its failed tasks, unless the rollout takes them back.
+	isFailing := row.Failing == model.FailingThis
+	retry := isFailing && !ro.Reverts
+	if err := orchestrate.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
 
-	// The turn may have deleted a change that was waiting for it.
-	held := slices.DeleteFunc(agents.ChangesOf(tx, &row), func(c *model.Change) bool { return !isUnsent(c) })
-	held = append(held, slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool {
-		return c.HostID != row.HostID
-	})...)
-	switch {
-	case len(held) > 0:
-	case ((mustRecover && !ro.Reverts) || row.State == model.RolloutFailed) && hasFailures(tx, row.HostID):
+	changes := changesOfTurn(tx, &row)
+	hasFailedBefore := row.State == model.RolloutFailed
+	if len(changes) == 0 && (retry || hasFailedBefore) && hasFailures(tx, row.HostID) {
 		return errors.New("it still has failed tasks, and nothing in this rollout repairs them: see muster host show")
-	case !mustRecover && !isRepeated:
+	}
+
+	// A host that is back for another turn still has to pass the rollout's checks, even without a change. It Follows if
+	// it links to a host that had its turn later.
+	isBack := isFailing || hasFailedBefore || row.Follows
+	if len(changes) == 0 && !isBack {
 		row.Changes = nil
 		if err := skipHost(tx, &row, needless("nothing changes there")); err != nil {
 			return err
 		}
 
-		return orchestrate.EnlistOwn(tx, ro)
+		return orchestrate.EnlistOwn(tx, ro) // the hosts that link to this one may have changes
 	}
 
 	markRunning(&row, ro)
 	row.Started = tx.Now()
-	if err := releaseHeldChanges(tx, ro, &row, held); err != nil {
+	if err := releaseHeldChanges(tx, ro, &row, changes); err != nil {
 		return err
 	}
 
+	return w.orderTurn(tx, ro, &row)
+}
+
+// changesOfTurn returns the unsent changes that were waiting for a host's turn, and those that the turn has planned.
+func changesOfTurn(tx *state.Tx, row *model.RolloutHostRow) []*model.Change {
+	waiting := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
+	planned := slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool { return c.HostID != row.HostID })
+	return append(waiting, planned...)
+}
+
+// orderTurn creates the order for a host's next change, if that belongs to the rollout. It returns errNoOrder or a
+// onceRunningError if the change cannot be sent now, and the whole turn is then discarded.
+func (w World) orderTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	first := agents.FirstOpen(tx, row.HostID)
 	if first == nil || !slices.Contains(first.Rollouts(), ro.Key()) {
 		return nil
