@@ -178,7 +178,7 @@ func (p *planTester) settle() {
 			}
 
 			c.Done = true
-			c.Moves = nil
+			c.Freeze()
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}

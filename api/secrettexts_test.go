@@ -62,7 +62,7 @@ func (s *site) carryOut(printed string, fail bool) {
 			}
 
 			c.Done = true
-			c.Moves = nil
+			c.Freeze()
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}

@@ -139,9 +139,10 @@ type Change struct {
 	// Secrets are the owners of the secrets that the host's files had read when the change was planned.
 	Secrets  []Owner  `json:"secrets,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // resources that other applications declare differently
-	// Moves is set for a configuration change that has not been sent. It lists how the host's view has moved since its
-	// last order, the oldest move first, so that the change can be planned again from there.
-	Moves []Move `json:"moves,omitempty"`
+	// From is set for a configuration change that has not been sent. It is the digest of the target from which the change
+	// starts, the host's baseline, so that the change can be planned again from there.
+	From    string        `json:"from,omitempty"`
+	Options ChangeOptions `json:"options,omitempty"` // accumulated until it is sent
 	// Installs has the IDs of the applications that it installs.
 	Installs []string `json:"installs,omitempty"`
 	// Waits says which role must work on another host before the change can install its applications, or is empty.

@@ -52,12 +52,24 @@ func OpenChangesOf(hostID string) string { return "openhost/" + hostID }
 // FailedChangesOf returns the range of a host's done changes with a failed task.
 func FailedChangesOf(hostID string) string { return "failed/" + hostID }
 
+// IsUnsentConfiguration reports whether the change leads to the host's desired state and can still be planned again.
+func (c *Change) IsUnsentConfiguration() bool { return c.From != "" }
+
+// Freeze keeps the change from being planned again, because it was sent or has ended.
+func (c *Change) Freeze() {
+	c.From = ""
+	c.Options = nil
+}
+
 // ChangeCounter numbers a host's changes. It is a separate row because it changes with each of them.
 type ChangeCounter struct {
+	OrgID  string `json:"orgId"`
 	HostID string `json:"hostId"`
 	Next   int    `json:"next"` // orderNum of the next change
 	// Oldest is a number below which the host has no changes.
 	Oldest int `json:"oldest,omitempty"`
+	// Target is the digest of what the host was last planned to have (plan.Target), or "" if it has no machine.
+	Target string `json:"target,omitempty"`
 	// Planned is the sequence of the last deferred plan whose changes the host has.
 	Planned uint64 `json:"planned,omitempty"`
 	// Secrets are the owners of all secrets that files rendered for the host have read. A program may print them long

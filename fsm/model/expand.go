@@ -2,7 +2,6 @@ package model
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -141,6 +140,11 @@ func (x *expander) finish() *ExpansionError {
 		return failure
 	}
 
+	for i := range doc.Entries {
+		entry := &doc.Entries[i]
+		entry.known = knownRef{entry.Ref(), entry.Attributes}
+	}
+
 	if err := doc.Validate(); err != nil {
 		return &ExpansionError{Path: x.originOf(err), Err: err}
 	}
@@ -181,64 +185,6 @@ func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 
 	out.Files = map[string]FileState{}
 	return out
-}
-
-// EncodeExpansion returns the resources and handlers of an expanded application for DecodeExpansion.
-func (a *ApplicationRow) EncodeExpansion() []byte {
-	doc := a.Document
-	doc.Parameters = nil
-	return ToJSON(doc)
-}
-
-// DecodeExpansion restores an earlier expansion of the application (the result of evaluating its templates for one
-// host) from the output of EncodeExpansion. It is the fallback for a host on which the application can no longer be
-// expanded. The result takes its name, parameters, drift rule and tree contents from the current application a.
-//
-// The result identifies the host's resources, but lacks the data to render them. The "update" actions are therefore
-// removed from its handlers.
-func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
-	doc, err := Decode[Application](data)
-	if err != nil {
-		return nil, err
-	}
-
-	out := a.Unexpanded()
-	doc.Name = a.Document.Name
-	doc.Parameters = a.Document.Parameters
-	doc.DriftRule = a.Document.DriftRule
-	doc.expanded = true
-
-	// An entry's binding records whether its templates were evaluated, and which "each" list produced it. Bindings aren't
-	// encoded, so restore the two facts that Entry.Ref and Entry.IsData need. Only format 2 has templates to evaluate. A
-	// name like "site[shop]" shows that the entry came from an "each" list, and since only that fact matters, "[]" stands
-	// in for the list.
-	for i := range doc.Entries {
-		e := &doc.Entries[i]
-		e.binding.Expanded = doc.Format == Format2
-		if e.binding.Expanded && InstanceOf(e.Name) != e.Name {
-			e.binding.Each = "[]"
-		}
-	}
-
-	// A service without a state and an empty list of groups have another meaning in format 2.
-	for i := range doc.Services {
-		doc.Services[i].binding.Expanded = doc.Format == Format2
-	}
-
-	for i := range doc.Users {
-		doc.Users[i].binding.Expanded = doc.Format == Format2
-	}
-
-	for i := range doc.Trees {
-		out.expandTreeOf(&a.Document, &doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
-	}
-
-	for i := range doc.Handlers {
-		doc.Handlers[i].Do = slices.DeleteFunc(doc.Handlers[i].Do, func(do Action) bool { return do.Action == "update" })
-	}
-
-	out.Document = doc
-	return out, nil
 }
 
 // expander is the state of one expansion.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
@@ -152,13 +153,6 @@ func (p *PositionRow) Parent() (table, key string) { return string(LevelHost), p
 // AheadWith returns the range of the positions that include a rollout.
 func AheadWith(rolloutID string) string { return "ahead/" + rolloutID }
 
-// Move records one step of a host's view, so that the view before it can be reconstructed.
-type Move struct {
-	Rows     []string `json:"rows,omitempty"`     // digests of the earlier rows (state.RowSet); the first takes precedence
-	Delta    string   `json:"delta,omitempty"`    // digest of a Delta in JSON
-	Installs string   `json:"installs,omitempty"` // ID of an installation that the machine did not have before
-}
-
 // Delta says where two views of the desired state may differ, so that planning doesn't have to compare everything.
 type Delta struct {
 	Settings []OwnerKeys `json:"settings,omitempty"` // keys whose value may differ at or below an owner
@@ -267,4 +261,37 @@ func (l *HostListRow) Parent() (table, key string) { return "organization", l.Or
 // HostListKey returns the key of the HostListRow for a selector.
 func HostListKey(orgID, selector string) string {
 	return fmt.Sprintf("%s/%x", orgID, sha256.Sum256([]byte(selector)))
+}
+
+// ChangeOptions has the options of a configuration change, by the ID of each application that has any.
+type ChangeOptions map[string]InstallationOptions
+
+// InstallationOptions are the WriteOptions that concern one application on one host.
+type InstallationOptions struct {
+	Force        bool     `json:"force,omitempty"`        // apply all its resources
+	Purge        bool     `json:"purge,omitempty"`        // its removal also removes what was there before
+	SkipHandlers bool     `json:"skipHandlers,omitempty"` // it is removed without _uninstall
+	ForcedKeys   []string `json:"forcedKeys,omitempty"`   // settings that count as changed, and whose readers are applied
+	// NewKeys has the written settings that the baseline's version doesn't use. They count as changed.
+	NewKeys []string `json:"newKeys,omitempty"`
+}
+
+// With returns the options with more for an application. It does not modify o.
+func (o ChangeOptions) With(appID string, more InstallationOptions) ChangeOptions {
+	if !more.Force && !more.Purge && !more.SkipHandlers && len(more.ForcedKeys)+len(more.NewKeys) == 0 {
+		return o
+	}
+
+	old := o[appID]
+	all := ChangeOptions{}
+	maps.Copy(all, o)
+	all[appID] = InstallationOptions{
+		Force:        old.Force || more.Force,
+		Purge:        old.Purge || more.Purge,
+		SkipHandlers: old.SkipHandlers || more.SkipHandlers,
+		ForcedKeys:   Union(old.ForcedKeys, more.ForcedKeys),
+		NewKeys:      Union(old.NewKeys, more.NewKeys),
+	}
+
+	return all
 }

@@ -61,9 +61,9 @@ type AppliedRow struct {
 	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they
 	// change.
 	Secrets string `json:"secrets,omitempty"`
-	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of
-	// their context.
-	Expansions map[string]string `json:"expansions,omitempty"`
+	// Unfinished has the IDs of the applications whose installation was planned and has not succeeded yet. Their _install
+	// handlers are still due, and their _uninstall handlers don't run.
+	Unfinished []string `json:"unfinished,omitempty"`
 	// Exhausted has the failures of applications whose expansion has exhausted its budget, by the id of the application.
 	Exhausted map[string]Exhaustion `json:"exhausted,omitempty"`
 	// Teardowns has the numbers of the latest teardowns that have run since the machine last had its desired state.

@@ -405,6 +405,20 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	return t, nil
 }
 
+// MustDecode is like DecodedContent, for content that is as essential as the row that refers to it. If it is missing or
+// damaged, the read fails like the read of a damaged row. The result is cached for the rest of r's transaction.
+func MustDecode[T any](r Reader, domain, digest string) *T {
+	type key struct{ domain, digest string }
+	return Cached(r, key{domain, digest}, func() *T {
+		decoded, err := DecodedContent[T](r, domain, digest)
+		if err != nil {
+			panic(corrupt{fmt.Errorf("read a stored %T: %w", decoded, err)})
+		}
+
+		return decoded
+	})
+}
+
 // decodedKey is the cache key for content that was decoded as T. It is the key of the head row, which is derived from
 // the content's bytes, so a cache entry never becomes stale.
 type decodedKey[T any] string

@@ -151,18 +151,9 @@ func (s *RowSet) UnmarshalBinary(data []byte) error {
 	return d.end()
 }
 
-// MustRowSet returns the row set that is stored as content under a digest. If the content is missing or damaged, the
-// read fails like the read of a damaged row, because carrying on would show rows that the set was meant to hide.
+// MustRowSet is MustDecode for a row set.
 func MustRowSet(r Reader, domain, digest string) *RowSet {
-	type key struct{ domain, digest string }
-	return Cached(r, key{domain, digest}, func() *RowSet {
-		set, err := DecodedContent[RowSet](r, domain, digest)
-		if err != nil {
-			panic(corrupt{fmt.Errorf("row set %s: %w", digest, err)})
-		}
-
-		return set
-	})
+	return MustDecode[RowSet](r, domain, digest)
 }
 
 // Adapter decides what an overlay shows for one of its rows. old is the row in the set, or nil if it did not exist.

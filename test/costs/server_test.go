@@ -1,10 +1,12 @@
 package costs
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -157,29 +159,46 @@ func (s *server) lead() {
 	}
 }
 
-// work lets the agent of a host run its next order, and reports whether there was one.
-func (s *server) work(name string) bool {
-	view := s.DB.Local()
-	order, isOpen := state.Find[model.Order](view, model.OpenOrderOf(s.hostIDs[name]))
-	if !isOpen {
-		if agent, _ := state.Get[model.Agent](view, name); !agents.MaySend(view, agent) {
-			return false
+// hostsPerCommit is how many orders, or results, a busy dispatcher commits together.
+const hostsPerCommit = 24
+
+// work lets the agents of some hosts run their next order, and reports whether there was any.
+func (s *server) work(names ...string) (hasWorked bool) {
+	s.Do(func(tx *state.Tx) (err error) {
+		for _, name := range names {
+			if agent, _ := state.Get[model.Agent](tx.Before(), name); agents.MaySend(tx.Before(), agent) {
+				_, _, failure := orchestrate.NextOrder(tx, agent.HostID, model.NewID(), 1, time.Hour)
+				err = errors.Join(err, failure)
+			}
 		}
 
-		order = s.Order(s.hostIDs[name], model.NewID())
-	}
-
-	s.Do(func(tx *state.Tx) error {
-		change, _ := agents.EditChange(tx, order.ChangeID)
-		var outcomes []agents.StepOutcome
-		for i := range change.Tasks {
-			outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
-		}
-
-		return agents.RecordResult(tx, name, order.ID, outcomes)
+		return err
 	})
 
-	return true
+	s.Do(func(tx *state.Tx) (err error) {
+		for _, name := range names {
+			if order, isOpen := state.Find[model.Order](tx.Before(), model.OpenOrderOf(s.hostIDs[name])); isOpen {
+				hasWorked = true
+				err = errors.Join(err, agents.RecordResult(tx, name, order.ID, successOf(tx.Before(), order)))
+			}
+		}
+
+		return err
+	})
+
+	return hasWorked
+}
+
+// successOf returns the outcomes of an order in which every step changes something.
+func successOf(r state.Reader, order *model.Order) (outcomes []agents.StepOutcome) {
+	change, _ := state.Get[model.Change](r, order.ChangeID)
+	for _, catalog := range change.Catalogs {
+		for range catalog.Tasks {
+			outcomes = append(outcomes, agents.StepOutcome{Step: len(outcomes), OK: true, Changed: true})
+		}
+	}
+
+	return outcomes
 }
 
 // execute lets the agents run their open commands, and reports whether there were any.
@@ -199,8 +218,8 @@ func (s *server) settle() {
 	for isBusy := true; isBusy; {
 		s.lead()
 		isBusy = s.execute()
-		for _, name := range s.names {
-			isBusy = s.work(name) || isBusy
+		for names := range slices.Chunk(s.names, hostsPerCommit) {
+			isBusy = s.work(names...) || isBusy
 		}
 	}
 }

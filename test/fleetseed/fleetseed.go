@@ -234,5 +234,6 @@ func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 	}
 
 	change.StoreResults()
-	return errors.Join(err, state.Put(tx, change), state.Put(tx, &model.ChangeCounter{HostID: h.ID, Next: 1}))
+	counter := &model.ChangeCounter{OrgID: h.OrgID, HostID: h.ID, Next: 1}
+	return errors.Join(err, state.Put(tx, change), state.Put(tx, counter))
 }

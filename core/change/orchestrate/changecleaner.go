@@ -125,7 +125,7 @@ func expireChanges(tx *state.Tx, ids []string, cutoff time.Time) (n int, err err
 // organization has no overdue changes, and their age starts again when it is resumed.
 func disconnectedSince(r state.Reader, c *model.Change, cutoff time.Time) (since time.Time, overdue bool) {
 	// An unsent configuration change always leads to the host's current view, so it never becomes outdated.
-	if len(c.Moves) > 0 {
+	if c.IsUnsentConfiguration() {
 		return time.Time{}, false
 	}
 

@@ -84,11 +84,11 @@ func storeDraft(tx *state.Tx, host *model.HostRow, change *model.Change, draft p
 		}
 	}
 
-	counter, ok := state.Edit[model.ChangeCounter](tx, host.ID)
-	if !ok {
-		counter = &model.ChangeCounter{HostID: host.ID}
+	if err := agents.BeginInstallations(tx, host.ID, draft.Installs); err != nil {
+		return err
 	}
 
+	counter := agents.EditCounter(tx, host.OrgID, host.ID)
 	if change.ID == "" {
 		change.ID = model.NewID()
 		change.OrgID = host.OrgID
@@ -399,7 +399,7 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	}
 
 	change.Canceled = true
-	change.Moves = nil
+	change.Freeze()
 
 	// Once a change has an order, only the agent can stop it.
 	if order, ok := state.Edit[model.Order](tx, change.Order); ok && !order.Done {

@@ -128,16 +128,22 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 }
 
 // markPlanned records that a host has received its changes from all deferred plans up to a sequence number.
-func markPlanned(tx *state.Tx, hostID string, sequence uint64) error {
-	c, ok := state.Edit[model.ChangeCounter](tx, hostID)
-	if !ok {
-		c = &model.ChangeCounter{HostID: hostID}
-	}
-
+func markPlanned(tx *state.Tx, host *model.HostRow, sequence uint64) error {
+	c := agents.EditCounter(tx, host.OrgID, host.ID)
 	if c.Planned >= sequence {
 		return nil
 	}
 
 	c.Planned = sequence
 	return state.Put(tx, c)
+}
+
+// storeRows stores a row set as content, once for each transaction, and returns its digest.
+func storeRows(tx *state.Tx, orgID string, rows *state.RowSet) (_ string, err error) {
+	digest := state.Cached(tx, rows, func() *string { return new(string) })
+	if *digest == "" {
+		*digest, err = state.PutList(tx, orgID, rows.Encode())
+	}
+
+	return *digest, err
 }

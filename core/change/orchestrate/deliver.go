@@ -341,11 +341,6 @@ func planMove(tx *state.Tx, m *move) error {
 		return nil
 	}
 
-	// An edit of an application that is not sent has no effect on any host.
-	if m.delta.Unsent && !m.delta.Roles && len(m.delta.Settings)+len(m.delta.HostIDs) == 0 {
-		return nil
-	}
-
 	hosts, isSmall := directHosts(tx, m)
 	if !isSmall || (len(hosts) > 0 && isDeferring(tx)) {
 		return deferPlan(tx, m)
@@ -529,6 +524,8 @@ func (m *move) describe(r state.Reader) string {
 
 	changed := strings.Join(keys[:min(len(keys), maxKeys)], ", ") + " changed"
 	switch apps := slices.Concat(m.delta.AppIDs, m.delta.ForcedApps); {
+	case m.delta.Unsent && len(keys) == 0 && len(apps) > 0:
+		return "Save application " + lookup.ApplicationName(r, apps[0])
 	case m.delta.Unsent:
 		return "Find what is not applied: " + changed
 	case m.delta.Roles:

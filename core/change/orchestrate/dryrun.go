@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
-	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
@@ -176,7 +175,7 @@ func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hos
 		}
 
 		addNewSecrets(out, p.env+"/"+p.host.Name, &plan.HostPlan{
-			Before:     sentView(tx.Before(), p.host),
+			Before:     revision.ViewOf(tx.Before(), p.host.ID),
 			After:      revision.ViewOf(tx, p.host.ID),
 			NewMachine: machines[p.host.ID] != nil,
 		})
@@ -257,13 +256,18 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			return err
 		}
 
+		baseline, err := baselineBefore(tx, place.host)
+		if err != nil {
+			return err
+		}
+
 		hostPlan := plan.HostPlan{
-			Before:    sentView(tx.Before(), place.host),
-			After:     revision.ViewOf(tx, place.host.ID),
-			Host:      place.host,
-			See:       see,
-			Budget:    &budget,
-			Renderers: map[string]*plan.Renderer{},
+			Before:   revision.ViewOf(tx.Before(), place.host.ID),
+			Baseline: baseline,
+			After:    revision.ViewOf(tx, place.host.ID),
+			Host:     place.host,
+			See:      see,
+			Budget:   &budget,
 		}
 
 		doc := model.PlanHost{ID: place.host.ID, Environment: place.env, Host: place.host.Name, Changes: []model.PlanChange{}}
@@ -271,7 +275,6 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
 		if machine := machines[place.host.ID]; machine != nil {
-			var err error
 			if changes, err = planInstallation(tx, place.host, machine); err != nil {
 				return err
 			}
@@ -296,7 +299,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 				noteOnceCommands(tx.Untracked(), place.host, c, doc.Changes[i].Tasks)
 			}
 
-			doc.Uninstalls = lostApplications(revision.ViewOf(tx.Before(), place.host.ID), hostPlan.After)
+			doc.Uninstalls = lostApplications(hostPlan.Before, hostPlan.After)
 		}
 
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
@@ -427,23 +430,6 @@ func planAhead(tx *state.Tx, hostID string) error {
 	}
 
 	return CatchUp(tx, hostID)
-}
-
-// sentView returns a host's view as it was when the host was last sent a configuration change.
-func sentView(r state.Reader, host *model.HostRow) revision.View {
-	var rows []*state.RowSet
-	for _, change := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(host.ID))) {
-		moves, _ := loadMoves(r, host.OrgID, change.Moves) // planning the host reports the error
-		for _, m := range moves {
-			rows = append(rows, m.rows)
-		}
-	}
-
-	for _, deferred := range document.UpcomingPlans(r, host.OrgID, host.ID) {
-		rows = append(rows, deferredMove(r, deferred).rowsFor(r, host.ID)...)
-	}
-
-	return revision.ViewOf(r, host.ID).Earlier(rows...)
 }
 
 // newMachines returns, by host id, the machines whose provisioning the transaction starts or retries.

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
-	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -126,98 +125,52 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 // resource or cannot be expanded. If failure is not nil, every application that would change holds its facts, with that
 // error as the reason.
 func acceptFacts(tx *state.Tx, old *model.FactsRow, failure error) error {
-	hostID := old.HostID
-	facts := mergedFacts(tx, old)
-	digest, err := state.PutContent(tx, old.OrgID, model.ToJSON(facts))
+	digest, err := state.PutContent(tx, old.OrgID, model.ToJSON(mergedFacts(tx, old)))
 	if err != nil {
 		return err
 	}
 
+	m := factsMove(tx, old)
+	m.delta.ByMachine = true
+
 	// Store the new facts without any holds first, so that each application is planned against them.
-	before := revision.ViewOf(tx.Snapshot(), hostID)
-	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest}); err != nil {
+	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: old.HostID, Digest: digest}); err != nil {
 		return err
 	}
 
-	draft, held := planNewFacts(before, revision.ViewOf(tx, hostID), old, facts, failure)
-	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: held, Planned: tx.Now()}
-	if err := state.Put(tx, &row); err != nil {
+	p := hostPlanner{tx: tx, hostID: old.HostID, obstacle: failure}
+	if err := p.plan(m); err != nil {
 		return err
 	}
 
-	if err := queueFactChange(tx, before, draft); err != nil {
-		return err
-	}
-
-	if len(row.Held)+len(old.Held) > 0 {
-		// Holds affect whether the host is in sync. The row is marked as pending during the comparison, so that
-		// CompareApplied does not request another plan.
-		pending := row
-		pending.Pending = true
-		if err := state.Put(tx, &pending); err != nil {
-			return err
-		}
-
-		if err := agents.CompareApplied(tx, hostID); err != nil {
+	// The holds made the host count as out of sync.
+	if len(old.Held) > 0 && !holdsFacts(tx, old.HostID) {
+		if err := agents.CompareApplied(tx, old.HostID); err != nil {
 			return err
 		}
 	}
 
+	// Comparing a host with holds asks for another plan, which would have the same result.
+	row := acceptedFactsRow(tx, old.OrgID, old.HostID)
+	row.Pending = false
+	row.Planned = tx.Now()
 	return state.Put(tx, &row)
 }
 
-// queueFactChange queues the draft that follows from a host's new facts. before is the host's view with the old facts.
-func queueFactChange(tx *state.Tx, before revision.View, draft plan.Draft) error {
-	host, ok := state.Get[model.HostRow](tx, before.HostID())
-	if !ok || len(draft.Tasks) == 0 || !HasMachine(tx, host.ID) {
-		return nil
+// factsMove returns the move for replacing a host's FactsRow. Call it before you store the new row.
+func factsMove(tx *state.Tx, old *model.FactsRow) *move {
+	m := &move{orgID: old.OrgID, rows: &state.RowSet{}}
+	m.rows.Capture(tx, state.NameOf(old))
+	m.delta.AddKeys(model.Owner{Level: model.LevelHost, OrgID: old.OrgID, ID: old.HostID}, plan.FactsVariable)
+
+	// An application can hold earlier properties without reading any fact.
+	for _, installed := range plan.ContextsByPosition(revision.ViewOf(tx, old.HostID), old.HostID) {
+		if _, isHeld := old.Held[installed.ID]; isHeld {
+			m.delta.AppIDs = append(m.delta.AppIDs, installed.AppID)
+		}
 	}
 
-	m := &move{orgID: host.OrgID, rows: &state.RowSet{}}
-	m.rows.Capture(before, state.NameOf(&model.FactsRow{HostID: host.ID}))
-	m.delta.AddKeys(lookup.OwnerOf(host), plan.FactsVariable)
-	p := hostPlanner{tx: tx, hostID: host.ID, host: host}
-	return p.queue(draft, []*move{m})
-}
-
-// planNewFacts plans each of a host's applications that the new facts affect. It also returns, by context
-// id, the applications that keep ("hold") their previous facts instead, because the new ones would remove a resource or
-// make the application fail. before is the state before the new facts were stored, and old is the host's facts row in
-// it. If failure is not nil, every application that would change holds its facts.
-func planNewFacts(
-	before, view revision.View, old *model.FactsRow, facts map[string]json.RawMessage, failure error,
-) (plan.Draft, map[string]model.HeldFacts) {
-	var drafts []plan.Draft
-	held := map[string]model.HeldFacts{}
-	for _, installed := range plan.ContextsByPosition(view, old.HostID) {
-		previous := plan.FactsDigest(before, old.HostID, installed.ID)
-		changed := changedFacts(plan.DecodeFacts(view, old.OrgID, previous), facts)
-
-		// An application can also hold the earlier value of a machine property, such as an IP address, for the same reasons.
-		// The Values field lists those. Try to release them even if no fact changed.
-		if len(changed)+len(old.Held[installed.ID].Values) == 0 {
-			continue
-		}
-
-		draft, holdReason := plan.FactsDraft(before, view, installed, changed)
-		if failure != nil && len(draft.Tasks) > 0 {
-			holdReason = "it keeps the earlier facts: " + failure.Error()
-		}
-
-		if holdReason != "" {
-			held[installed.ID] = model.HeldFacts{
-				Digest: previous,
-				Why:    agents.Truncate(holdReason, agents.MaxError),
-				Values: old.Held[installed.ID].Values,
-			}
-
-			continue
-		}
-
-		drafts = append(drafts, draft)
-	}
-
-	return plan.Join(drafts...), held
+	return m
 }
 
 // mergedFacts returns a host's reported facts, plus the last values of facts that it no longer reports. If that exceeds
@@ -265,8 +218,6 @@ func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
 		return nil
 	}
 
-	before := revision.ViewOf(tx.Snapshot(), installed.HostID)
-
 	// Every hold has a reason in its Why field. Without one, the application already uses the current facts.
 	row, ok := state.Edit[model.FactsRow](tx, installed.HostID)
 	if !ok || row.Held[installed.ID].Why == "" {
@@ -274,19 +225,15 @@ func applyWithNewFacts(tx *state.Tx, installed *model.ContextRow) error {
 		return err
 	}
 
+	m := factsMove(tx, row)
+	m.delta.ForcedApps = []string{installed.AppID}
 	delete(row.Held, installed.ID)
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
 
-	draft := plan.Reapply(before, view, installed)
-
-	// If the application's templates fail with the new facts, remember the resources that they last produced.
-	if err := storeRetainedInputs(tx, installed, draft.Carryover); err != nil {
-		return err
-	}
-
-	if _, err := QueueChange(tx, installed.HostID, draft); err != nil {
+	p := hostPlanner{tx: tx, hostID: installed.HostID}
+	if err := p.plan(m); err != nil {
 		return err
 	}
 

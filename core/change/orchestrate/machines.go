@@ -3,7 +3,6 @@ package orchestrate
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -107,17 +106,12 @@ func InstallAll(tx *state.Tx, hostID string) error {
 		}
 	}
 
-	view = revision.ViewOf(tx, hostID) // a secret may have changed one of its layers
-
-	// Each application gets a change of its own, so that one failure doesn't keep the others from being installed.
-	for _, installed := range plan.ContextsByPosition(view, hostID) {
-		change := &model.Change{Moves: []model.Move{{Installs: installed.ID}}}
-		if _, err := queueChange(tx, hostID, plan.Install(view, installed), change); err != nil {
-			return err
-		}
+	host, ok := state.Get[model.HostRow](tx, hostID)
+	if !ok || !HasMachine(tx, hostID) {
+		return nil
 	}
 
-	return nil
+	return queueInstallation(tx, host)
 }
 
 // DeleteMachine makes a host forget its machine, without destroying it. It deletes the machine's row, the agent, unsent
@@ -157,6 +151,12 @@ func DeleteMachine(tx *state.Tx, orgID, hostID string) error {
 	}
 
 	if err := notify.AddHistory(tx, model.HistoryRecord{HostID: hostID, Kind: model.HistoryRetired}); err != nil {
+		return err
+	}
+
+	counter := agents.EditCounter(tx, orgID, hostID)
+	counter.Target = ""
+	if err := state.Put(tx, counter); err != nil {
 		return err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -320,19 +321,33 @@ func assignFirstRoles(tx *state.Tx, hostID string) error {
 	return applyMembership(tx, view, &state.RowSet{}, old, next)
 }
 
-// releasesResource reports whether a move removes a resource from any host.
-func releasesResource(tx *state.Tx, m *move) bool {
+// checkReleasesNothing returns errReleases if a move removes a resource from any host.
+func checkReleasesNothing(tx *state.Tx, m *move) error {
 	scope := m.scopeIn(tx)
 	m.delta.Readers = scope.Readers()
-	return slices.ContainsFunc(scope.Hosts(), func(id string) bool {
-		if !HasMachine(tx, id) {
-			return false
+	for _, id := range scope.Hosts() {
+		host, ok := state.Get[model.HostRow](tx, id)
+		if !ok || !HasMachine(tx, id) {
+			continue
 		}
 
-		is := revision.ViewOf(tx, id)
-		transition := scope.Between(is.Earlier(m.rows), is, false)
-		return transition.FirstRelease() != ""
-	})
+		view := revision.ViewOf(tx, id)
+		previous, err := plannedTarget(tx, view.Earlier(m.rows))
+		if err != nil {
+			return err
+		}
+
+		t := plan.Transition{View: view, Host: host, From: previous}
+		if t.To, err = scope.Retarget(tx, view, previous, previous); err != nil {
+			return err
+		}
+
+		if draft := t.Diff(); draft.FirstRelease() != "" {
+			return errReleases
+		}
+	}
+
+	return nil
 }
 
 // applyMembership moves a host from membership old to next, and creates or retires the installations that roles assign.
@@ -430,8 +445,8 @@ func followMachine(tx *state.Tx, hostID string) error {
 
 		markDelivered(tx)
 		m.delta = revision.DeltaOf(view.Earlier(m.rows), view, m.orgID, m.rows.Names())
-		if releasesResource(tx, m) {
-			return errReleases
+		if err := checkReleasesNothing(tx, m); err != nil {
+			return err
 		}
 
 		return planMove(tx, m)

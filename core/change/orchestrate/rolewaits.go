@@ -35,7 +35,7 @@ func neededRoles(r state.Reader, host *model.HostRow, appIDs []string) []*model.
 // initialWait returns the Waits of a change that has just been planned.
 func initialWait(r state.Reader, host *model.HostRow, change *model.Change) string {
 	// A change without moves is an action, such as a retry, which a user has asked for.
-	if len(change.Moves) == 0 || len(change.Installs) == 0 {
+	if !change.IsUnsentConfiguration() || len(change.Installs) == 0 {
 		return ""
 	}
 

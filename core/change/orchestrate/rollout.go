@@ -394,7 +394,7 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 		return nil
 	}
 
-	if ro.Site != "" && len(change.Moves) > 0 {
+	if ro.Site != "" && change.IsUnsentConfiguration() {
 		change.Description = ro.Title
 	}
 
@@ -410,7 +410,7 @@ func Enlist(tx *state.Tx, ro *model.RolloutRow, changeID string) error {
 	}
 
 	// A host that has failed gets no further turn, but it still needs the change.
-	if row.State == model.RolloutFailed && len(change.Moves) > 0 && ro.Active {
+	if row.State == model.RolloutFailed && change.IsUnsentConfiguration() && ro.Active {
 		return handOver(tx, ro, *change)
 	}
 
@@ -501,7 +501,7 @@ func DropChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) 
 		var err error
 		switch {
 		case change.Done || change.Order != "":
-		case len(change.Moves) == 0:
+		case !change.IsUnsentConfiguration():
 			err = agents.DeleteUnsent(tx, change, model.RolloutCanceled, "")
 		default:
 			err = handOver(tx, ro, *change)

@@ -144,7 +144,9 @@ func tables() []state.TableDef {
 		internal(plaintext, state.TableOptions[model.AgentSync]{}),
 		internal(plaintext, state.TableOptions[model.AlertMark]{}),
 		internal(plaintext, state.TableOptions[model.UnlistedDrift]{}),
-		internal(plaintext, state.TableOptions[model.ChangeCounter]{}),
+		internal(sealed, state.TableOptions[model.ChangeCounter]{
+			Sealed: func(_ state.Reader, c *model.ChangeCounter) string { return c.OrgID },
+		}),
 		internal(plaintext, onDisk(state.TableOptions[model.Order]{}, model.OpenOrders)),
 		internal(plaintext, onDisk(state.TableOptions[model.RequestRow]{})),
 		internal(plaintext, state.TableOptions[model.RequestMark]{}),

@@ -98,7 +98,12 @@ func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, 
 
 // RunHandler plans to run one handler of an application on a host.
 func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
-	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) { p.handler(h) })
+	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) {
+		p.handler(h)
+		if isOnlyInstallHandler(p.app, h) && isInstallationDue(r, ctx.HostID, ctx.AppID) {
+			p.draft.Installs = []string{ctx.AppID}
+		}
+	})
 }
 
 // planTasks returns a draft with the tasks that add creates. If description is empty, the draft is named after its
@@ -129,7 +134,12 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
 		Contents:    map[int][]byte{},
 		Retries:     old.ID,
-		Installs:    old.Installs,
+	}
+
+	for _, appID := range unfinishedInstallations(r, host.ID) {
+		if slices.Contains(old.Installs, appID) {
+			draft.Installs = append(draft.Installs, appID)
+		}
 	}
 
 	// Only another retirement may continue a teardown. An edit that finishes failed work must not uninstall anything.
@@ -369,4 +379,46 @@ func replan(
 	task.Guard = fresh.Guard
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
+}
+
+// Refresh plans an unsent action, such as reapplying a file, again after the host's view has moved from was to is. It
+// renders the resources again, and omits the ones that are no longer declared. A task that deliberately differs from
+// the desired state, such as stopping a service, stays as it is.
+func Refresh(was, is revision.View, change *model.Change) Draft {
+	host, _ := state.Get[model.HostRow](is, is.HostID())
+	draft := Retry(is, host, change, false)
+	draft.Description = change.Description
+	draft.Retries = change.Retries
+	for i := range draft.Tasks {
+		task := &draft.Tasks[i]
+		if task.Verb != VerbApply || task.Content != "" {
+			continue
+		}
+
+		if want := DeclaredWant(is, task); want != nil && string(DeclaredWant(was, task)) == string(task.Want) {
+			task.Want = want
+		}
+	}
+
+	return draft
+}
+
+// DeclaredWant returns the attributes that a view declares for the resource of a task, or nil.
+func DeclaredWant(view revision.View, task *model.Task) []byte {
+	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), task.AppID))
+	if !ok {
+		return nil
+	}
+
+	p := newPlanner(view, installed)
+	if p == nil {
+		return nil
+	}
+
+	res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name)
+	if res == nil {
+		return nil
+	}
+
+	return p.plan(res).Want
 }

@@ -388,7 +388,7 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 		re.derived[distributionVariable] = slices.AppendSeq(slices.Clone(job), maps.Values(m.distribution.sources))
 	}
 
-	re.data, re.err = dataOf(m.r, m.host, vars)
+	re.data, re.err = dataOf(hostVariableOf(m.r, m.host), vars)
 }
 
 // newMachineRenderer returns the Renderer for the files of a host's platform or distribution. owner.Level selects one

@@ -106,7 +106,7 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 		matches:  map[resourceKey]bool{},
 	}
 
-	var out []Unapplied
+	var out, unfinished []Unapplied
 	for _, installed := range ContextsByPosition(r, applied.HostID) {
 		p := newPlanner(r, installed)
 		if p == nil {
@@ -130,13 +130,22 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 			continue
 		}
 
+		if slices.Contains(applied.Unfinished, p.app.ID) && hasHandler(p.app, "_install") {
+			unfinished = append(unfinished, unappliedApplication(p.app.Name, "its _install handlers have not succeeded"))
+		}
+
 		// Plan the whole application, and compare its tasks with the ones that were applied.
 		draft := p.applyExcept(nil)
 		out = addConflicts(out, r, installed, draft)
 		cmpState.addDraft(&draft)
 	}
 
-	return append(out, cmpState.differences()...)
+	// Missing resources say more about an unfinished installation than its handlers do.
+	if out = append(out, cmpState.differences()...); len(out) > 0 {
+		return out
+	}
+
+	return unfinished
 }
 
 func unappliedApplication(name, why string) Unapplied {

@@ -80,6 +80,7 @@ func (p *planner) conflicts() []string {
 		}
 
 		found.compareTasks(p, other, index)
+		p.draft.rendersOthers = p.draft.rendersOthers || other.data != nil
 	}
 
 	return found.warnings

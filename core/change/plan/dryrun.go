@@ -131,14 +131,15 @@ const maxFileDiff = 64 << 10
 // HostPlan describes the changes of one host for a dry run.
 type HostPlan struct {
 	Before     revision.View // the view before the write
+	Baseline   Target        // what the host had been sent before the write
 	After      revision.View // the view after the write
 	Host       *model.HostRow
-	See        See                  // what the caller may see; files never show secrets
-	Budget     *int                 // remaining bytes for diffs
-	Renderers  map[string]*Renderer // cache by state and context
-	NewMachine bool                 // the machine does not exist yet
+	See        See  // what the caller may see; files never show secrets
+	Budget     *int // remaining bytes for diffs
+	NewMachine bool // the machine does not exist yet
 
 	applied map[resourceKey]*model.Task // read on first use
+	sides   map[string][2]*side         // results of sidesOf
 }
 
 // masked is the See for rendering files in a dry run. It hides all secrets, and the settings that the caller may not
@@ -269,16 +270,13 @@ func (o *HostPlan) hasApplied(task *model.Task) bool {
 // diff renders a task's file, or the attributes of another kind of resource, in the states before and after the
 // request, with secrets masked, and returns a unified diff. If there is no diff to show, note may say why.
 func (o *HostPlan) diff(task *model.Task) (diff, note string) {
-	var old []byte
-	var existed bool
-	if !o.NewMachine {
-		var err error
-		if old, existed, err = o.text(o.Before, "before", task); err != nil {
-			return "", "the current file cannot be rendered: " + err.Error()
-		}
+	before, after := o.sidesOf(task)
+	old, existed, err := o.text(before, task)
+	if err != nil {
+		return "", "the current file cannot be rendered: " + err.Error()
 	}
 
-	cur, exists, err := o.text(o.After, "after", task)
+	cur, exists, err := o.text(after, task)
 	if err != nil {
 		return "", "not shown: " + err.Error()
 	}
@@ -307,29 +305,21 @@ func (o *HostPlan) diff(task *model.Task) (diff, note string) {
 // replacedSecrets returns the keys of the secrets that a task's file reads and that the request rewrites or takes from
 // another setting. It compares the settings and not their values, or the result would confirm a guess.
 func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
-	installed, app := o.context(o.After, task.Origin.Application)
-	if installed == nil || task.Type != model.TypeFiles || app.Document.File(task.Origin.Name) == nil {
+	before, after := o.sidesOf(task)
+	file := after.app.Document.File(task.Origin.Name)
+	if task.Type != model.TypeFiles || file == nil {
 		return nil
 	}
 
-	uses := usesOf(o.After, app, app.Document.File(task.Origin.Name))
-	before := ChainOf(o.Before, lookup.OwnerOf(installed))
-	after := ChainOf(o.After, lookup.OwnerOf(installed))
+	uses := usesOf(o.After, after.app, file)
 	marked := newMarks(o.After, o.Host.OrgID)
-	for _, setting := range after.resolve(o.After) {
-		if !uses.Reads(setting.Key) || marked.of(after, setting.Key, nil) == nil {
+	for _, setting := range after.chain.resolve(o.After) {
+		if !uses.Reads(setting.Key) || marked.of(after.chain, setting.Key, nil) == nil {
 			continue
 		}
 
-		old := ActiveSetting(o.Before, before, setting.Key)
-		current := ActiveSetting(o.After, after, setting.Key)
-		isReplaced := current != nil && (old == nil || old.ID != current.ID || old.Version != current.Version)
-		if setting.composed != nil {
-			earlier, _ := resolveKey(o.Before, before, setting.Key, nil)
-			isReplaced = earlier.version != setting.version
-		}
-
-		if isReplaced {
+		earlier, _ := resolveKey(o.Before, before.chain, setting.Key, nil)
+		if usageOf(o.Before, before.chain.application()).uses(setting.Key) && earlier.version != setting.version {
 			keys = append(keys, setting.Key)
 		}
 	}
@@ -373,20 +363,19 @@ func (o *HostPlan) unifiedDiff(path string, prev, cur []byte, existed, exists bo
 	return diff, ""
 }
 
-// text renders a task's file, or the attributes of an item in the application's "resources" list, as declared in state
-// r, with secrets masked. The boolean is false if r does not declare the resource or declares the file absent.
-// stateName ("before" or "after") identifies r in the cache of renderers.
-func (o *HostPlan) text(r revision.View, stateName string, task *model.Task) ([]byte, bool, error) {
-	installed, app := o.context(r, task.Origin.Application)
-	if installed == nil {
+// text renders a task's file, or the attributes of an item in the application's "resources" list, with secrets masked.
+// The boolean is false if s is nil, does not declare the resource, or declares the file absent.
+func (o *HostPlan) text(s *side, task *model.Task) ([]byte, bool, error) {
+	if s == nil {
 		return nil, false, nil
 	}
 
-	renderer := o.Renderers[stateName+installed.ID]
-	if renderer == nil {
-		renderer = newRenderer(r, o.Host, lookup.OwnerOf(installed), o.masked)
-		o.Renderers[stateName+installed.ID] = renderer
+	if s.renderer == nil {
+		s.renderer = s.chain.renderer(s.view, o.Host, o.masked)
 	}
+
+	app := s.app
+	renderer := s.renderer
 
 	// Only items of the "resources" list have a Place.
 	if task.Place != "" {
@@ -412,23 +401,36 @@ func (o *HostPlan) text(r revision.View, stateName string, task *model.Task) ([]
 	return content, true, err
 }
 
-// context returns an application on the host by its name before or after the write.
-func (o *HostPlan) context(r revision.View, name string) (*model.ContextRow, *model.ApplicationRow) {
-	for _, named := range []revision.View{o.After, o.Before} {
-		a, err := lookup.ByName[model.ApplicationRow](named, o.Host.OrgID, name)
-		if err != nil {
-			continue
-		}
+// side is an application on the host, either as it was sent or as it is after the write.
+type side struct {
+	view     revision.View
+	chain    Chain
+	app      *model.ApplicationRow // expanded
+	renderer *Renderer             // created on first use
+}
 
-		ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
-		if !ok {
-			continue
-		}
+// sidesOf returns the two sides of a task's application. A side is nil if the host doesn't have the application there.
+func (o *HostPlan) sidesOf(task *model.Task) (before, after *side) {
+	if known, ok := o.sides[task.AppID]; ok {
+		return known[0], known[1]
+	}
 
-		if app, ok := ApplicationOn(r, ctx); ok {
-			return ctx, app
+	if sent, _ := o.Baseline.find(task.AppID); sent.working() != "" && !o.NewMachine {
+		rec := loadRecording(o.After, o.Host, task.AppID, sent.working())
+		before = &side{view: o.Before, chain: rec.chain(o.Before)}
+		before.app, _ = rec.expansion(o.Before) // after an error, it declares nothing
+	}
+
+	if installed, ok := state.Find[model.ContextRow](o.After, model.ContextOf(o.Host.ID, task.AppID)); ok {
+		if app, ok := ApplicationOn(o.After, installed); ok {
+			after = &side{view: o.After, chain: listedChain(o.After, lookup.OwnerOf(installed)), app: app}
 		}
 	}
 
-	return nil, nil
+	if o.sides == nil {
+		o.sides = map[string][2]*side{}
+	}
+
+	o.sides[task.AppID] = [2]*side{before, after}
+	return before, after
 }

@@ -2,11 +2,8 @@ package plan
 
 import (
 	"bytes"
-	"cmp"
-	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -48,10 +45,11 @@ type edit struct {
 func (e edit) draft() Draft {
 	p := e.after
 	if p.failed != nil {
-		// The caller stores Carryover, which remembers the resources that the templates last produced.
-		d := p.failure(e.description, p.failed)
-		d.Carryover = keptExpansion(e.before, p)
-		return d
+		if e.byMachine && e.before.failed != nil { // the failure has been reported
+			return Draft{}
+		}
+
+		return p.failure(e.description, p.failed)
 	}
 
 	p.appliedUnknown = e.before.failed != nil
@@ -182,146 +180,6 @@ func (p *planner) reachedMachine() bool {
 	return slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), func(c *model.Change) bool {
 		return len(p.ownTasks(lookup.WithTasks(p.r, c))) > 0
 	})
-}
-
-// changedDefaults returns the keys whose effective value differs between two planners, among the parameters and the
-// settings that may refer to them. It returns nil if the edit did not touch the parameters.
-func changedDefaults(prev, cur *planner) (keys []string) {
-	old := prev.app.Document.Parameters
-	current := cur.app.Document.Parameters
-	if hasSameParameters(prev.app, cur.app) {
-		return nil
-	}
-
-	from := listedChain(prev.r, lookup.OwnerOf(prev.ctx))
-	to := listedChain(cur.r, lookup.OwnerOf(cur.ctx))
-	var candidates []string
-	for _, p := range slices.Concat(old, current) {
-		candidates = append(candidates, p.Key)
-	}
-
-	for _, setting := range slices.Concat(from.resolve(prev.r), to.resolve(cur.r)) {
-		if setting.composed != nil && setting.problem() == nil {
-			candidates = append(candidates, setting.Key)
-		}
-	}
-
-	for _, key := range model.Union(candidates) {
-		if valueAt(prev.r, from, key) != valueAt(cur.r, to, key) {
-			keys = append(keys, key)
-		}
-	}
-
-	return keys
-}
-
-// templateDraft is like settingsDraft for a format 2 application, whose settings may also add and release resources.
-func (s *Scope) templateDraft(prev, cur *planner, keys []string) Draft {
-	description := "Update resources of application " + cur.app.Name + ": " + strings.Join(keys, ", ") + " changed"
-	var d Draft
-	if s.Delta.ByMachine {
-		d = propertiesDraft(prev, cur, keys)
-	} else {
-		d = edit{before: prev, after: cur, description: description, keys: keys, force: len(s.Delta.ForcedKeys) > 0}.draft()
-	}
-
-	d.Compare = d.Compare || cur.holdsFacts()
-	return d
-}
-
-// holdsFacts reports whether the current application keeps earlier facts. An edit may have removed the reason.
-func (p *planner) holdsFacts() bool { return heldFactsReason(p.r, p.ctx) != "" }
-
-// heldFactsReason returns why a context keeps earlier facts, or "".
-func heldFactsReason(r state.Reader, ctx *model.ContextRow) string {
-	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
-		return row.Held[ctx.ID].Why
-	}
-
-	return ""
-}
-
-// FactsDraft plans the effect of changed facts on a format 2 application, including any machine properties whose
-// earlier values it was holding. changed has the names of the facts.
-//
-// A machine must not be able to uninstall anything by what it reports. So if the new values would release a resource or
-// make the expansion fail, FactsDraft returns an empty draft and the reason to keep the old values.
-func FactsDraft(before, after revision.View, ctx *model.ContextRow, changed []string) (d Draft, held string) {
-	old := newPlanner(before, ctx)
-	cur := newPlanner(after, ctx)
-	if old == nil || cur == nil || cur.app.Document.Format != model.Format2 {
-		return Draft{}, ""
-	}
-
-	keys := unheldKeys(old, cur)
-	if len(changed) == 0 {
-		return machineDraft(old, cur, "properties", keys, keys)
-	}
-
-	return machineDraft(old, cur, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
-}
-
-// machineDraft implements FactsDraft and propertiesDraft. what is "facts" or "properties", changed has their names for
-// messages, and keys has the template variables that they affect.
-func machineDraft(prev, cur *planner, what string, changed, keys []string) (d Draft, held string) {
-	if len(keys) == 0 || (prev.failed != nil && cur.failed != nil) {
-		return Draft{}, ""
-	}
-
-	names := strings.Join(changed[:min(len(changed), maxNamed)], ", ")
-	if len(changed) > maxNamed {
-		names += " and more"
-	}
-
-	if cur.failed != nil {
-		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, cur.failed)
-	}
-
-	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", cur.app.Name, what, names)
-	d = edit{before: prev, after: cur, description: description, keys: keys, byMachine: true}.draft()
-	if released := cmp.Or(d.FirstRelease(), firstDropped(prev, cur)); released != "" {
-		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
-			"keep it with a setting, or accept that with muster host service configure --force", what, names, released)
-	}
-
-	return d, ""
-}
-
-// firstDropped names a resource that an application no longer declares, or returns "". Unlike FirstRelease, it also
-// finds a resource that another application shares, which is not released now but would be along with that application.
-func firstDropped(prev, cur *planner) string {
-	// An application that could not be expanded declares nothing, but the machine still has its resources.
-	old := prev.app
-	if prev.failed != nil {
-		old = lastExpansion(prev.r, prev.ctx, old)
-	}
-
-	declared := declaredKeys(&cur.app.Document)
-	for _, res := range old.Document.Resources() {
-		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
-			return ref.Label()
-		}
-	}
-
-	return ""
-}
-
-// Reapply plans to apply all resources of an application in the state after, and to release the ones that it only
-// declared in the state before.
-func Reapply(before, after revision.View, ctx *model.ContextRow) Draft {
-	old := newPlanner(before, ctx)
-	cur := newPlanner(after, ctx)
-	if old == nil || cur == nil {
-		return Draft{}
-	}
-
-	return edit{
-		before:      old,
-		after:       cur,
-		description: "Apply application " + cur.app.Name,
-		keys:        append(unheldKeys(old, cur), FactsVariable),
-		all:         true,
-	}.draft()
 }
 
 // FirstRelease names a resource that the draft releases, a package if there is one, or returns "".

@@ -270,6 +270,14 @@ func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, e
 		return expanded, err
 	}
 
+	return checkExpansion(r, host, expanded, chain)
+}
+
+// checkExpansion completes Expansion with the checks that depend on the host's other applications and on its machine.
+func checkExpansion(
+	r revision.View, host *model.HostRow, expanded *model.ApplicationRow, chain Chain,
+) (*model.ApplicationRow, error) {
+	app := chain.application()
 	if err := checkFollowers(r, host, expanded); err != nil {
 		return app.Unexpanded(), err
 	}
@@ -327,7 +335,7 @@ func expandFor(
 	}
 
 	// Hosts that agree on every value that the templates read share one cached result.
-	inputs := templates.inputs(r, host, app, renderer.withUnresolved(vars), renderer.defaults, facts)
+	inputs := templates.inputs(chain.hostVariable(r, host), app, renderer.withUnresolved(vars), renderer.defaults, facts)
 	key := expansionKey{compiledKey{app, app.Version}, inputs}
 	result, ok := state.NodeCache(r).Get(key).(expansion)
 	if !ok {
@@ -375,9 +383,7 @@ func expansionFailure(app *model.ApplicationRow, host *model.HostRow, err error)
 
 // inputs returns a digest of everything that an expansion may depend on: the application, and the settings, computed
 // defaults, facts and host attributes that its templates read. It is the same on every node.
-func (c *compiled) inputs(
-	r state.Reader, host *model.HostRow, app *model.ApplicationRow, vars, defaults, facts variables,
-) string {
+func (c *compiled) inputs(host hostVariable, app *model.ApplicationRow, vars, defaults, facts variables) string {
 	digest := sha256.New()
 	fmt.Fprintln(digest, c.digest)
 
@@ -409,8 +415,7 @@ func (c *compiled) inputs(
 	}
 
 	if c.uses.Reads(HostVariable) {
-		id := templateID(r, host)
-		fmt.Fprintf(digest, "%s %q %q %q", id, lookup.Path(r, host), acceptedName(r, host), host.Description)
+		fmt.Fprintf(digest, "%q", host)
 	}
 
 	return hex.EncodeToString(digest.Sum(nil))

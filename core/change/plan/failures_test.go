@@ -80,8 +80,11 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		"the rest of the rest": {[]func(failedHost){retry(0, false), func(w failedHost) {
 			partly(w.World, w.h, 3)
 		}, retry(1, false), good}, model.HostReady},
-		"all but the script that failed": {[]func(failedHost){rebuild, good}, model.HostError},
-		"uninstalled":                    {[]func(failedHost){uninstall, good}, model.HostReady},
+		"a reapply, which runs the script": {[]func(failedHost){rebuild, good}, model.HostReady},
+		"all but the script that failed": {[]func(failedHost){rebuild, func(w failedHost) {
+			partly(w.World, w.h, len(w.Change(w.h).Tasks)-1)
+		}}, model.HostError},
+		"uninstalled": {[]func(failedHost){uninstall, good}, model.HostReady},
 		"uninstalled, which fails": {[]func(failedHost){uninstall, func(w failedHost) {
 			partly(w.World, w.h, 1)
 		}}, model.HostError},

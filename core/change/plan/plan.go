@@ -31,13 +31,13 @@ type Draft struct {
 	Tasks       []model.Task
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
-	Compare   bool              // the machine may still differ from its desired state after the tasks
 	Installs  []string          // IDs of the applications that it installs
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
-	Carryover Carryover         // the caller must store it, even if there are no tasks
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
+
+	rendersOthers bool // it depends on the values of another application, and not only on what that one declares
 }
 
 // noteTemplate records what a task is rendered from.
@@ -75,6 +75,7 @@ type planner struct {
 	data  *Renderer      // created on first use; see renderer
 
 	unexpanded *model.ApplicationRow // app before its expansion
+	recording  *recording            // if not nil, app is rendered from it instead of r
 	failed     error                 // why app cannot be expanded, in which case it declares nothing
 	// appliedUnknown is set if no expansion says which resources of app the machine has, so that the applied catalogs must
 	// be consulted.
@@ -119,6 +120,7 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 
 	p.ctx = ctx
 	p.unexpanded = app
+	p.recording = nil
 	p.files = nil
 	p.data = nil
 	return true
@@ -167,6 +169,7 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 		ctx:        p.ctx,
 		app:        p.app,
 		unexpanded: p.unexpanded,
+		recording:  p.recording,
 		failed:     p.failed,
 		done:       map[string]int{},
 	}
@@ -187,8 +190,8 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 
 // Rebuild plans to apply every resource of every application of a host, in order of installation. It also releases
 // (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
-// application whose templates cannot be expanded becomes a failing task at the end. The draft is empty if the host does
-// not exist.
+// application whose templates cannot be expanded becomes a failing task at the end, and one whose installation is due
+// also runs its _install handlers. The draft is empty if the host does not exist.
 func Rebuild(r revision.View, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -210,6 +213,9 @@ func Rebuild(r revision.View, hostID string) Draft {
 			p.files = restartTriggers[installed.AppID]
 			p.applyAll()
 			p.restartShared(services)
+			if p.failed == nil && isInstallationDue(r, hostID, installed.AppID) {
+				p.finishInstallation()
+			}
 		}
 	}
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -58,13 +57,14 @@ func (o *HostPlan) describePlaybook(task *model.Task, doc *model.PlanTask) (warn
 		return nil
 	}
 
-	tree, _ := o.playbookTree(o.After, task)
+	sent, after := o.sidesOf(task)
+	tree, _ := after.playbookTree(task)
 	if task.Verb != VerbApply || task.Content == "" || tree == nil {
 		return nil
 	}
 
 	var before []model.TreeEntry
-	if old, _ := o.playbookTree(o.Before, task); old != nil && !o.NewMachine {
+	if old, _ := sent.playbookTree(task); old != nil {
 		before = old.Entries()
 	}
 
@@ -77,14 +77,13 @@ func (o *HostPlan) describePlaybook(task *model.Task, doc *model.PlanTask) (warn
 	return o.playbookWarnings(task)
 }
 
-// playbookTree returns the tree and the declaration of a task's playbook in a view, or nil if the host doesn't have it
-// there.
-func (o *HostPlan) playbookTree(r revision.View, task *model.Task) (*model.Tree, *model.Entry) {
-	_, app := o.context(r, task.Origin.Application)
-	if app == nil {
+// playbookTree returns the tree and the declaration of a task's playbook, or nil if s is nil or doesn't have it.
+func (s *side) playbookTree(task *model.Task) (*model.Tree, *model.Entry) {
+	if s == nil {
 		return nil, nil
 	}
 
+	app := s.app
 	entry := app.Document.Entry(task.Type + "/" + task.Origin.Name)
 	if entry == nil {
 		return nil, nil
@@ -153,7 +152,8 @@ func (o *HostPlan) treeFileDiff(name string, old, current model.TreeEntry) strin
 
 // playbookWarnings returns the warnings about what a playbook does differently without a controller.
 func (o *HostPlan) playbookWarnings(task *model.Task) (warnings []string) {
-	tree, entry := o.playbookTree(o.After, task)
+	_, after := o.sidesOf(task)
+	tree, entry := after.playbookTree(task)
 
 	// An attribute that is a template stays empty, and the scan then assumes the widest case. The rendered attributes
 	// must not be used, because they may depend on secrets.

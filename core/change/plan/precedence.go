@@ -68,6 +68,10 @@ func (c Chain) setting(r state.Reader, ownerID, key string) *model.SettingRow {
 // ActiveSetting returns the setting that applies: the nearest one, unless one farther away is final. Without any, it
 // returns the secret that was generated for the chain's application, or nil.
 func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
+	if c.recording != nil {
+		return c.recording.activeSetting(key)
+	}
+
 	var found *model.SettingRow
 	c.eachSetting(r, key, func(row *model.SettingRow) bool {
 		found = row

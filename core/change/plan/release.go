@@ -10,23 +10,19 @@ import (
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
-// uninstall plans to remove the current application from the host. If runHandlers is true, its _uninstall handlers run
-// first. Its resources are then released: the agent restores what it found before it managed them, or with purge
-// removes them even if they existed before. A resource that another application also declares is applied according to
-// that application instead.
+// uninstall plans to remove the current application from the host. If runHandlers is true and its installation has
+// succeeded, its _uninstall handlers run first. Its resources are then released: the agent restores what it found
+// before it managed them, or with purge removes them even if they existed before. A resource that another application
+// also declares is applied according to that application instead.
 func (p *planner) uninstall(runHandlers, purge bool) Draft {
 	p.draft.Description = "Uninstall application " + p.app.Name
 	if purge {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
 
-	// The application's templates fail for this host now, so use the resources that they last produced.
-	if p.failed != nil {
-		p.app = lastExpansion(p.r, p.ctx, p.app)
-	}
-
-	if runHandlers {
+	if runHandlers && !isInstallationDue(p.r, p.host.ID, p.app.ID) {
 		p.handlers("_uninstall")
+		p.dropWithheldUpdates()
 		clear(p.done) // lets another application apply files that the handlers have already written
 	}
 
@@ -41,6 +37,31 @@ func (p *planner) uninstall(runHandlers, purge bool) Draft {
 	// The application's health checks test what is being removed, so they would fail.
 	p.dropChecks()
 	return p.draft
+}
+
+// fallBackTo makes a planner whose application cannot be expanded use the resources of an earlier manifest, which may
+// be nil.
+func (p *planner) fallBackTo(rec *recording) {
+	if rec == nil {
+		return
+	}
+
+	p.recording = rec
+	p.unexpanded = rec.app
+	p.app, _ = rec.expansion(p.r) // after an error, it declares nothing
+}
+
+// dropWithheldUpdates removes the tasks that cannot be rendered if a secret no longer reaches the host. That must not
+// keep an application from being removed, and the machine still has their earlier result.
+func (p *planner) dropWithheldUpdates() {
+	if p.data == nil || len(p.data.withheld) == 0 {
+		return
+	}
+
+	planned := p.draft
+	p.draft = Draft{Description: planned.Description}
+	p.draft.append(planned, func(task *model.Task) bool { return task.Verb != VerbApply || task.Fail == "" })
+	p.files = nil
 }
 
 // sharedKey returns a key that is the same for all spellings of a resource, such as nginx and nginx.service.
@@ -317,11 +338,14 @@ func (m *removal) restartCauses(ref model.ResourceRef) (nums []int) {
 // unshared services of an application that took over files, so that they restart if those files changed.
 func (m *removal) handOver(services bool) {
 	p := m.p
-	defer func(view revision.View, ctx *model.ContextRow, app *model.ApplicationRow) {
-		p.r = view
-		p.setContext(ctx)
-		p.app = app // it may be the last successful expansion, which setContext does not restore
-	}(p.r, p.ctx, p.app)
+	own := *p
+	defer func() {
+		// The application may be deleted, or come from a manifest, so setContext cannot return to it.
+		own.draft = p.draft
+		own.reacting = p.reacting
+		own.files = nil
+		*p = own
+	}()
 
 	p.r = p.next
 	for i, d := range m.others {
@@ -341,6 +365,7 @@ func (m *removal) handOver(services bool) {
 // does. shared says whether that application takes the resource over from the one being removed.
 func (m *removal) applyOther(other declaration, shared bool) {
 	p := m.p
+	p.draft.rendersOthers = true
 	if p.ctx != other.ctx {
 		p.setContext(other.ctx)
 	}

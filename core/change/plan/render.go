@@ -51,7 +51,12 @@ type Renderer struct {
 
 // newRenderer returns a Renderer that masks what see hides.
 func newRenderer(r revision.View, host *model.HostRow, owner model.Owner, see See) *Renderer {
-	out, vars := resolveVariables(r, owner, see)
+	return listedChain(r, owner).renderer(r, host, see)
+}
+
+// renderer is like newRenderer, for the values of a chain.
+func (c Chain) renderer(r revision.View, host *model.HostRow, see See) *Renderer {
+	out, vars := resolveChain(r, host.OrgID, c, see)
 	out.load(host, vars)
 	return out
 }
@@ -182,6 +187,39 @@ func (re *Renderer) render(t *freemarker.Template) (string, []model.Source, erro
 // HostVariable is the template variable that describes the host.
 const HostVariable = "_host"
 
+// hostVariable has the attributes from which HostVariable is made.
+type hostVariable struct {
+	ID           string `json:"id"`
+	Name         string `json:"name,omitempty"` // empty until a name that the machine has chosen is approved
+	Description  string `json:"description,omitempty"`
+	Environment  string `json:"environment,omitempty"`
+	Organization string `json:"organization"`
+}
+
+func hostVariableOf(r state.Reader, host *model.HostRow) hostVariable {
+	variable := hostVariable{
+		ID:           templateID(r, host),
+		Name:         acceptedName(r, host),
+		Description:  host.Description,
+		Organization: lookup.OrganizationName(r, host.OrgID),
+	}
+
+	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		variable.Environment = env.Name
+	}
+
+	return variable
+}
+
+// hostVariable returns the attributes of a host as the templates of the chain see them.
+func (c Chain) hostVariable(r state.Reader, host *model.HostRow) hostVariable {
+	if c.recording != nil {
+		return c.recording.Host
+	}
+
+	return hostVariableOf(r, host)
+}
+
 // templateID returns the ID of a host as templates see it. A host that a dry run creates has another ID in each run, so
 // it gets zeros instead. Otherwise no plan that creates the host would ever match its request.
 func templateID(r state.Reader, host *model.HostRow) string {
@@ -199,20 +237,20 @@ func templateID(r state.Reader, host *model.HostRow) string {
 // dataOf converts variables to the data model of the template engine, and adds the built-in _host object. It reserves
 // the key _host in vars. It returns a *freemarker.Error if a value is invalid or the values together need too much
 // memory.
-func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage) (*freemarker.Value, error) {
+func dataOf(host hostVariable, vars map[string]json.RawMessage) (*freemarker.Value, error) {
 	hostObject := freemarker.NewObject()
 	hostObject.Set("description", freemarker.Text(host.Description))
-	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		hostObject.Set("environment", freemarker.Text(env.Name))
+	if host.Environment != "" {
+		hostObject.Set("environment", freemarker.Text(host.Environment))
 	}
 
-	if name := acceptedName(r, host); name != "" {
-		hostObject.Set("hostname", freemarker.Text(model.Hostname(name)))
-		hostObject.Set("name", freemarker.Text(name))
+	if host.Name != "" {
+		hostObject.Set("hostname", freemarker.Text(model.Hostname(host.Name)))
+		hostObject.Set("name", freemarker.Text(host.Name))
 	}
 
-	hostObject.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
-	hostObject.Set("uuid", freemarker.Text(templateID(r, host)))
+	hostObject.Set("organization", freemarker.Text(host.Organization))
+	hostObject.Set("uuid", freemarker.Text(host.ID))
 
 	// This only reserves the key, so that the loop adds the object in sorted order.
 	vars[HostVariable] = nil

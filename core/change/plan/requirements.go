@@ -48,20 +48,6 @@ func checkFollowers(r revision.View, host *model.HostRow, expanded *model.Applic
 	return nil
 }
 
-// changesFollower reports whether the host gains or loses an application that has to follow an installation.
-func (t *transition) changesFollower(installed *model.ContextRow) bool {
-	if len(t.arriving) == 0 && len(t.previous) == len(t.current) {
-		return false
-	}
-
-	app, _ := state.Get[model.ApplicationRow](t.is, installed.AppID) // current has only applications that exist
-	return slices.ContainsFunc(app.Document.FollowedBy, func(follower model.Follower) bool {
-		had := indexOfFollower(t.was, ContextsByPosition(t.was, installed.HostID), follower) >= 0
-		has := indexOfFollower(t.is, t.current, follower) >= 0
-		return had != has
-	})
-}
-
 // warnings returns the current application's conflicts with other applications, and the warnings that it declares.
 func (p *planner) warnings() []string {
 	all := p.conflicts()

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,6 +44,7 @@ type Chain struct {
 
 	secretKeys  func() map[string]*model.Secrecy // what the organization's parameters mark as secret
 	isForDriver bool                             // the values go to a platform's driver
+	recording   *recording                       // if not nil, the values come from it instead of the owners
 }
 
 // listedChain is like ChainOf, but reads all settings of the owners up front, for resolving many keys. A transaction
@@ -222,7 +224,13 @@ func (c Chain) resolve(r state.Reader) []Effective {
 // keys returns all keys with a setting or parameter in the chain, sorted.
 func (c Chain) keys(r state.Reader) []string {
 	var keys []string
-	for _, o := range c.Owners {
+	owners := c.Owners
+	if c.recording != nil {
+		keys = slices.Collect(maps.Keys(c.recording.Settings))
+		owners = nil
+	}
+
+	for _, o := range owners {
 		for _, s := range lookup.SettingRows(r, o.ID) {
 			if key, ok := c.variableOf(s); ok {
 				keys = append(keys, key)
@@ -297,6 +305,10 @@ func lookUpKey(r state.Reader, chain Chain, key string, seen []string) (Effectiv
 		}
 
 		return effective, true
+	}
+
+	if chain.recording != nil {
+		return chain.recording.effective(key, row), len(row.Value) > 0
 	}
 
 	effective.readSetting(r, chain.host, row, seen)

@@ -12,19 +12,18 @@ import (
 )
 
 // Scope is the part of the desired state in which two views may differ. It finds the hosts to plan without rendering
-// anything, and then plans each of them (Between). Only Hosts, Size and Concerns are safe for concurrent use.
+// anything, and then updates their targets. Only Hosts, Size and Concerns are safe for concurrent use.
 type Scope struct {
 	Delta *model.Delta
 
-	orgID   string
-	states  []state.Reader                 // every version of the state that a host has or had; the first is the latest
-	places  []revision.Place               // the written settings, and the ones that link to them
-	readers map[*model.ApplicationRow]bool // results of reads
+	orgID  string
+	states []state.Reader   // every version of the state that a host has or had; the first is the latest
+	places []revision.Place // the written settings, and the ones that link to them
 }
 
 // NewScope returns the scope of a delta. r is the state after it, and earlier has the rows as they were before.
 func NewScope(r state.Reader, orgID string, delta *model.Delta, earlier ...*state.RowSet) *Scope {
-	s := &Scope{Delta: delta, orgID: orgID, states: revision.Versions(r, orgID), readers: map[*model.ApplicationRow]bool{}}
+	s := &Scope{Delta: delta, orgID: orgID, states: revision.Versions(r, orgID)}
 	s.places = revision.Places(orgID, slices.Concat(delta.Settings, delta.ForcedKeys), s.states...)
 	if len(earlier) > 0 {
 		s.states = append(s.states, state.Overlay(s.states[0], nil, earlier...))
@@ -85,14 +84,10 @@ func (s *Scope) eachAffectedApp(f func(o model.Owner, appID string)) {
 	}
 }
 
-// mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs. It
-// relies on Delta.Readers, and so parses nothing.
+// mayUse reports whether a key may matter to an application: to its templates, or to its handlers. It relies on
+// Delta.Readers, and so parses nothing.
 func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
-	return slices.Contains(s.Delta.Readers, app.ID) || s.runsHandler(app, key)
-}
-
-func (s *Scope) runsHandler(app *model.ApplicationRow, key string) bool {
-	return !s.Delta.Unsent && hasHandler(app, key)
+	return slices.Contains(s.Delta.Readers, app.ID) || hasHandler(app, key)
 }
 
 // editedApps returns the IDs of the applications that differ, or that are to be applied again.

@@ -66,14 +66,9 @@ type marks struct {
 // newMarks returns the marks of an organization. Its reads of parameters are untracked.
 func newMarks(r state.Reader, orgID string) marks {
 	return marks{r, sync.OnceValue(func() map[string]*model.Secrecy {
-		untracked := revision.Latest(r)
-		if tx, ok := untracked.(*state.Tx); ok {
-			untracked = tx.Untracked()
-		}
-
 		// A value is secret if any version of the desired state says so, whether the host has that version or not.
 		all := map[string]*model.Secrecy{}
-		for _, version := range revision.Versions(untracked, orgID) {
+		for _, version := range revision.Versions(untracked(r), orgID) {
 			for key, secrecy := range lookup.SecretParameters(version, orgID) {
 				all[key] = all[key].Or(secrecy)
 			}
@@ -101,6 +96,10 @@ func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 // ofSetting is like of, but ignores references. It also returns the setting that applies, or nil.
 func (m marks) ofSetting(c Chain, key string, seen []string) (*model.Secrecy, *model.SettingRow) {
 	out := m.parameters()[key]
+	if c.recording != nil {
+		out = out.Or(c.recording.secrecy(m, key))
+	}
+
 	row := ActiveSetting(m.r, c, key)
 	if row == nil {
 		return out, nil

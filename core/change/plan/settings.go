@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -37,30 +37,13 @@ func (s *Scope) Readers() (readers []string) {
 
 // reads reports whether the templates of one version of an application may read a key of the scope.
 func (s *Scope) reads(r state.Reader, app *model.ApplicationRow) bool {
-	reads, known := s.readers[app]
-	if known {
-		return reads
-	}
-
-	var keys []string
-	for _, p := range s.places {
-		keys = append(keys, p.Key)
-	}
-
-	s.readers[app] = readsAny(r, app, model.Union(keys))
-	return s.readers[app]
+	used := usageOf(r, app)
+	return slices.ContainsFunc(s.places, func(written revision.Place) bool { return used.variables.Reads(written.Key) })
 }
 
 // readsAny reports whether the templates of an application may read any of the keys.
 func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
-	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
-		return true
-	}
-
-	return slices.ContainsFunc(keys, entryUses(r, app.OrgID, app.Document.Entries...).Reads) ||
-		slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
-			return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
-		})
+	return slices.ContainsFunc(keys, usageOf(r, app).variables.Reads)
 }
 
 // installedBelow returns the ids of the applications that may get the settings of an owner.
@@ -103,16 +86,14 @@ func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses
 		return uses
 	}
 
-	// The files are too large to render, even if the transaction has seen two versions of each. Assume the worst instead
-	// of parsing the rest.
-	if known.cost.Steps > 2*freemarker.MaxSteps || known.cost.Bytes > 2*freemarker.MaxWorkBytes {
+	if isBeyondBudget(known.cost) { // assume the worst instead of parsing the rest
 		return freemarker.Uses{Any: true}
 	}
 
-	p := parsedFile(r, k, f)
-	known.uses[key] = p.uses
-	known.cost = known.cost.Plus(p.cost)
-	return p.uses
+	file := fileUsage(r, k, f)
+	known.uses[key] = file.variables
+	known.cost = known.cost.Plus(file.cost)
+	return file.variables
 }
 
 func mayRead(r state.Reader, app *model.ApplicationRow, f *model.File, keys []string) bool {
@@ -123,31 +104,16 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
 
-// settingsDraft plans the effect of changed settings on one application of a host: first the resources that now render
+// settingsDraft is like draft, for changed settings of a format 1 application: first the resources that now render
 // differently, then the handlers of the changed keys. The draft has no tasks if the settings change nothing there.
-// Format 2 applications, in which any field can be a template, are planned by templateDraft, because their settings can
-// also add and remove resources.
-func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) Draft {
-	// No value changes. But the application may be keeping an earlier value of a machine property, and the request may
-	// have removed the reason for that, so ask the caller to compare again.
-	if len(keys) == 0 {
-		return Draft{Compare: len(t.writtenKeys(installed)) > 0 && heldFactsReason(t.is, installed) != ""}
-	}
-
-	p := t.planner(t.is, installed)
-	old := t.planner(t.was, t.previous[installed.ID])
-
-	if p.app.Document.Format == model.Format2 {
-		return t.templateDraft(old, p, keys)
-	}
-
-	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
+func (e edit) settingsDraft() Draft {
+	p := e.after
+	handled := slices.DeleteFunc(slices.Clone(e.keys), func(key string) bool { return !hasHandler(p.app, key) })
 	var candidates []model.Resource
 	unfinished := p.findBacklog(&p.app.Document, false)
 
-	// If no template reads the written keys, the resources need a look only if earlier changes left work unfinished.
-	// The keys of edited defaults are not in the scope, so t.reads doesn't cover them.
-	if t.isEdited(installed) || t.reads(t.is, p.unexpanded) || !unfinished.empty() {
+	// If no template reads the keys, the resources need a look only if earlier changes left work unfinished.
+	if readsAny(p.r, p.app, e.keys) || !unfinished.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
 
@@ -156,11 +122,11 @@ func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) D
 	p.files = slices.Clone(removal.files)
 	causes := slices.Clone(handled) // the keys that cause a task
 	for _, res := range candidates {
-		causes = append(causes, t.applyIfAffected(old, p, res, keys, unfinished)...)
+		causes = append(causes, e.applyIfAffected(res, unfinished)...)
 	}
 
 	if len(causes) == 0 { // unfinished work waits for an edit that changes something here
-		return Draft{Compare: p.draft.Compare}
+		return Draft{}
 	}
 
 	removal.finishEdit()
@@ -180,10 +146,12 @@ func (t *transition) settingsDraft(installed *model.ContextRow, keys []string) D
 	return p.draft
 }
 
-// applyIfAffected adds the task for a resource to p's draft if it is unfinished, if the draft writes its input file, or
-// if the changed keys make it render differently than with the planner old. It returns the keys that the change should
+// applyIfAffected adds the task for a resource to the draft if it is unfinished, if the draft writes its input file, or
+// if the changed keys make it render differently than before the edit. It returns the keys that the change should
 // name as the cause.
-func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []string, unfinished *backlog) []string {
+func (e edit) applyIfAffected(res model.Resource, unfinished *backlog) []string {
+	p := e.after
+	keys := e.keys
 	if p.applyIfInBacklog(res, unfinished) {
 		return keysReadBy(p.uses(res), keys)
 	}
@@ -200,7 +168,7 @@ func (s *Scope) applyIfAffected(old, p *planner, res model.Resource, keys []stri
 
 	// p.plan adds the task, which is dropped again if it is the same as before and the write is not forced. A resource
 	// that reads secrets is always applied, because whether it renders the same would tell the user something about them.
-	if t := p.plan(res); len(s.Delta.ForcedKeys) == 0 && !t.Secret && old.plansSame(res, &t) {
+	if t := p.plan(res); !e.force && !t.Secret && e.before.plansSame(res, &t) {
 		p.dropLastTask()
 		return nil
 	}
@@ -289,7 +257,7 @@ func (p *planner) inputs(declared *model.File) string {
 	parts := []string{string(file.content), start, end}
 	uses := file.uses
 	if uses.Reads(HostVariable) {
-		parts = append(parts, lookup.Path(p.r, p.host), p.host.Description)
+		parts = append(parts, string(model.ToJSON(p.data.chain.hostVariable(p.r, p.host))))
 	}
 
 	if p.data.compiled != nil { // in format 2, list items and computed defaults may depend on any setting

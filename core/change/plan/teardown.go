@@ -79,8 +79,12 @@ func teardownProgressOf(view revision.View) teardownProgress {
 
 // addApplication adds the tasks that uninstall the current application of p to a draft.
 func (t teardownProgress) addApplication(draft *Draft, p *planner) {
+	if p.failed != nil {
+		p.fallBackTo(lastWorking(p.r, p.ctx))
+	}
+
 	if !t.started[p.ctx.AppID] {
-		draft.append(p.uninstall(!p.hasFailedInstallation(), false), func(*model.Task) bool { return true })
+		draft.append(p.uninstall(true, false), func(*model.Task) bool { return true })
 		return
 	}
 

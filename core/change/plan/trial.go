@@ -53,7 +53,7 @@ func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string,
 
 	vars := maps.Clone(t.vars)
 	maps.Copy(vars, replaced)
-	data, err := dataOf(t.r, t.host, vars)
+	data, err := dataOf(hostVariableOf(t.r, t.host), vars)
 	if err != nil {
 		return "", err
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/revision"
@@ -76,6 +77,12 @@ func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessag
 }
 
 func (re *Renderer) facts(host *model.HostRow) variables {
+	if rec := re.chain.recording; rec != nil {
+		facts := variables{}
+		maps.Copy(facts, rec.Facts)
+		return facts
+	}
+
 	contextID := ""
 	if len(re.chain.Owners) > 0 {
 		contextID = re.chain.Owners[0].ID
@@ -96,7 +103,7 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		re.derived = map[string][]model.Source{}
 	}
 
-	re.data, re.err = dataOf(re.r, host, vars)
+	re.data, re.err = dataOf(re.chain.hostVariable(re.r, host), vars)
 	if app == nil {
 		return
 	}
@@ -253,10 +260,19 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	return data, list.read, err
 }
 
+// chain returns the chain of the current application.
+func (p *planner) chain() Chain {
+	if p.recording != nil {
+		return p.recording.chain(p.r)
+	}
+
+	return listedChain(p.r, lookup.OwnerOf(p.ctx))
+}
+
 // renderer returns the Renderer of the current application.
 func (p *planner) renderer() *Renderer {
 	if p.data == nil {
-		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
+		p.data = p.chain().renderer(p.r, p.host, nil)
 		p.data.afterFields(p.app)
 		if err := costsOf(p.r, p.host.ID).check(p.app.ID); err != nil {
 			p.data.err = err

@@ -81,7 +81,7 @@ func (b *deltaBuilder) addRow(old, current state.Row) {
 	case *model.SettingRow:
 		b.addSetting(versions[model.SettingRow](old, current))
 	case *model.ApplicationRow:
-		if !isSame(b.after, old, current) {
+		if !IsSame(b.after, old, current) {
 			b.delta.AppIDs = append(b.delta.AppIDs, row.Key())
 			b.addDefaults(old, current)
 		}
@@ -149,7 +149,7 @@ func keysIn(states []state.Reader, ownerIDs []string) (keys []string) {
 }
 
 func (b *deltaBuilder) addSetting(old, current, row *model.SettingRow) {
-	if old.Name == current.Name && bytes.Equal(old.Value, current.Value) && isSame(b.after, old, current) {
+	if old.Name == current.Name && bytes.Equal(old.Value, current.Value) && IsSame(b.after, old, current) {
 		return
 	}
 

@@ -203,7 +203,7 @@ func laterRevisions(r state.Reader, diff Diff, name state.RowName) string {
 			continue
 		}
 
-		if isSame(r, later.After.Row(r, name), diff.After.Row(r, name)) {
+		if IsSame(r, later.After.Row(r, name), diff.After.Row(r, name)) {
 			break
 		}
 

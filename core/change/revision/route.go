@@ -172,7 +172,7 @@ func (rs Restorer) Rewind(tx *state.Tx, track model.TrackID, diff Diff, isDirect
 // isCurrent reports whether r has a row as the diff has left it.
 func (d Diff) isCurrent(r state.Reader, name state.RowName) bool {
 	current, _ := state.GetRow(r, name.Table, name.Key)
-	return isSame(r, withLiveParts(r, name, d.After.Row(r, name)), current)
+	return IsSame(r, withLiveParts(r, name, d.After.Row(r, name)), current)
 }
 
 // RevertInTrack undoes a promotion, a hotfix or a revert in its track. It returns a Conflict error if the track has

@@ -36,7 +36,7 @@ func DiffOf(before, after state.Reader, orgID string, names []state.RowName) Dif
 		old, _ := state.GetRow(before, name.Table, name.Key)
 		current, _ := state.GetRow(after, name.Table, name.Key)
 		old = anchored(before, old)
-		if isVersioned(before, after, old, current) && !isSame(after, withLiveParts(after, name, old), current) {
+		if isVersioned(before, after, old, current) && !IsSame(after, withLiveParts(after, name, old), current) {
 			capture(diff.Before, before, name)
 			capture(diff.After, after, name)
 		}
@@ -221,8 +221,8 @@ func exists(r state.Reader, table, key string) bool {
 	return ok
 }
 
-// isSame reports whether two versions of a row agree in everything that revisions cover. Either may be nil.
-func isSame(r state.Reader, a, b state.Row) bool {
+// IsSame reports whether two versions of a row agree in everything that revisions cover. Either may be nil.
+func IsSame(r state.Reader, a, b state.Row) bool {
 	if hasOtherValue(a, b) {
 		return false
 	}

@@ -245,7 +245,7 @@ func CancelUnheld(tx *state.Tx, row *model.RevisionRow, hasMachine func(hostID s
 			return u.Open && state.MustRowSet(tx, u.OrgID, u.Before).Has(name)
 		})
 		current, _ := state.GetRow(tx, name.Table, name.Key)
-		return !isHeld && isSame(tx, withLiveParts(tx, name, diff.After.Row(tx, name)), current)
+		return !isHeld && IsSame(tx, withLiveParts(tx, name, diff.After.Row(tx, name)), current)
 	}))
 }
 

@@ -44,7 +44,7 @@ func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
 
 	for _, change := range state.List[model.Change](o.r, model.OpenChangesOf(row.HostID)) {
 		for _, other := range agents.WavesAwaitedBy(o.r, change) {
-			if len(change.Moves) == 0 || agents.MayPass(o.r, o.ro, other) {
+			if !change.IsUnsentConfiguration() || agents.MayPass(o.r, o.ro, other) {
 				continue
 			}
 

@@ -607,14 +607,14 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
 			// The turn would send the other rollout's values too, beyond that rollout's batch size.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
-		case takesTurn && isHeld && len(change.Moves) > 0:
+		case takesTurn && isHeld && change.IsUnsentConfiguration():
 			return "" // the turn plans that change again
 		case takesTurn:
 			// The turn creates the order, so the host must be free.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, agents.ChangeWaitReason(r, nil, change))
 		case slices.Contains(change.Rollouts(), s.Key()):
 			return ""
-		case isHeld && (len(change.Moves) == 0 || !s.action.reversible):
+		case isHeld && (!change.IsUnsentConfiguration() || !s.action.reversible):
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		}
 	}

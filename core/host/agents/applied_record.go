@@ -1,7 +1,6 @@
 package agents
 
 import (
-	"maps"
 	"reflect"
 	"slices"
 
@@ -73,6 +72,10 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			}
 		}
 
+		applied.Unfinished = slices.DeleteFunc(slices.Clone(applied.Unfinished), func(appID string) bool {
+			return finishesInstallation(c, appID) && !isBeingInstalled(tx, c.HostID, appID)
+		})
+
 		if err := endRepairedDrift(tx, applied, c); err != nil {
 			return err
 		}
@@ -92,6 +95,39 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 		recordTeardown(tx, applied, c)
 		return nil
 	})
+}
+
+// BeginInstallations records that a change is going to install applications on a host. See model.AppliedRow.Unfinished.
+func BeginInstallations(tx *state.Tx, hostID string, appIDs []string) error {
+	if len(appIDs) == 0 {
+		return nil
+	}
+
+	return editApplied(tx, hostID, func(applied *model.AppliedRow) error {
+		applied.Unfinished = model.Union(applied.Unfinished, appIDs)
+		return nil
+	})
+}
+
+// isBeingInstalled reports whether an open change of a host installs an application.
+func isBeingInstalled(r state.Reader, hostID, appID string) bool {
+	return slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(hostID)),
+		func(c *model.Change) bool { return slices.Contains(c.Installs, appID) })
+}
+
+// finishesInstallation reports whether a change that has ended leaves no installation of an application due. That is
+// also the case after an interrupted action, because only a user can decide whether it must run again.
+func finishesInstallation(c *model.Change, appID string) bool {
+	if !slices.Contains(c.Installs, appID) {
+		return false
+	}
+
+	isUnfinished := func(task model.Task) bool { return task.AppID == appID && task.Status != model.TaskOK }
+	isUncertain := func(task model.Task) bool {
+		return task.AppID == appID && task.Interrupted && task.Monitor == nil && !task.Once
+	}
+
+	return !slices.ContainsFunc(c.Tasks, isUnfinished) || slices.ContainsFunc(c.Tasks, isUncertain)
 }
 
 // maxTeardowns is how many teardowns an AppliedRow remembers.
@@ -197,8 +233,7 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	differences := plan.NotApplied(tx, applied)
 
 	if len(differences) == 0 {
-		// These are the last good results of applications whose templates fail to expand. If nothing differs, none is needed.
-		applied.Expansions = nil
+		applied.Unfinished = nil
 		applied.Exhausted = nil
 		state.Delete[model.NotAppliedRow](tx, applied.HostID)
 		return nil
@@ -232,23 +267,6 @@ func markAppliedUnknown(tx *state.Tx, hostID string) error {
 func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
 		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
-		return err
-	})
-}
-
-// RecordExpansion remembers the last expansion of an application that cannot be expanded any more, until its host is
-// applied again.
-func RecordExpansion(tx *state.Tx, ctx *model.ContextRow, app *model.ApplicationRow) error {
-	return editApplied(tx, ctx.HostID, func(a *model.AppliedRow) (err error) {
-		all := map[string]string{}
-		maps.Copy(all, a.Expansions)
-		maps.DeleteFunc(all, func(id, _ string) bool {
-			_, installed := state.Get[model.ContextRow](tx, id)
-			return !installed
-		})
-
-		all[ctx.ID], err = state.PutContent(tx, ctx.OrgID, app.EncodeExpansion())
-		a.Expansions = all
 		return err
 	})
 }

@@ -35,7 +35,7 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 	}
 
 	if c.Done && c.Ended.IsZero() {
-		c.Moves = nil
+		c.Freeze()
 		c.Ended = tx.Now()
 		if command, interval := c.RetriedCommand(); command != nil {
 			c.RetryAt = c.Ended.Add(interval)
@@ -148,4 +148,15 @@ func NewestChanges(r state.Reader, hostID string, lowest int) iter.Seq[*model.Ch
 			}
 		}
 	}
+}
+
+// EditCounter returns a copy of a host's ChangeCounter, or a new one. The caller stores it.
+func EditCounter(tx *state.Tx, orgID, hostID string) *model.ChangeCounter {
+	if counter, ok := state.Get[model.ChangeCounter](tx, hostID); ok {
+		copied := *counter
+		copied.Secrets = slices.Clone(counter.Secrets)
+		return &copied
+	}
+
+	return &model.ChangeCounter{OrgID: orgID, HostID: hostID}
 }

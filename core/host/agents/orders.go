@@ -74,7 +74,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 	change.Observed = isObserved
 	change.Order = id
 	change.Started = tx.Now()
-	change.Moves = nil
+	change.Freeze()
 	if err := state.Put(tx, change); err != nil {
 		return nil, false, err
 	}

@@ -128,7 +128,7 @@ func MaySend(r state.Reader, a *model.Agent) bool {
 		return false
 	}
 
-	return (first.Rollout == "" && len(first.Moves) == 0) || !IsOffline(r, a)
+	return (first.Rollout == "" && !first.IsUnsentConfiguration()) || !IsOffline(r, a)
 }
 
 // IsOffline reports whether an agent is known to be disconnected.

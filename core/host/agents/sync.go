@@ -256,7 +256,7 @@ func recordHeldOrder(tx *state.Tx, agent *model.Agent, knownUpTo uint64, held He
 
 	// The agent has this change, so it must not be planned again.
 	c.Order = held.ID
-	c.Moves = nil
+	c.Freeze()
 	return applySteps(tx, &model.Order{
 		ID:       held.ID,
 		AgentID:  agent.ID,
@@ -364,11 +364,7 @@ const maxSkippedNumbers = 100
 // reports only the number of steps, so the tasks have no content, and all resources of the host are marked as possibly
 // different from their desired state. The change keeps its original number unless that is in use or implausibly high.
 func restoredChange(tx *state.Tx, a *model.Agent, held HeldOrder) (*model.Change, error) {
-	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
-	if !ok {
-		counter = &model.ChangeCounter{HostID: a.HostID}
-	}
-
+	counter := EditCounter(tx, a.OrgID, a.HostID)
 	num := held.ChangeNum
 	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken ||
 		num > counter.Next+maxSkippedNumbers {

@@ -1,0 +1,165 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/core/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// withFailedWork adds to parts what failed changes have left undone. A failed change is finished if t.Retry is set, or
+// if parts touch the application in which it failed and the outcome of its actions is known.
+func (t *Transition) withFailedWork(parts []part) []part {
+	if len(parts) == 0 && !t.Retry {
+		return nil
+	}
+
+	planned := slices.Clone(parts)
+	for _, change := range UnresolvedChanges(t.View, t.Host.ID) {
+		failed := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.Status == model.TaskError })
+
+		// Only a user can decide whether an interrupted action must run again, so an edit must not resolve its failure.
+		isUncertain := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
+			return task.Interrupted && task.Verb == verbAct && !task.Resolved
+		})
+		if !t.Retry && (isUncertain || indexOfPart(parts, change.Tasks[failed].AppID) < 0) {
+			continue
+		}
+
+		rest := Retry(t.View, t.Host, change, true)
+		for _, appID := range applicationsOf(rest.Tasks) {
+			// An uninstallation cleans up after failed tasks by itself.
+			if !slices.Contains(t.Removed(), appID) {
+				parts = t.addRetry(parts, appID, rest, indexOfPart(planned, appID) >= 0)
+			}
+		}
+
+		if len(parts) > 0 {
+			parts[0].Retries = change.ID
+		}
+	}
+
+	return parts
+}
+
+// addRetry adds the tasks of one application from the retry of a failed change. If the application is planned anyway,
+// its part applies the failed resources, and only gains the handlers that failed.
+func (t *Transition) addRetry(parts []part, appID string, rest Draft, isPlanned bool) []part {
+	rest.Retries = ""
+	i := indexOfPart(parts, appID)
+	if i < 0 {
+		i = len(parts)
+		parts = append(parts, part{appID: appID})
+	}
+
+	// A part that is not planned has the tasks of an older failed change. They go last, because the newer change may
+	// install what they need.
+	var older Draft
+	if !isPlanned {
+		older = parts[i].Draft
+		parts[i].Draft = Draft{Description: rest.Description}
+	}
+
+	planned := len(parts[i].Tasks)
+	done := doneKeys(parts[i].Tasks)
+	parts[i].append(rest, func(task *model.Task) bool {
+		if task.AppID != appID || done[doneKey(task)] {
+			return false
+		}
+
+		if task.Verb != verbAct {
+			return !isPlanned || task.Once
+		}
+
+		return (!isPlanned || !task.IfNotified) && t.hasAction(task)
+	})
+
+	parts[i].advanceRetried(planned, rest)
+	done = doneKeys(parts[i].Tasks)
+	parts[i].append(older, func(task *model.Task) bool { return !done[doneKey(task)] })
+	return slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
+}
+
+// doneKeys returns the set of the doneKey of each task.
+func doneKeys(tasks []model.Task) map[string]bool {
+	keys := map[string]bool{}
+	for i := range tasks {
+		keys[doneKey(&tasks[i])] = true
+	}
+
+	return keys
+}
+
+// hasAction reports whether the action of a failed task still makes sense in the later view.
+func (t *Transition) hasAction(task *model.Task) bool {
+	installed, ok := state.Find[model.ContextRow](t.View, model.ContextOf(t.View.HostID(), task.AppID))
+	if !ok {
+		return true // it belongs to an uninstallation that has yet to succeed
+	}
+
+	app, ok := ApplicationOn(t.View, installed)
+	if !ok {
+		return true
+	}
+
+	if task.Type == model.TypeServices {
+		service := app.Document.Service(task.Origin.Name)
+		return service != nil && mayRun(ServiceOn(installed, service))
+	}
+
+	return slices.ContainsFunc(app.Document.Handlers, func(handler model.Handler) bool {
+		return slices.ContainsFunc(handler.Do, func(do model.Action) bool {
+			kind, name, _ := do.Target()
+			if kind == "resource" {
+				name = strings.TrimPrefix(name, task.Origin.Type+"/")
+			}
+
+			return do.Action == "execute" && name == task.Origin.Name
+		})
+	})
+}
+
+func indexOfPart(parts []part, appID string) int {
+	return slices.IndexFunc(parts, func(p part) bool { return p.appID == appID })
+}
+
+// applicationsOf returns the IDs of the applications that have tasks, in order.
+func applicationsOf(tasks []model.Task) (ids []string) {
+	for i := range tasks {
+		if id := tasks[i].AppID; id != "" && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
+}
+
+// UnresolvedChanges returns, with their tasks and the oldest first, the changes of a host whose failure still counts.
+// Changes that a user has canceled are omitted.
+func UnresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) {
+	failed := state.List[model.Change](r, model.FailedChangesOf(hostID))
+	if len(failed) == 0 {
+		return nil
+	}
+
+	machine, ok := state.Get[model.MachineRow](r, hostID)
+	if !ok {
+		return nil
+	}
+
+	unresolved := map[string]bool{}
+	for _, f := range Failures(r, machine) {
+		unresolved[f.Change] = true
+	}
+
+	for _, change := range failed {
+		if unresolved[change.ID] && !change.Canceled {
+			changes = append(changes, lookup.WithTasks(r, change))
+		}
+	}
+
+	slices.SortFunc(changes, func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
+	return changes
+}

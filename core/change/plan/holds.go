@@ -1,0 +1,110 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Holds returns, by installation ID, the applications that must keep their earlier facts and properties instead of
+// following a machine's report. A machine must not be able to release a resource, or to make an expansion fail. If
+// obstacle is not nil, it holds every application that would change. The caller sets HeldFacts.Digest.
+func (t *Transition) Holds(obstacle error) map[string]model.HeldFacts {
+	holds := map[string]model.HeldFacts{}
+	for _, in := range t.To {
+		if _, wasPlanned := t.From.find(in.AppID); !wasPlanned || t.isUntouched(in) {
+			continue
+		}
+
+		s := t.step(in)
+		if why := s.holdReason(obstacle); why != "" {
+			holds[t.installed(in.AppID).ID] = model.HeldFacts{Why: why, Values: s.earlierProperties()}
+		}
+	}
+
+	return holds
+}
+
+// holdReason returns why an application must not follow a machine's report, or "".
+func (s step) holdReason(obstacle error) string {
+	if !s.current.app.Document.IsTemplate() || (s.from.hasFailed() && s.to.hasFailed()) {
+		return ""
+	}
+
+	what, names := s.describeReport()
+	expanded, err := Expansion(s.View, s.installed(s.to.AppID))
+	if err != nil {
+		return fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, err)
+	}
+
+	draft := s.draft()
+	if released := cmp.Or(draft.FirstRelease(), s.firstDropped(expanded)); released != "" {
+		return fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
+			"keep it with a setting, or accept that with muster host service configure --force", what, names, released)
+	}
+
+	if obstacle != nil && len(draft.Tasks) > 0 {
+		return "it keeps the earlier facts: " + obstacle.Error()
+	}
+
+	return ""
+}
+
+// firstDropped names a resource that a new expansion no longer declares, or returns "". Unlike FirstRelease, it also
+// finds a resource that another application shares, which is not released now but would be along with that application.
+func (s step) firstDropped(expanded *model.ApplicationRow) string {
+	if s.from.working() == "" {
+		return ""
+	}
+
+	old, _ := s.load(s.to.AppID, s.from.working()).expansion(s.View) // after an error, it declares nothing
+	declared := declaredKeys(&expanded.Document)
+	for _, res := range old.Document.Resources() {
+		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
+			return ref.Label()
+		}
+	}
+
+	return ""
+}
+
+// earlierProperties returns the earlier values of the settings whose property has changed, by propertyKey.
+func (s step) earlierProperties() map[string]string {
+	values := map[string]string{}
+	for key, setting := range s.current.Settings {
+		old := s.old.activeSetting(key)
+		if setting.Property != "" && old != nil && string(old.Value) != string(s.current.activeSetting(key).Value) {
+			values[propertyKey(key, setting.Property)] = string(old.Value)
+		}
+	}
+
+	return values
+}
+
+// propertyKey returns the key under which a held property value is stored. It includes the property, so the hold ends
+// when a user points the setting elsewhere.
+func propertyKey(key, property string) string { return key + " " + property }
+
+// heldValue returns the earlier value that the application of a chain keeps for a setting that reads a property.
+func (c Chain) heldValue(r state.Reader, e Effective) (value string, held bool) {
+	if e.property == "" || c.templateOf() == nil || len(c.Owners) == 0 {
+		return "", false
+	}
+
+	if row, ok := state.Get[model.FactsRow](r, c.host); ok {
+		value, held = row.Held[c.Owners[0].ID].Values[propertyKey(e.Key, e.property)]
+	}
+
+	return value, held
+}
+
+// heldFactsReason returns why a context keeps earlier facts, or "".
+func heldFactsReason(r state.Reader, ctx *model.ContextRow) string {
+	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
+		return row.Held[ctx.ID].Why
+	}
+
+	return ""
+}

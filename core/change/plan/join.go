@@ -1,0 +1,94 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// part is the draft for one application within a change.
+type part struct {
+	appID string
+	Draft
+}
+
+// join appends the parts to the draft, and describes it.
+func (d *Draft) join(parts []part) {
+	const maxDescribed = 3
+
+	// The agent stops at the first failure, so an application that cannot be expanded goes last.
+	isFailure := func(p part) bool { return p.Tasks[0].Type == typeApplications }
+	parts = slices.Concat(slices.DeleteFunc(slices.Clone(parts), isFailure),
+		slices.DeleteFunc(parts, func(p part) bool { return !isFailure(p) }))
+
+	var descriptions []string
+	for _, p := range parts {
+		d.append(p.Draft, func(*model.Task) bool { return true })
+		if !slices.Contains(descriptions, p.Description) {
+			descriptions = append(descriptions, p.Description)
+		}
+	}
+
+	d.Description = strings.Join(descriptions[:min(len(descriptions), maxDescribed)], "; ")
+	if more := len(descriptions) - maxDescribed; more > 0 {
+		d.Description += fmt.Sprintf("; and %d more", more)
+	}
+}
+
+// append adds the tasks of another draft for which keep returns true.
+func (d *Draft) append(other Draft, keep func(*model.Task) bool) {
+	if d.Contents == nil {
+		d.Contents = map[int][]byte{}
+	}
+
+	renumbered := map[int]int{}
+	for i, task := range other.Tasks {
+		if !keep(&task) {
+			continue
+		}
+
+		task.OrderNum = len(d.Tasks)
+		task.Restart = keepRenumbered(task.Restart, renumbered)
+		renumbered[i] = task.OrderNum
+		d.Tasks = append(d.Tasks, task)
+		if content, ok := other.Contents[i]; ok {
+			d.Contents[task.OrderNum] = content
+		}
+	}
+
+	d.Secrets = model.AddOwners(d.Secrets, other.Secrets)
+	d.Warnings = model.Union(d.Warnings, other.Warnings)
+	d.Installs = model.Union(d.Installs, other.Installs)
+	if other.Retries != "" {
+		d.Retries = other.Retries
+	}
+}
+
+// GuardsFirst returns the draft with its guards moved to the front, so that they can stop it before anything changes.
+func (d *Draft) GuardsFirst() Draft {
+	sorted := *d
+	if !slices.ContainsFunc(d.Tasks, func(task model.Task) bool { return task.Guard }) {
+		return sorted
+	}
+
+	sorted.Tasks = nil
+	sorted.Contents = nil
+	sorted.append(*d, func(task *model.Task) bool { return task.Guard })
+	sorted.append(*d, func(task *model.Task) bool { return !task.Guard })
+	return sorted
+}
+
+// Join returns one draft with the tasks of several, each of which is for one application.
+func Join(drafts ...Draft) (joined Draft) {
+	var parts []part
+	for _, draft := range drafts {
+		if len(draft.Tasks) > 0 {
+			parts = append(parts, part{Draft: draft})
+		}
+	}
+
+	joined.join(parts)
+	return joined
+}
