@@ -179,17 +179,11 @@ func TestStoppedReleaseHoldsLateHostsUntilItIsCorrected(t *testing.T) {
 	late := r.startHosts(3)[1:]
 	apply := func(status int, version, motd, flags string, parts ...string) {
 		t.Helper()
-		dir := filepath.Join(r.dir, "shop")
-		r.must(os.MkdirAll(filepath.Join(dir, "applications"), 0o755))
-		for name, content := range map[string]string{
+		r.applyFiles(status, flags, map[string]string{
 			"muster.yaml":            lateSite,
 			"applications/motd.yaml": "files: [{path: /motd, content: " + motd + "}]",
 			"applications/shop.yaml": "files: [{path: /shop-" + version + ", content: shop}]",
-		} {
-			r.must(os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
-		}
-
-		r.run(status, "apply --yes "+dir+" "+flags, parts...)
+		}, parts...)
 	}
 
 	expectFiles := func(want string) {

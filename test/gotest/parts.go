@@ -233,7 +233,7 @@ func fullParts() []part {
 				untagged("./agent", "TestRandomEdits*"),
 				untagged("./cluster", "TestLinearizableUnderFaults"),
 				untagged("./core/...", "TestRandomSequences*", "TestRandomMistakes*"),
-				untagged("./test/revisions", "TestRandomSequences*", "TestRandomAttacks*"),
+				untagged("./test/revisions", "TestRandom*"),
 				load("./test/torture"),
 			},
 		},

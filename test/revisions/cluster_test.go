@@ -344,3 +344,12 @@ func TestMain(m *testing.M) {
 	debug.SetGCPercent(1000)
 	m.Run()
 }
+
+// collectGarbage deletes the contents that nothing refers to.
+func (c *cluster) collectGarbage() {
+	for range 2 { // the first run only marks them
+		_, err := state.CollectContents(c.t.Context(), c.db, c.db.Local(), time.Minute)
+		c.must(err)
+		c.advance(time.Hour)
+	}
+}

@@ -6,22 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The tests in this file check features that would go wrong if they read the latest state instead of a host's view.
-
-// collectGarbage deletes the contents that nothing refers to.
-func (s *shop) collectGarbage() {
-	for range 2 { // the first run only marks them
-		_, err := state.CollectContents(s.t.Context(), s.db, s.db.Local(), time.Minute)
-		s.must(err)
-		s.advance(time.Hour)
-	}
-}
 
 func TestTemplateOfAnOlderViewSurvivesGarbageCollection(t *testing.T) {
 	s := newShop(t)

@@ -35,13 +35,16 @@ type machine struct {
 	// waitsForRole is set if the oracle has last seen a change of the host wait for a role.
 	waitsForRole bool
 
-	files     map[string]string // contents by path
-	handMade  map[string]string // contents of the files that Muster did not write, by path
-	packages  map[string]bool
-	commands  map[string]string // attributes by resource
-	due       map[string]bool   // handlers that were notified and have not succeeded yet
+	files    map[string]string // contents by path
+	handMade map[string]string // contents of the files that Muster did not write, by path
+	packages map[string]bool
+	commands map[string]string // attributes by resource
+	due      map[string]bool   // handlers that were notified and have not succeeded yet
+	// handled has, by application, its file at the time when its _install handler or the handler on-v last succeeded. An
+	// application has no entry until the former has.
+	handled   map[string]string
 	alerts    uint64
-	hasFailed bool // an order or a check has ever failed
+	hasFailed bool // an order or a check has failed, and the machine has not recovered
 
 	schema     string       // the variable SCHEMA of the command migrate, as it was last applied
 	migratedIn map[int]bool // the orders in which migrate has succeeded, by the value of orders
@@ -59,6 +62,7 @@ func (m *machine) clone() *machine {
 	copied.handMade = maps.Clone(m.handMade)
 	copied.packages = maps.Clone(m.packages)
 	copied.commands = maps.Clone(m.commands)
+	copied.handled = maps.Clone(m.handled)
 	copied.due = maps.Clone(m.due)
 	copied.migratedIn = maps.Clone(m.migratedIn)
 	copied.events = nil
@@ -85,6 +89,7 @@ func (c *cluster) enrollWithFacts(env, name string, labels model.Labels, facts o
 	c.t.Helper()
 	m := &machine{name: name, env: env, files: map[string]string{}, packages: map[string]bool{}, due: map[string]bool{}}
 	m.commands = map[string]string{}
+	m.handled = map[string]string{}
 	m.migratedIn = map[int]bool{}
 	envID := get[struct{ UUID string }](c, org+"/environments/"+env).UUID
 	request := coretest.Enrollment(name, name, name)
@@ -280,6 +285,7 @@ func (m *machine) run(steps []step) (outcomes []agents.StepOutcome) {
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: changed})
 	}
 
+	m.hasFailed = m.hasFailed && (len(m.failed) > 0 || m.has(bad) || m.has(sick))
 	return outcomes
 }
 
@@ -341,6 +347,7 @@ func (m *machine) updateFile(s step) {
 		m.events = append(m.events, "write "+s.Resource+" "+s.content)
 	case s.Verb == "release" && exists:
 		delete(m.files, s.Resource)
+		delete(m.handled, s.Origin.Application)
 		m.events = append(m.events, "delete "+s.Resource)
 	}
 }
@@ -380,6 +387,11 @@ func (m *machine) runHandler(s step) error {
 	content, exists := m.files[input]
 	if strings.Contains(content, bad) || (!exists && strings.HasPrefix(name, "/")) {
 		return fmt.Errorf("%s failed", name)
+	}
+
+	app := s.Origin.Application
+	if _, isInstalled := m.handled[app]; name == "install-"+app || (isInstalled && name == "on-v-"+app) {
+		m.handled[app] = m.files[fileOf(app)]
 	}
 
 	delete(m.due, s.Handles)

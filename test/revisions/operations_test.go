@@ -52,8 +52,9 @@ type generator struct {
 	tokens int
 	writes int // number of operations that may start a rollout
 
-	isStaged bool // Prod is promoted from Staging
-	returns  bool // Prod returns to earlier times
+	defersAll bool // every write is planned as if it affected many hosts
+	isStaged  bool // Prod is promoted from Staging
+	returns   bool // Prod returns to earlier times
 }
 
 func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
@@ -75,6 +76,7 @@ func generate(seed uint64, length int) (sequence []operation) {
 
 	g.isStaged = seed%2 == 1
 	g.returns = seed%4 == 3
+	g.defersAll = seed%7 == 5
 	if g.isStaged {
 		weighted = append(weighted, g.trackOperations()...)
 		sequence = append(sequence, g.stage())
@@ -223,7 +225,7 @@ func (g *generator) after() operation {
 func (g *generator) write(rows desired) operation {
 	g.rows = append(g.rows, rows.sortedRows()...)
 	w := g.waves()
-	isDeferred := g.IntN(6) == 0
+	isDeferred := g.IntN(6) == 0 || g.defersAll
 	g.writes++
 	number := g.writes
 	text := fmt.Sprintf("#%d: write %v ?%s", number, rows, w.query())
@@ -352,7 +354,7 @@ func (o *oracle) requestFor(r row, value string) request {
 
 // setMigration returns the request that adds the command migrate to an application, or removes it.
 func setMigration(name string, isPresent bool) request {
-	app := application(name)
+	app := withKeyHandler(application(name), "v")
 	if isPresent {
 		app = withMigration(app, "w")
 	}
@@ -408,6 +410,10 @@ func (o *oracle) control(id, verb string, w waves) string {
 		o.expectActions(id)
 	}
 
+	if result.isSuccess() && verb == "resume" && t == nil {
+		o.releaseRevertedHolds(id)
+	}
+
 	if !result.isSuccess() || t == nil {
 		return id
 	}
@@ -433,6 +439,21 @@ func (o *oracle) control(id, verb string, w waves) string {
 	}
 
 	return id
+}
+
+// releaseRevertedHolds notes that the hosts of a resumed rollout no longer wait for a reverted one. The rollout reference
+// permits that: "If you cancel a revert, the hosts that were still waiting for the original release move to a new paused
+// rollout."
+func (o *oracle) releaseRevertedHolds(resumed string) {
+	for _, t := range o.rollouts {
+		if !t.hasEnded || len(t.holds) == 0 {
+			continue
+		}
+
+		for _, h := range o.rolloutHosts(resumed) {
+			delete(t.holds, h.Host)
+		}
+	}
 }
 
 func (g *generator) enroll() operation {
@@ -592,7 +613,7 @@ func (g *generator) leaderChange() operation {
 // progress returns operations that let the leader and the agents do all, some or none of their work.
 func (g *generator) progress() (steps []operation) {
 	if g.IntN(5) < 2 {
-		return []operation{{"settle", func(o *oracle) { o.settle() }}}
+		return []operation{{"settle", (*oracle).settleAndCheck}}
 	}
 
 	for range g.IntN(5) {
@@ -649,6 +670,8 @@ func (o *oracle) finish() {
 
 	for _, m := range o.machines {
 		o.checkMachine(m)
+		o.checkHandlers(m)
+		o.checkFreshness(m)
 	}
 }
 

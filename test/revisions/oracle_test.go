@@ -25,6 +25,8 @@ import (
 //  7. Promotion delivers only what the source has released (tracks_test.go).
 //  8. Nothing outside a revision's reach renders differently, so no revision slips past a closed window.
 //  9. Once hosts are online, windows are open and mistakes are corrected, every rollout ends.
+//  10. A host is in sync only if its machine has its view, and has run the handlers for it.
+//  11. Once the leader has planned everything, each host's target matches its view.
 //
 // It keeps its own list of revisions, and renders them with its own code (desired_test.go). From the API it learns only
 // when a host has its turn and when a rollout is released, and it checks that each of these events is allowed. Every
@@ -332,6 +334,7 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 		o.recordFailures(t)
 	}
 
+	o.checkLateBatch(t, status.Counts)
 	current := status.State
 	if !current.Open() {
 		t.hasEnded = true
@@ -354,6 +357,26 @@ func (o *oracle) observeLateHosts(t *trackedRollout) {
 			o.seen["late host held"]++
 			t.holds[h.Host] = true
 		}
+	}
+}
+
+// checkLateBatch checks that the hosts that have missed a release still keep its batch size.
+func (o *oracle) checkLateBatch(t *trackedRollout, counts model.RolloutCounts) {
+	if t.waves.batch == 0 || counts.Running <= t.waves.batch {
+		return
+	}
+
+	var working []string
+	for _, h := range o.rolloutHosts(t.id) {
+		m := o.machine(h.Host)
+		if order, _ := o.openOrder(m); h.State == model.RolloutRunning && order != "" && !m.isOffline {
+			working = append(working, m.name)
+		}
+	}
+
+	if len(working) > t.waves.batch {
+		o.violated(1, "%v catch up on revision %d together, and the batch size is %d",
+			working, t.revisions[0].number, t.waves.batch)
 	}
 }
 
@@ -481,10 +504,10 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		reason = "the rollout is stopped"
 	case t.isGated && o.isClosedFor(m):
 		reason = "the window is closed"
-	case t.isResumed:
-		// Resuming continues without the hosts that the rollout was waiting for.
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
+	case t.isResumed:
+		// The rollout reference: "To continue without the host, run `muster rollout resume`."
 	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
@@ -497,6 +520,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 }
 
 // mayBeRecovering reports whether a host has revisions that a rollout replaces. If it is failing them, it goes first.
+// The rollout reference: "A new rollout then delivers both revisions, starting with the hosts that failed."
 func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
 	return slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		return r.turns[m.name] && (r.isCanceled || r.rollout == t)
@@ -548,6 +572,8 @@ func (o *oracle) release(t *trackedRollout) {
 }
 
 // isOutOfReach reports whether a host is offline or paused, or waits for another rollout that is paused or stopped.
+// The rollout reference: "Offline and paused hosts join a later wave", and "While one of those rollouts is paused or
+// stopped, the host receives no other change."
 func (o *oracle) isOutOfReach(m *machine) bool {
 	view := o.db.Local()
 	isHalted := func(key string) bool {

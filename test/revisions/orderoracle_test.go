@@ -130,7 +130,8 @@ func (all places) mustWait(m, other *machine) bool {
 	return m != other && m.env == other.env && all[m].follows(all[other]) && !all.reaches(other, m)
 }
 
-// mayPrecede reports whether the order may make a host go before the one with a name.
+// mayPrecede reports whether the order may make a host go before the one with a name. The rollout reference permits
+// that: "Order takes precedence over `--canary` and over the hosts that failed."
 func (o *oracle) mayPrecede(t *trackedRollout, m *machine, name string) bool {
 	if all := o.placesOfListed(t); all != nil {
 		return all.reaches(o.machine(name), m)

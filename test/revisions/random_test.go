@@ -25,46 +25,51 @@ func sequenceLength(seed uint64) int {
 	return 10 + int(seed%21)
 }
 
-// TestRandomSequencesKeepTheInvariants runs the sequences of the seeds 0 to 9. With MUSTER_LONG, it runs all fixed
-// seeds, and then tries new ones for that duration. To repeat one sequence, pass -run 'TestRandomSequences/^SEED$'.
+var newSeeds = flag.Int("seeds", 0, "the number of new seeds that each randomized test tries in addition")
+
+// forEachSeed runs a subtest for the seeds 0 to 9. With MUSTER_LONG, it runs all fixed seeds, and then tries new ones
+// for that duration. To repeat one seed, pass -run 'TestRandomSequences/^SEED$'.
+func forEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
+	t.Helper()
+	run := func(seed uint64) { t.Run(fmt.Sprint(seed), func(t *testing.T) { test(t, seed) }) }
+	for seed := uint64(0); seed < testenv.Seeds(fixedSeeds) && !t.Failed(); seed++ {
+		run(seed)
+	}
+
+	for range *newSeeds {
+		run(rand.Uint64())
+	}
+
+	for end := time.Now().Add(testenv.Long(t)); time.Now().Before(end) && !t.Failed(); {
+		run(rand.Uint64())
+	}
+
+	var seed uint64
+	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= testenv.Seeds(fixedSeeds) {
+		run(seed)
+	}
+}
+
 func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	ran := 0
 	s := newServer(t)
-	runSeed := func(seed uint64) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			ran++
-			sequence := generate(seed, sequenceLength(seed))
-			if result := s.play(t, sequence, seen); result.failure != "" {
-				result = s.shrink(t, sequence, result)
-				t.Errorf("%s\n%s", result.failure, strings.Join(result.log, "\n"))
-			}
-		})
-	}
-
-	for seed := range testenv.Seeds(fixedSeeds) {
-		runSeed(seed)
-		if t.Failed() {
-			return
+	forEachSeed(t, func(t *testing.T, seed uint64) {
+		ran++
+		sequence := generate(seed, sequenceLength(seed))
+		if result := s.play(t, sequence, seen); result.failure != "" {
+			result = s.shrink(t, sequence, result)
+			t.Errorf("%s\n%s", result.failure, strings.Join(result.log, "\n"))
 		}
-	}
-
-	for end := time.Now().Add(testenv.Long(t)); time.Now().Before(end) && !t.Failed(); {
-		runSeed(rand.Uint64())
-	}
-
-	var seed uint64
-	if _, err := fmt.Sscanf(subtestPattern(), "^%d$", &seed); err == nil && seed >= testenv.Seeds(fixedSeeds) {
-		runSeed(seed)
-	}
+	})
 
 	// The server may refuse any request, so make sure that the sequences have tested something.
 	t.Logf("%d sequences: %v", ran, seen)
 	for _, event := range []string{
 		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
 		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
-		"late host held", "reference",
+		"late host held", "in sync", "reference",
 		"ordered turn", "unlisting", "ordered installation", "migration", "skipped migration",
 		"promotion", "partial promotion", "hotfix", "protected hotfix", "direct write", "return", "move",
 	} {
@@ -162,7 +167,7 @@ func newOracle(c *cluster, seen map[string]int) *oracle {
 	initial := initialState()
 	requests := []request{o.requestFor(hostList(), initial[hostList()])}
 	for _, app := range appNames() {
-		requests = append(requests, createApplication(application(app)))
+		requests = append(requests, createApplication(withKeyHandler(application(app), "v")))
 		requests = append(requests, setTemplate(app, template(app, initial[row{appRow, "", app}])))
 	}
 

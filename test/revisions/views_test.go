@@ -6,6 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	revisions "github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // mayHave reports whether a host's view may contain a revision.
@@ -197,7 +202,8 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 // the hosts that were failing no longer have the value.
 //
 // If two stopped rollouts join, the failed hosts of both go first. One of them then receives the other rollout's value,
-// because no view may contain only part of a rollout's revisions.
+// because no view may contain only part of a rollout's revisions. The rollout reference: "A new rollout then delivers
+// both revisions, starting with the hosts that failed."
 func (o *oracle) checkQuarantine(m *machine, token string) {
 	isJoined := slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		return r.rollout != nil && r.rollout.isJoined && r.contains(token)
@@ -274,4 +280,47 @@ func (o *oracle) mayList(reader, other *machine, isListed bool) bool {
 	}
 
 	return false
+}
+
+// settleAndCheck lets the cluster settle, and checks the targets, and the machines of the hosts that are in sync.
+func (o *oracle) settleAndCheck() {
+	o.settle()
+	for _, m := range o.machines {
+		o.checkFreshness(m)
+		if o.statusOf(m) == model.InSync {
+			o.seen["in sync"]++
+			o.checkFiles(m, filesOf(m), nil)
+			o.checkHandlers(m)
+		}
+	}
+}
+
+// checkHandlers checks that each application of a machine has run _install, and has handled the value of v that its file
+// shows.
+func (o *oracle) checkHandlers(m *machine) {
+	for app, content := range filesOf(m) {
+		handled, isInstalled := m.handled[app]
+		if !isInstalled {
+			o.violated(10, "%s has %s, but has not run its _install handler", m.name, app)
+		}
+
+		if strings.Contains(template(app, ""), "${v}") && strings.Fields(handled)[1] != strings.Fields(content)[1] {
+			o.violated(10, "%s has the file %q, but last ran the handler for v with %q", m.name, content, handled)
+		}
+	}
+}
+
+// checkFreshness checks that no scope has missed anything: the stored target must be equivalent to a new one.
+func (c *cluster) checkFreshness(m *machine) {
+	tx := state.DryRun(c.db.Local(), "")
+	t := plan.Transition{View: revisions.ViewOf(tx, m.hostID)}
+	t.Host, _ = state.Get[model.HostRow](tx, m.hostID)
+	t.From, _ = plan.TargetOf(tx, m.hostID)
+
+	var err error
+	t.To, err = plan.NewTarget(tx, t.View)
+	c.must(err)
+	if !t.IsEmpty() {
+		c.fatalf("invariant 11: the target of %s is stale: %s", m.name, t.Diff().Description)
+	}
 }
