@@ -393,6 +393,16 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 		return err
 	}
 
+	leader, err := c.site.Leader(ctx)
+	if err != nil {
+		return err
+	}
+
+	before, err := processorTime(c.site.Nodes[leader].Pid())
+	if err != nil {
+		return err
+	}
+
 	start := time.Now()
 	write := client.Op{
 		Name:   "settings.create",
@@ -414,12 +424,49 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 			return c.idle(ctx, counts)
 		})
 
+	after, err := processorTime(c.site.Nodes[leader].Pid())
+	if err != nil {
+		return errors.Join(failed, err)
+	}
+
 	counts, err := c.ask(ctx, "count") // now that no order is open
 	if err == nil {
 		c.result(report.Against(rowAgentsSetting, float64(c.enrolled-counts.Once), report.AtMost(0)),
-			"after %.0f s; %d got it more often; %d connections were lost",
-			time.Since(start).Seconds(), counts.More, counts.lost())
+			"after %.0f s, and %.1f s of the leader's CPU time; %d got it more often; %d connections were lost",
+			time.Since(start).Seconds(), (after - before).Seconds(), counts.More, counts.lost())
 	}
 
 	return errors.Join(failed, err)
+}
+
+const fleetApplication = `{"name": "web",
+	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}},
+		{"name": "Root", "key": "root", "value": "/srv"}]}`
+
+const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"],
+	"do": [{"action": "update", "resource": "file://site.conf"}, {"action": "restart", "resource": "service://nginx"}]}]}`
+
+const fleetTemplate = "server {\n  listen ${port};\n  server_name ${_host.name}.example.org;\n  root ${root};\n}\n"
+
+// addFileAndHandler makes the application react to the setting port.
+func addFileAndHandler(ctx context.Context, admin *client.Client) error {
+	app := in("app", "web", "file", "site.conf")
+	file := map[string]any{"name": "site.conf", "path": "/etc/nginx/site.conf", "mode": "644"}
+	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file},
+		nil); err != nil {
+		return err
+	}
+
+	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app},
+		"site.conf", []byte(fleetTemplate)); err != nil {
+		return err
+	}
+
+	var doc map[string]any
+	if err := json.Unmarshal([]byte(fleetHandlers), &doc); err != nil {
+		return err
+	}
+
+	doc["services"] = []map[string]any{{"name": "nginx", "enabled": true}}
+	return admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil)
 }

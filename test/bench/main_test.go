@@ -102,8 +102,13 @@ func TestFilledStateHasReadyHosts(t *testing.T) {
 			return err
 		}
 
-		_, err = orchestrate.CreateApplication(tx, o.ID, model.Application{Name: "web"})
-		return err
+		for _, name := range fleetApps() {
+			if _, err := orchestrate.CreateApplication(tx, o.ID, model.Application{Name: name}); err != nil {
+				return err
+			}
+		}
+
+		return nil
 	})
 	if err != nil {
 		t.Fatal(err)

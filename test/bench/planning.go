@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/library"
 	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -29,7 +30,7 @@ const (
 )
 
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
-// agents.
+// agents, so each write replaces the unsent change of the previous one.
 func planningSection() section {
 	return section{
 		name:     "planning",
@@ -37,9 +38,9 @@ func planningSection() section {
 		run:      runPlanning,
 		rows: []expectedRow{
 			{rowFleetAnswer, report.AtMost(50)},
-			{rowFleetCPU, report.AtMost(3)},
+			{rowFleetCPU, report.AtMost(30)},
 			{rowFleetOthers, report.AtMost(2)},
-			{rowFleetHeld, report.AtMost(6)},
+			{rowFleetHeld, report.AtMost(1.5)},
 			{rowFleetMemory, report.AtMost(1.1)},
 		},
 	}
@@ -49,20 +50,15 @@ func planningSection() section {
 const (
 	fleetOrg     = "fleet"
 	fleetEnv     = "All"
-	fleetMakers  = 16
 	otherClients = 4
 	otherEvery   = 10 * time.Millisecond // interval of each client
 	quietFor     = 15 * time.Second      // about as long as the planning, so that garbage collections affect both alike
 )
 
-const fleetApplication = `{"name": "web",
-	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}},
-		{"name": "Root", "key": "root", "value": "/srv"}]}`
-
-const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"],
-	"do": [{"action": "update", "resource": "file://site.conf"}, {"action": "restart", "resource": "service://nginx"}]}]}`
-
-const fleetTemplate = "server {\n  listen ${port};\n  server_name ${_host.name}.example.org;\n  root ${root};\n}\n"
+// fleetApps returns the applications of the library that every host has.
+func fleetApps() []string {
+	return []string{"base", "ssh-hardening", "firewall", "automatic-updates", "node-exporter", "nginx"}
+}
 
 // runPlanning creates 10,000 hosts on three nodes, and repeatedly changes a setting that all of them use. It reports
 // the response time of that request, the leader's processor time until all hosts' changes are planned, and how much the
@@ -89,8 +85,8 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 
 	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
 	var answers, cpus, before, during, memory []float64
-	for i := range pick(r, 5, 1) {
-		m, err := f.round(ctx, 8000+2*i)
+	for i := range pick(r, 3, 1) {
+		m, err := f.round(ctx, 11+2*i)
 		if err != nil {
 			return fmt.Errorf("round %d: %w", i, err)
 		}
@@ -106,16 +102,16 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	}
 
 	r.add(report.Against(rowFleetAnswer, report.Median(answers), report.AtMost(50)))
-	r.add(report.Against(rowFleetCPU, report.Median(cpus), report.AtMost(3)))
+	r.add(report.Against(rowFleetCPU, report.Median(cpus), report.AtMost(30)))
 	r.add(report.Compare(rowFleetOthers, during, before, report.AtMost(2)))
-	return f.measureWithOpenRollout(ctx, r, memory)
+	return f.measureWithOpenRollout(ctx, r, cpus, memory)
 }
 
 // measureWithOpenRollout reports the cost of planning while a rollout holds back another setting from all hosts.
-// baseline is the leader's memory in the rounds without that rollout.
-func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, baseline []float64) error {
+// It compares that with the leader's processor time and memory in the rounds without that rollout.
+func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, cpusAlone, memoryAlone []float64) error {
 	// The rollout stays open, because no host has an agent that could succeed.
-	op := setOperation("root", "/var/www")
+	op := setOperation("node_exporter_port", 9101)
 	op.Query["batch"] = []string{"1"}
 	if err := f.clients[0].Call(ctx, op, nil); err != nil {
 		return err
@@ -128,7 +124,7 @@ func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, baseline []f
 	var cpus, memory []float64
 	for i := range pick(r, 3, 1) {
 		var m planningRound
-		if err := f.measureAlone(ctx, 9000+i, &m); err != nil {
+		if err := f.measureAlone(ctx, 20+i, &m); err != nil {
 			return fmt.Errorf("round %d with an open rollout: %w", i, err)
 		}
 
@@ -137,8 +133,8 @@ func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, baseline []f
 		memory = append(memory, m.memory)
 	}
 
-	r.add(report.Against(rowFleetHeld, report.Median(cpus), report.AtMost(6)))
-	r.add(report.Compare(rowFleetMemory, memory, baseline, report.AtMost(1.1)))
+	r.add(report.Compare(rowFleetHeld, cpus, cpusAlone, report.AtMost(1.5)))
+	r.add(report.Compare(rowFleetMemory, memory, memoryAlone, report.AtMost(1.1)))
 	return f.listed(ctx)
 }
 
@@ -174,8 +170,7 @@ func in(more ...string) map[string]string {
 	return p
 }
 
-// create creates the organization, a client for each node, and the hosts. The application gets its file and handler
-// last, so that creating the hosts queues no changes for them. The fleet is left without any changes.
+// create creates the organization, a client for each node, and the hosts.
 func (f *fleet) create(ctx context.Context) error {
 	admin, err := f.site.Client(0)
 	if err != nil {
@@ -195,7 +190,6 @@ func (f *fleet) create(ctx context.Context) error {
 		}, &key},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}}, nil},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": "Other"}}, nil},
-		{client.Op{Name: "applications.create", Params: in(), Body: json.RawMessage(fleetApplication)}, nil},
 	} {
 		if err := admin.Call(ctx, op.op, op.out); err != nil {
 			return err
@@ -203,7 +197,7 @@ func (f *fleet) create(ctx context.Context) error {
 	}
 
 	for _, n := range f.site.Nodes {
-		wire := &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * fleetMakers}}
+		wire := &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * otherClients}}
 		c, err := client.New(client.Config{URL: n.API(), AppKey: key.Token, RetryFor: 30 * time.Second, HTTP: wire})
 		if err != nil {
 			return err
@@ -212,78 +206,37 @@ func (f *fleet) create(ctx context.Context) error {
 		f.clients = append(f.clients, c)
 	}
 
+	if err := createLibraryApps(ctx, admin); err != nil {
+		return err
+	}
+
 	if err := f.populate(ctx, admin); err != nil {
 		return err
 	}
 
-	if err := addFileAndHandler(ctx, admin); err != nil {
-		return err
-	}
-
-	return f.clear(ctx)
+	// The first write also records what the hosts have, which an installation would have done.
+	return errors.Join(f.set(ctx, 0, 10), f.planned(ctx))
 }
 
-// addFileAndHandler makes the application react to the setting port.
-func addFileAndHandler(ctx context.Context, admin *client.Client) error {
-	app := in("app", "web", "file", "site.conf")
-	file := map[string]any{"name": "site.conf", "path": "/etc/nginx/site.conf", "mode": "644"}
-	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file},
-		nil); err != nil {
-		return err
+func createLibraryApps(ctx context.Context, admin *client.Client) error {
+	for _, name := range fleetApps() {
+		app, _ := library.Get(name) // Document fails for an unknown one
+		doc, err := app.Document()
+		if err != nil {
+			return err
+		}
+
+		if err := admin.Call(ctx, client.Op{Name: "applications.create", Params: in(), Body: doc}, nil); err != nil {
+			return err
+		}
 	}
 
-	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app},
-		"site.conf", []byte(fleetTemplate)); err != nil {
-		return err
-	}
-
-	var doc map[string]any
-	if err := json.Unmarshal([]byte(fleetHandlers), &doc); err != nil {
-		return err
-	}
-
-	doc["services"] = []map[string]any{{"name": "nginx", "enabled": true}}
-	return admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil)
-}
-
-// each calls do for all hosts, several at a time.
-func (f *fleet) each(ctx context.Context, do func(ctx context.Context, c *client.Client, i int) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	var wg sync.WaitGroup
-	for w := range fleetMakers {
-		wg.Go(func() {
-			for i := w; i < f.hosts && ctx.Err() == nil; i += fleetMakers {
-				if err := do(ctx, f.clients[w%len(f.clients)], i); err != nil {
-					cancel(fmt.Errorf("%s: %w", hostName(i), err))
-				}
-			}
-		})
-	}
-
-	wg.Wait()
-	return context.Cause(ctx)
-}
-
-// clear waits until all changes are planned, and deletes them.
-func (f *fleet) clear(ctx context.Context) error {
-	if err := f.planned(ctx); err != nil {
-		return err
-	}
-
-	return f.each(ctx, func(ctx context.Context, c *client.Client, i int) error {
-		return c.Call(ctx, client.Op{
-			Name:   "host.changes.clear",
-			Params: in("env", fleetEnv, "host", hostName(i)),
-			Query:  map[string][]string{"processed_only": {"false"}},
-		}, nil)
-	})
+	return nil
 }
 
 // planned waits until no planning is pending.
 func (f *fleet) planned(ctx context.Context) error {
-	return poll.Wait(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, "the end of the planning", 10*time.Minute, func(ctx context.Context) (bool, error) {
 		left, err := client.List[model.PendingRollout](ctx, f.clients[0],
 			client.Op{Name: "rollouts.pending.list", Params: in()})
 		return err == nil && len(left) == 0, err
@@ -299,10 +252,10 @@ type planningRound struct {
 	before, during float64 // p99 of other requests, in milliseconds
 }
 
-// round changes the setting twice, to port and to port+1. The first change runs beside other requests, to compare their
-// latency before and during the planning. The second runs alone, so that the leader's processor time is spent only on
-// planning. round deletes the planned changes after each.
-func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error) {
+// round changes the setting twice, to value and to value+1. The first change runs beside other requests, to compare
+// their latency before and during the planning. The second runs alone, so that the leader's processor time is spent
+// only on planning.
+func (f *fleet) round(ctx context.Context, value int) (m planningRound, err error) {
 	leader, err := f.site.Leader(ctx)
 	if err != nil {
 		return m, err
@@ -317,7 +270,7 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 	}
 
 	set := time.Now()
-	if err := f.set(ctx, leader, port); err != nil {
+	if err := f.set(ctx, leader, value); err != nil {
 		return m, err
 	}
 
@@ -332,17 +285,16 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 		return m, err
 	}
 
-	if err := errors.Join(f.check(ctx), f.clear(ctx)); err != nil {
+	if err := f.check(ctx); err != nil {
 		return m, err
 	}
 
-	err = f.measureAlone(ctx, port+1, &m)
+	err = f.measureAlone(ctx, value+1, &m)
 	return m, err
 }
 
-// measureAlone changes the setting while nothing else runs, and fills in the processor time and the memory of m. It
-// then deletes the planned changes.
-func (f *fleet) measureAlone(ctx context.Context, port int, m *planningRound) error {
+// measureAlone changes the setting while nothing else runs, and fills in the processor time and the memory of m.
+func (f *fleet) measureAlone(ctx context.Context, value int, m *planningRound) error {
 	leader, err := f.site.Leader(ctx)
 	if err != nil {
 		return err
@@ -353,7 +305,7 @@ func (f *fleet) measureAlone(ctx context.Context, port int, m *planningRound) er
 		return err
 	}
 
-	if err := errors.Join(f.set(ctx, leader, port), f.planned(ctx)); err != nil {
+	if err := errors.Join(f.set(ctx, leader, value), f.planned(ctx)); err != nil {
 		return err
 	}
 
@@ -369,12 +321,12 @@ func (f *fleet) measureAlone(ctx context.Context, port int, m *planningRound) er
 
 	m.cpu = (busy - spent).Seconds()
 	m.memory = size / megabyte
-	return errors.Join(f.check(ctx), f.clear(ctx))
+	return f.check(ctx)
 }
 
-// set changes the setting that the handlers of all hosts use, through a follower.
-func (f *fleet) set(ctx context.Context, leader, port int) error {
-	return f.clients[(leader+1)%len(f.clients)].Call(ctx, setOperation("port", port), nil)
+// set changes the setting that all hosts use, through a follower.
+func (f *fleet) set(ctx context.Context, leader, value int) error {
+	return f.clients[(leader+1)%len(f.clients)].Call(ctx, setOperation("ssh_hardening_max_auth_tries", value), nil)
 }
 
 // setOperation returns the request that changes a setting for all hosts.
@@ -388,7 +340,7 @@ func setOperation(key string, value any) client.Op {
 	}
 }
 
-// check checks on some hosts that there is exactly one change with tasks, for a file and a service.
+// check checks on some hosts that there is exactly one change, and that it updates ssh-hardening.
 func (f *fleet) check(ctx context.Context) error {
 	for range 50 {
 		name := hostName(rand.IntN(f.hosts))
@@ -397,16 +349,16 @@ func (f *fleet) check(ctx context.Context) error {
 			return err
 		}
 
-		var tasks []int
+		var changes []string
 		for _, change := range list.Items {
 			// A host that waits for its turn in a rollout also shows a placeholder, which has the rollout's ID.
-			if change.UUID != change.Rollout {
-				tasks = append(tasks, len(change.Tasks))
+			if change.UUID != change.Rollout && len(change.Tasks) > 1 { // a failed expansion has one task
+				changes = append(changes, change.Description)
 			}
 		}
 
-		if !slices.Equal(tasks, []int{2}) {
-			return fmt.Errorf("%s has changes with %v tasks, want one change with 2", name, tasks)
+		if len(changes) != 1 || !strings.HasPrefix(changes[0], "Update resources of application ssh-hardening") {
+			return fmt.Errorf("%s has the changes %q, want one update of ssh-hardening", name, changes)
 		}
 	}
 

@@ -7,17 +7,19 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/systems"
 	"github.com/muster-hq/muster/test/fleetseed"
 )
 
 // hostsAtOnce is how many hosts are created in one commit.
 const hostsAtOnce = 20
 
-// populate adds the hosts, each with the application and a machine, by editing a snapshot and restoring it.
+// populate adds the hosts, each with the applications and a machine, by editing a snapshot and restoring it.
 // Over the API, machines can only be created by agents, and 10,000 agents would distort the measurement.
 func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
 	if err := fleetseed.EditSite(ctx, f.site, f.bin, func(store state.Updater) error {
@@ -46,7 +48,7 @@ func fill(ctx context.Context, store state.Updater, hosts int) error {
 	return nil
 }
 
-// createHosts creates the hosts numbered from first up to but not including end, each with the application web and a
+// createHosts creates the hosts numbered from first up to but not including end, each with all fleetApps and a
 // machine.
 func createHosts(tx *state.Tx, first, end int) error {
 	org, err := lookup.OrganizationByName(tx, fleetOrg)
@@ -60,15 +62,33 @@ func createHosts(tx *state.Tx, first, end int) error {
 	}
 
 	for i := first; i < end; i++ {
-		host := model.Host{Name: hostName(i), Applications: []string{"web"}}
-		if _, err := orchestrate.CreateHost(tx, org.ID, env.ID, host); err != nil {
+		host, err := orchestrate.CreateHost(tx, org.ID, env.ID, model.Host{Name: hostName(i), Applications: fleetApps()})
+		if err != nil {
 			return err
 		}
 
-		if _, err := orchestrate.AdoptHost(tx, org.ID, env.ID, host.Name); err != nil {
+		if err := addMachine(tx, host); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// addMachine gives a host a machine that counts as having its applications, although no change has installed them.
+func addMachine(tx *state.Tx, host *model.HostRow) error {
+	facts := systems.Supported()[0].SampleFacts()
+	facts["hostname"] = host.Name
+	if err := orchestrate.Deliver(tx); err != nil {
+		return err
+	}
+
+	if err := inventory.Put(tx, host, model.DocumentFacts, model.ToJSON(facts)); err != nil {
+		return err
+	}
+
+	state.Delete[model.FactsRow](tx, host.ID) // accepts the facts
+	machine := &model.MachineRow{ID: model.NewID(), OrgID: host.OrgID, HostID: host.ID, Version: 1, Created: tx.Now()}
+	machine.State = model.MachineRunning
+	return state.Put(tx, machine)
 }
