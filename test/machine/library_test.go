@@ -271,6 +271,12 @@ func (r *rig) take(s trialStep) {
 	if s.Drift != "" {
 		r.sh(prelude + s.Drift)
 		r.waitMuster([]string{"drift", "show", host}, "drifted")
+
+		// Commands that need a stopped service can report their drift before the service does.
+		if strings.HasPrefix(s.Drift, "systemctl stop ") {
+			r.waitMuster([]string{"drift", "show", host, "-o", "json"}, "/services/")
+		}
+
 		r.muster("drift", "reapply", host)
 		r.waitDrift(0)
 	}
