@@ -288,25 +288,30 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			continue
 		}
 
-		for _, c := range changes {
-			doc.Changes = append(doc.Changes, hostPlan.Change(c))
-		}
-
-		if staysObserved(tx, place.host) {
-			markObserved(&doc)
-		} else {
-			for i, c := range changes {
-				noteOnceCommands(tx.Untracked(), place.host, c, doc.Changes[i].Tasks)
-			}
-
-			doc.Uninstalls = lostApplications(hostPlan.Before, hostPlan.After)
-		}
-
+		describeChanges(tx, &doc, &hostPlan, changes)
 		addNewSecrets(out, place.env+"/"+place.host.Name, &hostPlan)
 		out.Hosts = append(out.Hosts, doc)
 	}
 
 	return nil
+}
+
+// describeChanges adds a host's changes to its part of a plan.
+func describeChanges(tx *state.Tx, doc *model.PlanHost, hostPlan *plan.HostPlan, changes []*model.Change) {
+	for _, c := range changes {
+		doc.Changes = append(doc.Changes, hostPlan.Change(c))
+	}
+
+	if staysObserved(tx, hostPlan.Host) {
+		markObserved(doc)
+		return
+	}
+
+	for i, c := range changes {
+		noteOnceCommands(tx.Untracked(), hostPlan.Host, c, doc.Changes[i].Tasks)
+	}
+
+	doc.Uninstalls = lostApplications(hostPlan.Before, hostPlan.After)
 }
 
 // staysObserved reports whether a host is observed, and no change is going to end that.

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"maps"
 	"reflect"
@@ -307,7 +306,7 @@ func (s step) describeReport() (what, names string) {
 		names += " and more"
 	}
 
-	return what, cmp.Or(names, "none")
+	return what, names
 }
 
 // differsOnlyInDefaults reports whether two versions of a format 1 application differ in nothing but their parameters.

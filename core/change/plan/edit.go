@@ -39,8 +39,8 @@ type edit struct {
 	byMachine     bool     // a machine's report caused it, so no user can learn about secrets from the plan
 }
 
-// draft plans the change that takes an application on a host from its old state to its new one. It plans both states in
-// full, keeps the tasks that differ or that earlier changes left unfinished, and appends the handlers of the changed
+// draft plans the change that takes an application on a host from its old state to its new one. It renders both states,
+// keeps the tasks that differ or that earlier changes left unfinished, and appends the handlers of the changed
 // keys. If the application's templates cannot be expanded in the new state, the draft has a single failing task.
 func (e edit) draft() Draft {
 	p := e.after

@@ -96,10 +96,6 @@ func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses
 	return file.variables
 }
 
-func mayRead(r state.Reader, app *model.ApplicationRow, f *model.File, keys []string) bool {
-	return slices.ContainsFunc(keys, usesOf(r, app, f).Reads)
-}
-
 func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
