@@ -14,7 +14,7 @@ import (
 func (r rolloutRig) applyFiles(status int, flags string, files map[string]string, parts ...string) {
 	r.t.Helper()
 	dir := filepath.Join(r.dir, "shop")
-	r.must(os.RemoveAll(dir))
+	r.must(os.RemoveAll(filepath.Join(dir, "applications")))
 	r.must(os.MkdirAll(filepath.Join(dir, "applications"), 0o755))
 	for name, content := range files {
 		r.must(os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))

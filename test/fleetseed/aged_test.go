@@ -25,8 +25,11 @@ func TestCopiesHaveAsMuchHistoryAsPlannedHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// Each change of the planned host supersedes a manifest and a target, and each installation a baseline.
+	superseded := 2*(2*days) + len(aged.hosts)*len(agedApplications())
 	view := store.Store.View()
-	if got, err := state.CollectContents(t.Context(), store, view, time.Hour); err != nil || got.Marked >= 2*days {
+	got, err := state.CollectContents(t.Context(), store, view, time.Hour)
+	if err != nil || got.Marked-superseded >= 2*days {
 		t.Errorf("%d contents are not referenced: %v", got.Marked, err)
 	}
 
