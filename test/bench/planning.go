@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/library"
+	"github.com/muster-hq/muster/test/fleetseed"
 	"github.com/muster-hq/muster/test/report"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -30,7 +31,7 @@ const (
 )
 
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
-// agents, so each write replaces the unsent change of the previous one.
+// agents.
 func planningSection() section {
 	return section{
 		name:     "planning",
@@ -83,6 +84,8 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		return fmt.Errorf("making the fleet: %w", err)
 	}
 
+	defer func() { err = errors.Join(err, f.seed.Close()) }()
+
 	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
 	var answers, cpus, before, during, memory []float64
 	for i := range pick(r, 3, 1) {
@@ -110,19 +113,12 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 // measureWithOpenRollout reports the cost of planning while a rollout holds back another setting from all hosts.
 // It compares that with the leader's processor time and memory in the rounds without that rollout.
 func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, cpusAlone, memoryAlone []float64) error {
-	// The rollout stays open, because no host has an agent that could succeed.
-	op := setOperation("node_exporter_port", 9101)
-	op.Query["batch"] = []string{"1"}
-	if err := f.clients[0].Call(ctx, op, nil); err != nil {
-		return err
-	}
-
-	if err := f.listed(ctx); err != nil {
-		return err
-	}
-
 	var cpus, memory []float64
 	for i := range pick(r, 3, 1) {
+		if err := f.resetWithOpenRollout(ctx); err != nil {
+			return err
+		}
+
 		var m planningRound
 		if err := f.measureAlone(ctx, 20+i, &m); err != nil {
 			return fmt.Errorf("round %d with an open rollout: %w", i, err)
@@ -135,6 +131,21 @@ func (f *fleet) measureWithOpenRollout(ctx context.Context, r *run, cpusAlone, m
 
 	r.add(report.Compare(rowFleetHeld, cpus, cpusAlone, report.AtMost(1.5)))
 	r.add(report.Compare(rowFleetMemory, memory, memoryAlone, report.AtMost(1.1)))
+	return f.listed(ctx)
+}
+
+// resetWithOpenRollout is like reset, and then starts a rollout that stays open, because no host has an agent.
+func (f *fleet) resetWithOpenRollout(ctx context.Context) error {
+	if err := f.reset(ctx); err != nil {
+		return err
+	}
+
+	op := setOperation("node_exporter_port", 9101)
+	op.Query["batch"] = []string{"1"}
+	if err := f.clients[0].Call(ctx, op, nil); err != nil {
+		return err
+	}
+
 	return f.listed(ctx)
 }
 
@@ -154,8 +165,9 @@ type fleet struct {
 	site     *site.Site
 	bin      string // directory with the built programs
 	hosts    int
-	clients  []*client.Client // one for each node, with an API key
-	profiles []int            // port of --pprof, for each node
+	seed     *fleetseed.Offline // the state in which each measurement starts
+	clients  []*client.Client   // one for each node, with an API key
+	profiles []int              // port of --pprof, for each node
 }
 
 func hostName(i int) string { return fmt.Sprintf("host%05d", i) }
@@ -210,12 +222,7 @@ func (f *fleet) create(ctx context.Context) error {
 		return err
 	}
 
-	if err := f.populate(ctx, admin); err != nil {
-		return err
-	}
-
-	// The first write also records what the hosts have, which an installation would have done.
-	return errors.Join(f.set(ctx, 0, 10), f.planned(ctx))
+	return f.populate(ctx)
 }
 
 func createLibraryApps(ctx context.Context, admin *client.Client) error {
@@ -256,6 +263,10 @@ type planningRound struct {
 // their latency before and during the planning. The second runs alone, so that the leader's processor time is spent
 // only on planning.
 func (f *fleet) round(ctx context.Context, value int) (m planningRound, err error) {
+	if err := f.reset(ctx); err != nil {
+		return m, err
+	}
+
 	leader, err := f.site.Leader(ctx)
 	if err != nil {
 		return m, err
@@ -285,7 +296,7 @@ func (f *fleet) round(ctx context.Context, value int) (m planningRound, err erro
 		return m, err
 	}
 
-	if err := f.check(ctx); err != nil {
+	if err := errors.Join(f.check(ctx), f.reset(ctx)); err != nil {
 		return m, err
 	}
 

@@ -2,11 +2,15 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,17 +23,28 @@ import (
 // hostsAtOnce is how many hosts are created in one commit.
 const hostsAtOnce = 20
 
-// populate adds the hosts, each with the applications and a machine, by editing a snapshot and restoring it.
-// Over the API, machines can only be created by agents, and 10,000 agents would distort the measurement.
-func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
-	if err := fleetseed.EditSite(ctx, f.site, f.bin, func(store state.Updater) error {
-		return fill(ctx, store, f.hosts)
-	}); err != nil {
+// populate saves a snapshot as f.seed, and adds the hosts to it, each with the applications and a machine. Over the
+// API, machines can only be created by agents, and 10,000 agents would distort the measurement.
+func (f *fleet) populate(ctx context.Context) (err error) {
+	if f.seed, err = fleetseed.Open(ctx, f.site, f.bin, state.Options{}, time.Now()); err != nil {
 		return err
 	}
 
-	return poll.Wait(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (bool, error) {
-		err := admin.Call(ctx, client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(f.hosts-1))}, nil)
+	return fill(ctx, f.seed, f.hosts)
+}
+
+// reset restores f.seed. Without agents, the changes and rollouts of earlier measurements would pile up.
+func (f *fleet) reset(ctx context.Context) error {
+	if err := f.seed.RestoreTo(ctx, f.site); err != nil {
+		return err
+	}
+
+	show := client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(f.hosts-1))}
+	return poll.Wait(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (_ bool, err error) {
+		for _, c := range f.clients {
+			err = errors.Join(err, c.Call(ctx, show, nil))
+		}
+
 		return err == nil, err
 	})
 }
@@ -90,5 +105,12 @@ func addMachine(tx *state.Tx, host *model.HostRow) error {
 	state.Delete[model.FactsRow](tx, host.ID) // accepts the facts
 	machine := &model.MachineRow{ID: model.NewID(), OrgID: host.OrgID, HostID: host.ID, Version: 1, Created: tx.Now()}
 	machine.State = model.MachineRunning
-	return state.Put(tx, machine)
+	target, err := plan.NewTarget(tx, revision.ViewOf(tx, host.ID))
+	if err != nil {
+		return err
+	}
+
+	counter := agents.EditCounter(tx, host.OrgID, host.ID)
+	counter.Target, err = target.Store(tx, host.OrgID)
+	return errors.Join(err, state.Put(tx, counter), state.Put(tx, machine))
 }
