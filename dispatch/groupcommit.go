@@ -28,7 +28,7 @@ func newGroupCommitter(store state.Updater) *groupCommitter {
 	return &groupCommitter{store: store, last: map[string]*commitGroup{}}
 }
 
-// commit commits a write, and returns once that has succeeded or failed. The error is that of the whole group, so it
+// commit commits a write, and returns once that has succeeded or failed. The whole group shares one error, so it
 // may be another write's fault. The group ends with the context of its first write.
 func (c *groupCommitter) commit(ctx context.Context, orgID string, write func(*state.Tx) error) error {
 	c.mu.Lock()

@@ -508,7 +508,7 @@ func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
 	return d.sendReceipt(ctx, l, agent, result.Sequence)
 }
 
-// commitResult commits a result together with those of other agents, or alone if that fails.
+// commitResult commits a result together with other agents' results, or alone if that fails.
 func (d *Dispatcher) commitResult(ctx context.Context, agent *model.Agent, result wire.Result) error {
 	what := "result of agent " + agent.ID
 	record := func(tx *state.Tx) error {

@@ -159,7 +159,7 @@ func (s *server) lead() {
 	}
 }
 
-// hostsPerCommit is how many orders, or results, a busy dispatcher commits together.
+// hostsPerCommit is how many orders, or results, we assume that a busy dispatcher commits together. Its limit is 32.
 const hostsPerCommit = 24
 
 // work lets the agents of some hosts run their next order, and reports whether there was any.

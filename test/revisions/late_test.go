@@ -113,7 +113,7 @@ func TestEditOfAnotherPartOfAStoppedReleaseDoesNotPassIt(t *testing.T) {
 func TestEmergencyNamesTheHostsThatAStoppedRolloutHolds(t *testing.T) {
 	s := newShop(t)
 	holder := s.stopAfterRelease()
-	s.closeWindow() // without a gate, a request is no emergency
+	s.closeWindow() // without a gate, a request is not an emergency
 	id := s.do(setTemplate("motd", "M2").with("emergency=outage"))
 	s.expectFile("motd", "M2", s.p1, s.s1)
 	s.expectUntouched(s.p2, s.p3)

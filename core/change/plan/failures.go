@@ -41,7 +41,7 @@ func Subject(t *model.Task) (thing, part string) {
 //
 // A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
 // its change. It also stops counting if it concerns running a file that is no longer declared, or an expansion that now
-// succeeds.
+// succeeds. Applying a command doesn't run it, so that doesn't resolve a handler's unconditional run.
 func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	left, oldest := recordedFailures(r, i)
 	if len(left) == 0 {

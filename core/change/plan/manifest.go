@@ -141,7 +141,7 @@ func newRecordedSetting(chain Chain, row *model.SettingRow, e Effective) recorde
 	return s
 }
 
-// separateValue moves the value into a content of its own.
+// separateValue stores the value outside the manifest.
 func (s *recordedSetting) separateValue(tx *state.Tx) (err error) {
 	value := separateValue{Write: s.Version + s.Stamp, Value: s.Value}
 	digest := state.Cached(tx, value, func() *string { return new(string) })

@@ -91,7 +91,7 @@ func (t *Transition) mayShare(in Installation) bool {
 		return false
 	}
 
-	// A result that arrives meanwhile can only end an open change, so that read needs no tracking.
+	// A result that arrives meanwhile can only end a change, so the open changes are read untracked.
 	_, isBehind := state.Get[model.NotAppliedRow](t.View, t.Host.ID)
 	return !isBehind && !state.Any[model.Change](t.View, model.FailedChangesOf(t.Host.ID)) &&
 		!state.Any[model.Change](untracked(t.View), model.OpenChangesOf(t.Host.ID))
