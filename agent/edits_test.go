@@ -28,8 +28,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -112,7 +113,7 @@ func (r *editRig) start() {
 	r.agent = l.a
 }
 
-func (r *editRig) status() string { return r.w.Status(r.w.HostID, plan.SeeAll) }
+func (r *editRig) status() string { return r.w.Status(r.w.HostID, resolve.SeeAll) }
 
 // request makes the request of an operation, and reports whether it has queued a change.
 func (r *editRig) request(o operation) bool {
@@ -135,11 +136,11 @@ func (r *editRig) request(o operation) bool {
 		if failed := agents.ByNumber(state.List[model.Change](w.DB.Local(), model.FailedChangesOf(w.HostID))); len(failed) >
 			0 {
 			_ = w.Try(func(tx *state.Tx) error { // there may be nothing left to retry
-				return coretest.Err(orchestrate.RetryChange(tx, w.Org, w.HostID, failed[len(failed)-1].OrderNum, false))
+				return coretest.Err(delivery.RetryChange(tx, w.Org, w.HostID, failed[len(failed)-1].OrderNum, false))
 			})
 		}
 	case "dismiss":
-		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, w.HostID, true) })
+		w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, w.HostID, true) })
 	case "reapply":
 		w.Rebuild()
 	case "restart":
@@ -151,7 +152,7 @@ func (r *editRig) request(o operation) bool {
 			w.Do(w.Install(w.HostID, r.name))
 		} else {
 			w.Do(func(tx *state.Tx) error {
-				return orchestrate.UninstallApplication(tx, w.Org, w.HostID, r.name, orchestrate.Trigger{})
+				return orchestrate.UninstallApplication(tx, w.Org, w.HostID, r.name, delivery.Trigger{})
 			})
 		}
 	}
@@ -197,7 +198,7 @@ func (r *editRig) edit(edits map[string]choice) {
 func (r *editRig) describe(entries string) {
 	patch := fmt.Appendf(nil, `{"name": %q, "risky": %v, "resources": [%s]}`, r.name, r.risky, entries)
 	r.w.Do(func(tx *state.Tx) error {
-		return coretest.Err(orchestrate.UpdateApplication(tx, r.w.Org, r.w.AppID, patch, orchestrate.Trigger{}))
+		return coretest.Err(orchestrate.UpdateApplication(tx, r.w.Org, r.w.AppID, patch, delivery.Trigger{}))
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -24,7 +25,7 @@ func (r *editRig) installTemplate(fields string) {
 func (r *editRig) uninstallTemplate(purge bool) {
 	r.w.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two",
-			orchestrate.Trigger{Handlers: true, Purge: purge})
+			delivery.Trigger{Handlers: true, Purge: purge})
 	})
 
 	r.work()
@@ -88,7 +89,7 @@ func TestOriginalFileSurvivesTheReplacementOfAnApplication(t *testing.T) {
 				return err
 			}
 
-			return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "one", orchestrate.Trigger{Handlers: true})
+			return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "one", delivery.Trigger{Handlers: true})
 		})
 
 		r.work()

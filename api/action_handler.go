@@ -6,8 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/drift"
@@ -151,7 +152,7 @@ func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) 
 	// An action that writes the desired state gets its change only when the request is delivered.
 	if isChange && change == nil && action == "service" {
 		return afterDelivery(func() (any, error) {
-			for _, planned := range orchestrate.PlannedChanges(tx) {
+			for _, planned := range delivery.PlannedChanges(tx) {
 				if planned.HostID == at.host.ID {
 					change = planned
 				}
@@ -230,7 +231,7 @@ func retireHost(c *call, tx *state.Tx, at scope, action model.HostAction) (any, 
 	action.Action = rollout.ActionRetire
 
 	// A rollout reports a host's refusal only in its turn. With a single host, the request can fail instead.
-	plan.WearBlindfold(tx)
+	resolve.WearBlindfold(tx)
 	trial := state.DryRun(tx.Before(), tx.Actor())
 	if _, err := c.rolloutServices().Do(trial, at.host, action); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/account"
@@ -50,7 +51,7 @@ func benchmarkWrite(b *testing.B, otherSettings int) {
 		}
 
 		_, err = orchestrate.CreateSetting(tx, lookup.OwnerOf(o),
-			model.Setting{Key: "motd", Value: []byte(value("ab"))}, orchestrate.Trigger{})
+			model.Setting{Key: "motd", Value: []byte(value("ab"))}, delivery.Trigger{})
 		return err
 	})
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -35,19 +35,19 @@ func changeEndpoints() map[string]endpoint {
 		"host.changes.show":     reading(model.PermView, noSecrets, withNumber(showChange)),
 		"host.changes.delete": acting(model.PermOperate, noSecrets,
 			withNumber(func(_ *call, tx *state.Tx, at scope, num int) (any, error) {
-				return nil, orchestrate.DeleteChange(tx, at.org.ID, at.host.ID, num)
+				return nil, delivery.DeleteChange(tx, at.org.ID, at.host.ID, num)
 			})),
 		"host.changes.clear": acting(model.PermOperate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.DeleteChanges(tx, at.org.ID, at.host.ID, c.flag("processed_only", true))
+			return nil, delivery.DeleteChanges(tx, at.org.ID, at.host.ID, c.flag("processed_only", true))
 		}),
 		"host.changes.cancel": acting(model.PermOperate, noSecrets,
 			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
-				change, err := orchestrate.CancelChange(tx, at.org.ID, at.host.ID, num)
+				change, err := delivery.CancelChange(tx, at.org.ID, at.host.ID, num)
 				return queuedChangeResponse(c, tx, at, change, err)
 			})),
 		"host.changes.retry": acting(model.PermOperate, noSecrets,
 			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
-				change, err := orchestrate.RetryChange(tx, at.org.ID, at.host.ID, num, c.flag("skip_interrupted", false))
+				change, err := delivery.RetryChange(tx, at.org.ID, at.host.ID, num, c.flag("skip_interrupted", false))
 				return queuedChangeResponse(c, tx, at, change, err)
 			})),
 	}
@@ -72,7 +72,7 @@ func listChanges(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
-	changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
+	changes, err := delivery.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func listChanges(c *call, r state.Reader, at scope) (any, error) {
 // showChange returns one change of a host. With diff=true it adds the diffs of the files that the change wrote. Stored
 // files are not masked, so that requires permission to see secrets and the same role in the whole organization.
 func showChange(c *call, r state.Reader, at scope, num int) (any, error) {
-	change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
+	change, err := delivery.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
 	row, exists := state.Get[model.Change](r, change.UUID)
 	if exists && c.flag("diff", false) && at.permissions.Has(model.PermSecrets) && at.grants.IsUniform() {
 		state.Admit(r, at.org.ID)
@@ -100,7 +100,7 @@ func showChange(c *call, r state.Reader, at scope, num int) (any, error) {
 }
 
 // parseChangeFilter reads the query of a list of changes.
-func parseChangeFilter(c *call) (f orchestrate.ChangeFilter, err error) {
+func parseChangeFilter(c *call) (f delivery.ChangeFilter, err error) {
 	f.Processed = c.flag("show_processed", false)
 	for name, value := range map[string]*int{"from": &f.From, "last": &f.Last} {
 		if text := c.query.Get(name); text != "" {
@@ -133,7 +133,7 @@ func queuedChangeResponse(c *call, r state.Reader, at scope, change *model.Chang
 		return done{true}, nil
 	}
 
-	return orchestrate.GetChange(r, at.org.ID, at.host.ID, change.OrderNum, c.sees(r, at))
+	return delivery.GetChange(r, at.org.ID, at.host.ID, change.OrderNum, c.sees(r, at))
 }
 
 // complianceEndpoints returns the endpoints for a host's compliance errors, which is ComodIT's name for drift:

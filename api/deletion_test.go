@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -355,7 +356,7 @@ func TestDeletionTooLargeForACommit(t *testing.T) {
 			for _, h := range hosts[from:min(from+10, len(hosts))] {
 				for i := range 40 {
 					k := model.Setting{Key: fmt.Sprintf("key%d", i), Value: json.RawMessage("1")}
-					if _, err := orchestrate.CreateSetting(tx, lookup.OwnerOf(h), k, orchestrate.Trigger{}); err != nil {
+					if _, err := orchestrate.CreateSetting(tx, lookup.OwnerOf(h), k, delivery.Trigger{}); err != nil {
 						return err
 					}
 				}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -52,7 +53,7 @@ func driftDiff(c *call, r state.Reader, at scope) (spec.FileDiff, error) {
 
 	if c.flag("reveal", false) {
 		// The file on the machine may contain any secret that the host has received.
-		if !c.revealsSecrets(at) || !c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
+		if !c.revealsSecrets(at) || !c.sees(r, at).Secrets(resolve.HostSecrets(r, at.host.ID)) {
 			return spec.FileDiff{}, model.Errorf(model.Forbidden,
 				"you don't have permission to see all secrets of host %s, so its diffs can only be shown masked", at.host.Name)
 		}

@@ -1,8 +1,8 @@
 package api
 
 import (
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -35,7 +35,7 @@ func showFactReview(c *call, view *state.View, at scope) (review any, err error)
 
 	err = state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) (err error) {
 		state.Admit(tx, c.party())
-		review, err = orchestrate.ReviewReport(tx, at.host)
+		review, err = delivery.ReviewReport(tx, at.host)
 		return err
 	})
 
@@ -50,7 +50,7 @@ func approveFacts(c *call, tx *state.Tx, at scope) (any, error) {
 	// The gates count the host even if it gets no change right now.
 	gate.Declare(tx, []string{at.host.ID}, nil)
 	c.summary = "Approve the facts in review " + c.query.Get("review")
-	return nil, orchestrate.ApproveReport(tx, at.host, c.query.Get("review"))
+	return nil, delivery.ApproveReport(tx, at.host, c.query.Get("review"))
 }
 
 func rejectFacts(c *call, tx *state.Tx, at scope) (any, error) {
@@ -59,5 +59,5 @@ func rejectFacts(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	c.summary = "Reject the facts in review " + c.query.Get("review")
-	return nil, orchestrate.RejectReport(tx, at.host, c.query.Get("review"))
+	return nil, delivery.RejectReport(tx, at.host, c.query.Get("review"))
 }

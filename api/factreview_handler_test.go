@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -19,8 +19,8 @@ func TestFactsThatWouldDeliverASecretWaitForADecision(t *testing.T) {
 		report := func(hostname string) {
 			facts := model.ToJSON(map[string]string{"hostname": hostname})
 			w.Do(func(tx *state.Tx) error { return enrollment.ReportFacts(facts)(tx, w.HostRow(w.IDs["h00"])) })
-			w.Must(orchestrate.FollowFacts(t.Context(), w.db, w.db.Local(), "", []string{w.IDs["h00"]}))
-			w.Must(orchestrate.PlanFacts(t.Context(), w.db, nil))
+			w.Must(delivery.FollowFacts(t.Context(), w.db, w.db.Local(), "", []string{w.IDs["h00"]}))
+			w.Must(delivery.PlanFacts(t.Context(), w.db, nil))
 		}
 
 		w.write("POST", inAcme+"/settings/", `{"key": "dbpass", "value": "s3cret", `+secretText+`}`)

@@ -12,9 +12,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -363,7 +364,7 @@ func belongsToEnvironments(c *call, tx *state.Tx, gated []string) bool {
 	}
 
 	return !slices.ContainsFunc(ro.Edit.Owners, func(owner model.Owner) bool {
-		return !slices.Contains(gated, plan.DestinationOf(tx.Untracked(), owner).EnvID)
+		return !slices.Contains(gated, resolve.DestinationOf(tx.Untracked(), owner).EnvID)
 	})
 }
 
@@ -456,7 +457,7 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 // the request has left it.
 func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 	accepts := ro.Plan != "" && c.rollout.Halt == "" && (tx.IsDryRun() || c.query.Has(spec.ParamPlan))
-	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+	if !accepts || len(delivery.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
 

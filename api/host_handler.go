@@ -3,6 +3,7 @@ package api
 import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -187,7 +188,7 @@ func showRenderedFile(c *call, r state.Reader, at scope) (any, error) {
 // showSettingOrigin returns the value that a key has for an application on a host, and where that value is set. The
 // value is omitted or masked as far as the caller may not see it.
 func showSettingOrigin(c *call, r state.Reader, at scope) (any, error) {
-	origin, err := plan.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
+	origin, err := resolve.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,7 @@ package api
 
 import (
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,13 +29,13 @@ func listUndeliveredHostLists(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	var docs []spec.UndeliveredList
-	for _, delivery := range orchestrate.NewRoster(r, at.org.ID).Undelivered() {
+	for _, list := range delivery.NewRoster(r, at.org.ID).Undelivered() {
 		doc := spec.UndeliveredList{Members: []spec.HostOfList{}}
-		if setting := delivery.Settings[0]; viewer.See(setting.Owner, false) {
+		if setting := list.Settings[0]; viewer.See(setting.Owner, false) {
 			doc.Key = setting.Keys[0]
 		}
 
-		addListHosts(&doc, delivery, readable)
+		addListHosts(&doc, list, readable)
 		if len(doc.Readers) > 0 || (doc.Hidden != "" && len(doc.Members) > 0) {
 			docs = append(docs, doc)
 		}
@@ -46,15 +46,15 @@ func listUndeliveredHostLists(c *call, r state.Reader, at scope) (any, error) {
 
 // addListHosts adds the members and the readers of a list to its document. readable returns false for a hidden host.
 func addListHosts(
-	doc *spec.UndeliveredList, delivery orchestrate.ListDelivery, readable func(id string) (spec.HostOfList, bool),
+	doc *spec.UndeliveredList, list delivery.ListDelivery, readable func(id string) (spec.HostOfList, bool),
 ) {
-	for _, id := range delivery.Members {
+	for _, id := range list.Members {
 		if host, ok := readable(id); ok {
 			doc.Members = append(doc.Members, host)
 		}
 	}
 
-	for _, reader := range delivery.Readers {
+	for _, reader := range list.Readers {
 		if host, ok := readable(reader.HostID); ok {
 			doc.Readers = append(doc.Readers, spec.ListReader{HostOfList: host, State: reader.State, Reason: reader.Reason})
 		} else {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -204,7 +205,7 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	doc.DriftRule = row.Document.DriftRule
 
 	// With Handlers, the hosts that have the application receive the changed files and run its handlers.
-	row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true})
+	row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), delivery.Trigger{Handlers: true})
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -24,7 +24,7 @@ func planMachines(c *call, tx *state.Tx, at scope) ([]model.PlanMachine, error) 
 	effects := machines.Effects(tx, at.mayRead, c.srv.cfg.Machines.Driver)
 
 	// With a blindfold, a platform would receive masks instead of credentials.
-	if c.srv.cfg.Platforms != nil && !plan.IsBlindfolded(tx) {
+	if c.srv.cfg.Platforms != nil && !resolve.IsBlindfolded(tx) {
 		if err := askAboutMachines(c, tx, at, effects[:min(len(effects), maxAskedMachines)]); err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -51,7 +52,7 @@ func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 		_, mayReadFiles := diffScope(c, r, at, *host)
 		inquiry := orchestrate.NewInquiry(r, host, orchestrate.Insight{
 			Files:   mayReadFiles && hasRecentLogin,
-			Secrets: c.sees(r, at).Secrets(plan.HostSecrets(r, host.ID)),
+			Secrets: c.sees(r, at).Secrets(resolve.HostSecrets(r, host.ID)),
 		})
 		if inquiry == nil {
 			continue

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/lookup"
@@ -134,7 +134,7 @@ func revertToTime(c *call, tx *state.Tx, at scope) (any, error) {
 	}
 
 	restored := revision.IDs(back.Undoes)
-	for _, u := range orchestrate.UnreleasedIn(tx.Before(), at.org.ID, track) {
+	for _, u := range delivery.UnreleasedIn(tx.Before(), at.org.ID, track) {
 		restored = append(restored, u.Revisions...)
 	}
 
@@ -184,7 +184,7 @@ func namedTrack(r state.Reader, at scope, name string) (*model.TrackRow, error) 
 		return nil, model.Errorf(model.Invalid, "environment %.80q does not exist: see muster env list", name)
 	}
 
-	return orchestrate.OwnTrack(r, env)
+	return delivery.OwnTrack(r, env)
 }
 
 // stateToRead returns the state that a read shows. That is the latest state, unless the request names an environment in

@@ -125,7 +125,7 @@ func (c *call) charge(r state.Reader, orgID string) error {
 		return nil
 	}
 
-	q := orchestrate.QuotaOf(r, orgID)
+	q := lookup.QuotaOf(r, orgID)
 	name, limit, wait := c.srv.rates.take(orgID, q)
 	if wait > 0 {
 		e := model.Errorf(model.Unavailable,

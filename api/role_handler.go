@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -57,12 +58,12 @@ func checkRoles(c *call, tx *state.Tx, at scope) error {
 		}
 	}
 
-	return orchestrate.CheckRoles(tx, at.org.ID)
+	return delivery.CheckRoles(tx, at.org.ID)
 }
 
 // hideRoleConflict removes the name of a host that the caller may not see from an error about roles.
 func (at scope) hideRoleConflict(err error) error {
-	if conflict, ok := errors.AsType[*orchestrate.RoleConflictError](err); ok && !at.mayRead(conflict.Host) {
+	if conflict, ok := errors.AsType[*delivery.RoleConflictError](err); ok && !at.mayRead(conflict.Host) {
 		return conflict.WithoutHost()
 	}
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -172,14 +172,14 @@ func beginRollout(c *call, tx *state.Tx, at scope) error {
 		return err
 	}
 
-	if c.repeatedRollout, err = orchestrate.RepeatedRollout(tx, at.org.ID); err != nil {
+	if c.repeatedRollout, err = delivery.RepeatedRollout(tx, at.org.ID); err != nil {
 		return err
 	}
 
-	ro := orchestrate.NewRollout(tx, at.org.ID)
+	ro := delivery.NewRollout(tx, at.org.ID)
 	ro.Title = c.rolloutTitle
 	ro.Site = c.site
-	begun, err := orchestrate.BeginRollout(tx, ro, waves)
+	begun, err := delivery.BeginRollout(tx, ro, waves)
 	if !begun || err != nil {
 		return withHostNames(tx, at, err)
 	}
@@ -195,7 +195,7 @@ func checkMayCheckRollout(c *call, tx *state.Tx, at scope, waves model.Waves) er
 		return nil
 	}
 
-	ids, err := orchestrate.ListedHosts(tx.Untracked(), c.rollout)
+	ids, err := delivery.ListedHosts(tx.Untracked(), c.rollout)
 	if err != nil {
 		return err
 	}

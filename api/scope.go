@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
@@ -267,7 +267,7 @@ func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner,
 
 	// The settings of an installation can be written before the host's turn, so that it starts with them.
 	if err != nil && at.host != nil && strings.HasPrefix(c.route.Name, "settings.") {
-		if awaited, ok := orchestrate.AwaitedInstallation(r, at.host, c.params["app"]); ok {
+		if awaited, ok := delivery.AwaitedInstallation(r, at.host, c.params["app"]); ok {
 			return lookup.OwnerOf(awaited), nil
 		}
 	}

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -60,7 +61,7 @@ func (at scope) checkHostLists(tx *state.Tx) error {
 		}
 	}
 
-	return at.hideHostList(orchestrate.CheckHostLists(tx, at.org.ID))
+	return at.hideHostList(delivery.CheckHostLists(tx, at.org.ID))
 }
 
 // mayReadAllHosts reports whether the caller may read an environment and every host in it.
@@ -77,7 +78,7 @@ func (at scope) mayReadAllHosts(r state.Reader, env *model.EnvironmentRow) bool 
 // because the error could name hidden hosts.
 func (at scope) hideHostList(err error) error {
 	switch {
-	case !errors.Is(err, orchestrate.ErrHostList) || at.grants.Everywhere().Has(model.PermView):
+	case !errors.Is(err, delivery.ErrHostList) || at.grants.Everywhere().Has(model.PermView):
 		return err
 	case model.CodeOf(err) == model.Conflict:
 		return model.Errorf(model.Conflict, "a list of hosts would no longer work: ask an administrator of the organization")
@@ -93,14 +94,14 @@ func errHostListPermission() error {
 
 // sees returns a function that reports which settings the caller may see. All code that shows values, or text that may
 // contain them, uses it.
-func (c *call) sees(r state.Reader, at scope) plan.See {
+func (c *call) sees(r state.Reader, at scope) resolve.See {
 	// A response without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
 	return at.sees(r, c.maskSecrets || (c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)))
 }
 
 // sees returns a function that reports which settings the caller's permissions allow it to see. If masked is true, no
 // secret is visible.
-func (at scope) sees(r state.Reader, masked bool) plan.See {
+func (at scope) sees(r state.Reader, masked bool) resolve.See {
 	return func(o model.Owner, secret bool) bool {
 		permissions := at.permissionsAt(r, o)
 		return permissions.Has(model.PermView) && (!secret || (!masked && permissions.Has(model.PermSecrets)))

@@ -3,7 +3,7 @@ package api
 import (
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -46,7 +46,7 @@ func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 	return access
 }
 
-func (at scope) fleetAccess(see plan.See) fleet.Access {
+func (at scope) fleetAccess(see resolve.See) fleet.Access {
 	return fleet.Access{
 		Read:     func(envID, hostID string) bool { return at.grants.At(envID, hostID).Has(model.PermView) },
 		Secrets:  at.mayExecute,

@@ -5,8 +5,10 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -188,7 +190,7 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 // and of all levels above it.
 func visibleKeys(r state.Reader, at scope) []string {
 	var keys []string
-	chain := plan.ChainOf(r, at.owner)
+	chain := resolve.ChainOf(r, at.owner)
 	if chain.Templated != nil {
 		chain.Owners = []model.Owner{at.owner}
 		for _, p := range *chain.Templated.ParameterList() {
@@ -235,6 +237,6 @@ func (c *call) showOptions(permissions model.Permissions) lookup.Show {
 }
 
 // trigger returns what a change of a setting should trigger, as the query specifies.
-func (c *call) trigger() orchestrate.Trigger {
-	return orchestrate.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
+func (c *call) trigger() delivery.Trigger {
+	return delivery.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
 }

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/sites"
 	"github.com/muster-hq/muster/core/host/machines"
@@ -110,7 +110,7 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	}
 
 	var created []string
-	err = orchestrate.ApplySite(tx, at.org.ID, func() (err error) {
+	err = delivery.ApplySite(tx, at.org.ID, func() (err error) {
 		created, err = runSiteCalls(c.req.Context(), tx, calls, doc.Writes)
 		return err
 	})
@@ -184,7 +184,7 @@ func applyHotfix(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, er
 		return nil, model.Errorf(model.Invalid, "a hotfix does not change what a site owns: omit claims, forget and takeOver")
 	}
 
-	omitted, err := orchestrate.Hotfix(tx, track, doc.Override, func() error {
+	omitted, err := delivery.Hotfix(tx, track, doc.Override, func() error {
 		calls, err := siteCalls(c, tx, doc.Writes)
 		if err != nil {
 			return err
@@ -259,7 +259,7 @@ func describeApply(c *call, tx *state.Tx, doc model.SiteWrites) {
 		source.Message = strings.TrimSpace(doc.Message + " (with uncommitted changes)")
 	}
 
-	orchestrate.DescribeRevision(tx, source)
+	delivery.DescribeRevision(tx, source)
 	c.site = doc.Site
 }
 

@@ -6,9 +6,10 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
@@ -136,7 +137,7 @@ func commitWrite(c *call) (result writeResult, err error) {
 		defer func() { c.sight = sightOfCaller }()
 
 		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), transaction)
-		if !errors.Is(err, plan.ErrBlindfolded) {
+		if !errors.Is(err, resolve.ErrBlindfolded) {
 			return index, err
 		}
 
@@ -260,7 +261,7 @@ const maxWarnings = 3
 
 // changeWarnings returns the first warnings of the changes that a write has queued on hosts which the caller may read.
 func changeWarnings(tx *state.Tx, at scope) (all []string) {
-	for _, change := range orchestrate.PlannedChanges(tx) {
+	for _, change := range delivery.PlannedChanges(tx) {
 		if len(change.Warnings) == 0 || at.org == nil {
 			continue
 		}
@@ -306,12 +307,12 @@ func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, 
 
 	// An earlier attempt was too large for one commit, so the hosts' changes are left to be planned later.
 	if c.deferChanges {
-		orchestrate.DeferChanges(tx)
+		delivery.DeferChanges(tx)
 	}
 
 	// Some handlers begin their own rollout. checkGates verifies the permission.
 	if c.query.Get(spec.ParamEmergency) != "" {
-		orchestrate.DeclareEmergency(tx)
+		delivery.DeclareEmergency(tx)
 	}
 
 	tx.Note(revision.Authors(account.People(tx.Before(), c.caller.asActor())))

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,7 +16,7 @@ func (r *rig) cancel(id string) {
 	r.t.Helper()
 	c := r.getChange(id)
 	r.update(func(tx *state.Tx) error {
-		_, err := orchestrate.CancelChange(tx, r.org, c.HostID, c.OrderNum)
+		_, err := delivery.CancelChange(tx, r.org, c.HostID, c.OrderNum)
 		return err
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"crypto/rand"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -34,7 +34,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 			Verb:        plan.VerbApply,
 		}}
 
-		_, err := orchestrate.QueueChange(tx, row.HostID, d)
+		_, err := delivery.QueueChange(tx, row.HostID, d)
 		return err
 	})
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -95,7 +95,7 @@ func (m *machine) startCommand() string {
 		}
 
 		host, _ := state.Get[model.HostRow](tx, m.host)
-		row := orchestrate.NewRolloutHost(ro, host)
+		row := delivery.NewRolloutHost(ro, host)
 		row.State = model.RolloutRunning
 		err := agents.StartExecution(tx, row, model.ExecutionSpec{
 			Name:       "command",

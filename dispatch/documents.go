@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -151,7 +152,7 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 		return
 	}
 
-	if err := orchestrate.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil &&
+	if err := delivery.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil &&
 		!affectsAllHosts(ctx, err) {
 		d.log.Warn("the roles of hosts cannot follow their facts", "organization", orgID, "error", err)
 	}

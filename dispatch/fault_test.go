@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/dispatch"
@@ -160,7 +160,7 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 			})
 		}
 
-		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
+		c, err := delivery.QueueChange(tx, agent.HostID, d)
 		if err == nil {
 			id = c.ID
 		}
@@ -303,7 +303,7 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 	defer s.Close()
 
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, row.HostID) })
+	r.update(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, r.org, row.HostID) })
 	index := r.db.Local().Index()
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	deadline := time.After(within)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -41,7 +41,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 
 	kept, _ := connected("kept")
 	first, host := connected("first")
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, host) })
+	r.update(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, r.org, host) })
 	closed("the agent of a forgotten host", first)
 
 	second, host := connected("second")
@@ -50,7 +50,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 	r.stopDispatch()
 	r.update(func(tx *state.Tx) error {
 		state.Delete[model.EnrollToken](tx, token.ID)
-		return orchestrate.DeleteMachine(tx, r.org, host)
+		return delivery.DeleteMachine(tx, r.org, host)
 	})
 
 	closed("an agent that was deleted without a leader", second)
@@ -83,7 +83,7 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 		t.Errorf("an enrolled agent: %v", err)
 	}
 
-	r.update(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.org, m.host) })
+	r.update(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, r.org, m.host) })
 	used := o
 	used.Token.ID = st.Identity.Token
 	if err := agent.LeaveIfDeleted(r.ctx, st, used); err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -217,7 +217,7 @@ func (m *machine) queue(scripts ...string) string {
 			})
 		}
 
-		c, err := orchestrate.QueueChange(tx, m.host, d)
+		c, err := delivery.QueueChange(tx, m.host, d)
 		if err == nil {
 			id = c.ID
 		}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -257,7 +257,7 @@ func (o *outbox) createOrderBatch(ctx context.Context, hosts []string) (made int
 	err = o.d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		made = 0
 		for _, h := range hosts {
-			_, ok, err := orchestrate.NextOrder(tx, h, rand.Text(), o.d.cfg.Term, o.d.cfg.OrderTTL)
+			_, ok, err := delivery.NextOrder(tx, h, rand.Text(), o.d.cfg.Term, o.d.cfg.OrderTTL)
 			if err != nil {
 				return fmt.Errorf("order for host %s: %w", h, err)
 			}

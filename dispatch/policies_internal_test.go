@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -130,7 +131,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 
 	w.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`),
-			orchestrate.Trigger{Handlers: true}))
+			delivery.Trigger{Handlers: true}))
 	})
 
 	if p, ok := ps.listDue(w.DB.Local(), nil)["a1"]; !ok || p.message.Digest != "" {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -190,7 +190,7 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 
 	view := r.db.Local()
 	host, _ := state.Get[model.HostRow](view, m.host)
-	changes, err := orchestrate.Changes(view, host.OrgID, m.host, orchestrate.ChangeFilter{}, plan.SeeAll)
+	changes, err := delivery.Changes(view, host.OrgID, m.host, delivery.ChangeFilter{}, resolve.SeeAll)
 	if err != nil || len(changes) != 2 {
 		t.Fatalf("open: %+v, %v", changes, err)
 	}
@@ -214,8 +214,8 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 		t.Errorf("the change from after the restore: %+v", c)
 	}
 
-	changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host,
-		orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+	changes, _ = delivery.Changes(r.db.Local(), host.OrgID, m.host,
+		delivery.ChangeFilter{Processed: true}, resolve.SeeAll)
 	if changes[0].Waiting+changes[1].Waiting != "" {
 		t.Errorf("the changes still show a reason: %+v", changes)
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/agenttest"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -527,7 +528,7 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 			})
 		}
 
-		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
+		c, err := delivery.QueueChange(tx, agent.HostID, d)
 		if err == nil {
 			id = c.ID
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -67,7 +68,7 @@ func TestServerWithCertificatesNeedsACMEAndGoesFirst(t *testing.T) {
 
 			w.Finish(host)
 			w.Do(func(tx *state.Tx) error {
-				return orchestrate.UninstallApplication(tx, w.Org, host, "acme", orchestrate.Trigger{})
+				return orchestrate.UninstallApplication(tx, w.Org, host, "acme", delivery.Trigger{})
 			})
 
 			if _, problems := planned(w, host); !strings.Contains(problems, "requires the application acme") {

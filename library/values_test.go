@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -79,7 +80,7 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 	set := func(s model.Setting) coretest.Write {
 		return func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s},
-				true, orchestrate.Trigger{Handlers: true})
+				true, delivery.Trigger{Handlers: true})
 		}
 	}
 

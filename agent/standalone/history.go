@@ -14,7 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -60,7 +60,7 @@ func readHistory(dir string) (h history, stored []byte, err error) {
 // attempt records the settings of the standalone run that is starting. It returns the keys that trigger the
 // application's handlers (actions such as a service reload): "_install" until a run has succeeded, and afterward the
 // keys of the settings whose value differs from the last successful run.
-func (h *history) attempt(doc *model.Application, settings []plan.Effective) (keys []string) {
+func (h *history) attempt(doc *model.Application, settings []resolve.Effective) (keys []string) {
 	now := map[string]string{}
 	var secrets []string
 	for _, s := range settings {

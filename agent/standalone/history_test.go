@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 )
 
 func TestOnlyAnotherValueTriggersAHandler(t *testing.T) {
@@ -18,7 +18,7 @@ func TestOnlyAnotherValueTriggersAHandler(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		settings, err := plan.Resolve(d.rows, d.app.OrgID, d.context.HostID, d.app.ID)
+		settings, err := resolve.ForApplication(d.rows, d.app.OrgID, d.context.HostID, d.app.ID)
 		if err != nil {
 			t.Fatal(err)
 		}

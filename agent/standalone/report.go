@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -52,7 +53,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 		return "no diff: the file is too large"
 	}
 
-	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, plan.SeeAll)
+	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, resolve.SeeAll)
 	if err != nil {
 		return "no diff: " + r.mask(err.Error())
 	}

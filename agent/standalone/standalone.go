@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -320,7 +321,7 @@ func (r *run) saveHistory() error {
 func (r *run) plan(ctx context.Context) error {
 	// Password salts are derived from this key. The stored seed keeps the hashes the same from run to run.
 	r.rows.Add(&model.OrgKey{OrgID: r.app.OrgID, Seed: []byte(r.history.Seed)})
-	settings, err := plan.Resolve(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
+	settings, err := resolve.ForApplication(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
 	if err != nil {
 		return err
 	}

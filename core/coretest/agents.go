@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -81,7 +81,7 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 		}
 
 		var err error
-		c, err = orchestrate.QueueChange(tx, hostID, d)
+		c, err = delivery.QueueChange(tx, hostID, d)
 		return err
 	})
 
@@ -94,7 +94,7 @@ func (w *World) Order(hostID, id string) *model.Order {
 	var o *model.Order
 	w.Do(func(tx *state.Tx) error {
 		var err error
-		o, _, err = orchestrate.NextOrder(tx, hostID, id, 3, time.Hour)
+		o, _, err = delivery.NextOrder(tx, hostID, id, 3, time.Hour)
 		return err
 	})
 

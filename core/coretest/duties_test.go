@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
@@ -35,9 +36,9 @@ func dutiesOf(s *coretest.Site) []duty {
 	db := s.DB
 	reporter := fleet.NewReporter(db, &fleet.Index{})
 	recorder := usage.Recorder{Store: db}
-	changes := orchestrate.NewChangeCleaner(db,
-		orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000}, db.Now)
-	lister := orchestrate.NewHostLister(db)
+	changes := delivery.NewChangeCleaner(db,
+		delivery.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000}, db.Now)
+	lister := delivery.NewHostLister(db)
 	kept := notify.LogLimits{AuditBytes: 1 << 20, AuditAge: 24 * time.Hour}
 	var rollouts rollout.Cleaner
 	var logs state.LogCompactor
@@ -47,7 +48,7 @@ func dutiesOf(s *coretest.Site) []duty {
 		{"host states", 0, func() error { return coretest.Err(reporter.Step(ctx, db.Local())) }},
 		{"usage of hosts", 0, func() error { return recorder.Step(ctx, state.NewWatchSet(), false) }},
 		{"plans", 0, func() error {
-			_, _, err := orchestrate.NewPlanner(db).Step(ctx)
+			_, _, err := delivery.NewPlanner(db).Step(ctx)
 			return err
 		}},
 		{"rollouts", 0, func() error { return coretest.Err(s.Runner().Step(ctx, state.NewWatchSet())) }},

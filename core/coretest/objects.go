@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing/fstest"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -183,7 +184,7 @@ func (w *World) UpdateHost(hostID, patch string) Write {
 func (w *World) PutSetting(o model.Owner, key, value string) Write {
 	return func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, o, []model.Setting{PlainSetting(key, value)},
-			true, orchestrate.Trigger{Handlers: true})
+			true, delivery.Trigger{Handlers: true})
 	}
 }
 

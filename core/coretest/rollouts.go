@@ -3,8 +3,9 @@ package coretest
 import (
 	"strconv"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -24,12 +25,12 @@ func (s *Site) InWaves(waves model.Waves, write Write, id *string) Write {
 			return err
 		}
 
-		ro := orchestrate.NewRollout(tx, s.Org)
+		ro := delivery.NewRollout(tx, s.Org)
 		if id != nil {
 			*id = ro.ID
 		}
 
-		_, err := orchestrate.BeginRollout(tx, ro, waves)
+		_, err := delivery.BeginRollout(tx, ro, waves)
 		return err
 	}
 }
@@ -89,7 +90,7 @@ func (s *Site) Start(tx *state.Tx, waves model.Waves, fields string) (*model.Rol
 // Viewer shows the current rollouts to a caller with all permissions.
 func (s *Site) Viewer() rollout.Viewer {
 	grants := access.Uniform(model.AllPermissions)
-	return rollout.Viewer{State: s.DB.Local(), OrgID: s.Org, Grants: grants, See: plan.SeeAll}
+	return rollout.Viewer{State: s.DB.Local(), OrgID: s.Org, Grants: grants, See: resolve.SeeAll}
 }
 
 // Rollout returns the current row of a rollout.

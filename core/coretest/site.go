@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -92,7 +92,7 @@ func Grants(_ state.Reader, actor model.JobActor, _ string) access.Grants {
 func (s *Site) Lead() {
 	s.T.Helper()
 	for range 1000 {
-		_, more, err := orchestrate.NewPlanner(s.DB).Step(s.T.Context())
+		_, more, err := delivery.NewPlanner(s.DB).Step(s.T.Context())
 		s.Must(err)
 		idle, err := s.Runner().Step(s.T.Context(), state.NewWatchSet())
 		s.Must(err)
@@ -131,7 +131,7 @@ func (s *Site) Work() bool {
 // The last task fails if the host is in s.Failing or a file contains "broken".
 func (s *Site) carryOut(tx *state.Tx, name string) error {
 	// A turn in a rollout has already created the order.
-	if _, _, err := orchestrate.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour); err != nil {
+	if _, _, err := delivery.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour); err != nil {
 		return err
 	}
 

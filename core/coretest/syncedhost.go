@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -58,12 +59,12 @@ func (w *Synced) Online(up bool) {
 func (w *Synced) Save(o model.Owner, s model.Setting) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, delivery.Trigger{})
 	})
 }
 
 // Status returns state, sync and the sentences of a host.
-func (w *Synced) Status(host string, see plan.See) string {
+func (w *Synced) Status(host string, see resolve.See) string {
 	h, _ := state.Get[model.HostRow](w.DB.Local(), host)
 	doc := document.Sync(w.DB.Local(), h, see)
 	out := fmt.Sprint(document.HostState(w.DB.Local(), host), " ", doc.Sync)
@@ -77,7 +78,7 @@ func (w *Synced) Status(host string, see plan.See) string {
 // Expect stops the test unless the host's Status is want.
 func (w *Synced) Expect(want string) {
 	w.T.Helper()
-	if got := w.Status(w.HostID, plan.SeeAll); got != want {
+	if got := w.Status(w.HostID, resolve.SeeAll); got != want {
 		w.T.Fatalf("the host is %q, want %q", got, want)
 	}
 }
@@ -101,5 +102,5 @@ func (w *Synced) Repair() {
 
 // DeleteChanges deletes the changes of the host.
 func (w *Synced) DeleteChanges() {
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, w.HostID, false) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, w.HostID, false) })
 }

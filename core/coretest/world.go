@@ -9,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -124,7 +126,7 @@ func (w *World) Open(hostID string) []*model.Change {
 	w.T.Helper()
 	var out []*model.Change
 	view := w.DB.Local()
-	cs, err := orchestrate.Changes(view, w.Org, hostID, orchestrate.ChangeFilter{}, plan.SeeAll)
+	cs, err := delivery.Changes(view, w.Org, hostID, delivery.ChangeFilter{}, resolve.SeeAll)
 	if err != nil {
 		w.T.Fatal(err)
 	}
@@ -227,7 +229,7 @@ func (w *World) Context(hostID, app string) model.Owner {
 func (w *World) Set(o model.Owner, s model.Setting) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, delivery.Trigger{Handlers: true})
 	})
 }
 
@@ -237,7 +239,7 @@ func Value(text string) json.RawMessage { return json.RawMessage(text) }
 // Rendered returns the content of a file on a host, or the error of rendering it.
 func (w *World) Rendered(hostID, app, file string) string {
 	w.T.Helper()
-	text, err := plan.RenderHostFile(w.DB.Local(), w.Org, hostID, app, file, plan.SeeAll)
+	text, err := plan.RenderHostFile(w.DB.Local(), w.Org, hostID, app, file, resolve.SeeAll)
 	if err != nil {
 		return "error: " + err.Error()
 	}
@@ -280,7 +282,7 @@ func (w *World) DryRun(write Write) model.Plan {
 	w.T.Helper()
 	tx := state.DryRun(w.DB.Local(), Actor)
 	w.Must(tx.Try(write))
-	p, err := orchestrate.DryRun(w.T.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
+	p, err := orchestrate.DryRun(w.T.Context(), tx, func(*model.HostRow) bool { return true }, resolve.SeeAll)
 	w.Must(err)
 	return p
 }
@@ -301,4 +303,16 @@ func (w *World) Advance(d time.Duration) {
 	at := w.DB.Now().Add(d)
 	since := time.Now()
 	w.DB.SetClock(func() time.Time { return at.Add(time.Since(since)) })
+}
+
+// PlanAll runs all deferred plans.
+func (w *World) PlanAll() {
+	w.T.Helper()
+	planner := delivery.NewPlanner(w.DB)
+	for more := true; more; {
+		var err error
+		if _, more, err = planner.Step(w.T.Context()); err != nil {
+			w.T.Fatal(err)
+		}
+	}
 }

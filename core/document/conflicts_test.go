@@ -3,8 +3,9 @@ package document_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/fsm/model"
@@ -17,7 +18,7 @@ func TestHostIsNotInSyncWhileTwoApplicationsContradictEachOther(t *testing.T) {
 	h := s.IDs["h00"]
 	s.Content(s.App(`{"name": "rival", "files": [{"name": "f", "path": "/etc/nginx/site.conf"}]}`), "f", "listen 80;\n")
 	uninstall := func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, s.Org, h, "rival", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, s.Org, h, "rival", delivery.Trigger{})
 	}
 	for _, c := range []struct {
 		write coretest.Write
@@ -38,7 +39,7 @@ func TestHostIsNotInSyncWhileTwoApplicationsContradictEachOther(t *testing.T) {
 
 	const conflict = "applications rival and web describe /etc/nginx/site.conf differently"
 	s.ExpectJSON(s.HostDoc(h), conflict)
-	if got := document.Sync(s.DB.Local(), s.HostRow(h), plan.SeeAll).Resources; len(got) != 1 || got[0].Command != "" {
+	if got := document.Sync(s.DB.Local(), s.HostRow(h), resolve.SeeAll).Resources; len(got) != 1 || got[0].Command != "" {
 		t.Errorf("want one conflict without a command, got %+v", got)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
@@ -93,7 +94,7 @@ func TestHostStates(t *testing.T) {
 	expect(model.HostReady)
 	set("3")
 	w.Finish(h, 0)
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, true) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, h, true) })
 	expect(model.HostReady)
 	origin := model.Origin{Application: "web", Type: "services", Name: "httpd"}
 	w.Do(func(tx *state.Tx) error {
@@ -106,10 +107,10 @@ func TestHostStates(t *testing.T) {
 		return orchestrate.DeleteHost(tx, w.Org, h)
 	})
 	w.Do(func(tx *state.Tx) error { return instances.LockMachine(tx, w.Org, h, true) })
-	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return instances.LockMachine(tx, w.Org, h, false) })
 	set("4")
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	expect(model.HostDefined)
 	if n := len(w.Open(h)); n != 0 {
 		t.Errorf("%d changes are open without a machine", n)
@@ -180,11 +181,11 @@ func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {
 	t.Parallel()
 	s := coretest.NewSite(t, 2)
 	s.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h01"], "web", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h01"], "web", delivery.Trigger{})
 	})
 	s.Settle()
 	s.Do(func(tx *state.Tx) error {
-		orchestrate.DeferChanges(tx)
+		delivery.DeferChanges(tx)
 		return s.SetPort("81")(tx)
 	})
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -17,7 +17,7 @@ import (
 // hosts are described. Shared objects always are, because they reach the reviewer's hosts. Secrets are masked.
 //
 // introduced holds existing applications that are new to the reviewer's hosts. They are shown in full.
-func Source(tx *state.Tx, orgID string, introduced []*model.ApplicationRow, see plan.See) model.RequestSource {
+func Source(tx *state.Tx, orgID string, introduced []*model.ApplicationRow, see resolve.See) model.RequestSource {
 	r := tx.Untracked()
 	seeShared := func(owner model.Owner, secret bool) bool {
 		isShared := owner.Level == model.LevelOrganization || owner.Level == model.LevelRole ||

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -39,7 +40,7 @@ type RevisionChanges struct {
 	latest, before, after state.Reader
 	row                   *model.RevisionRow
 	diff                  revision.Diff
-	see                   plan.See
+	see                   resolve.See
 
 	// Only diffs need the remaining fields.
 	secretKeys     map[string]bool        // keys that a parameter or a driver declares secret
@@ -48,7 +49,7 @@ type RevisionChanges struct {
 }
 
 // NewRevisionChanges loads the rows of a revision. see decides which objects and hosts are described.
-func NewRevisionChanges(r state.Reader, row *model.RevisionRow, see plan.See) *RevisionChanges {
+func NewRevisionChanges(r state.Reader, row *model.RevisionRow, see resolve.See) *RevisionChanges {
 	c := &RevisionChanges{latest: r, row: row, see: see}
 
 	// An action on a selection records no rows.
@@ -62,7 +63,9 @@ func NewRevisionChanges(r state.Reader, row *model.RevisionRow, see plan.See) *R
 }
 
 // NewPromotionChanges is like NewRevisionChanges for a promotion that has not happened yet.
-func NewPromotionChanges(r state.Reader, track *model.TrackRow, p revision.Promotion, see plan.See) *RevisionChanges {
+func NewPromotionChanges(
+	r state.Reader, track *model.TrackRow, p revision.Promotion, see resolve.See,
+) *RevisionChanges {
 	// The search for values that were marked as secret goes back to the revision with this ID.
 	row := &model.RevisionRow{ID: track.Since, OrgID: track.OrgID, Kind: model.RevisionPromotion}
 	if len(p.Waiting) > 0 {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -80,7 +81,7 @@ func awaitsComparison(r state.Reader, i *model.MachineRow) bool {
 // Sync returns a host's sync status, and lists each resource that is not in sync together with a command that fixes it,
 // if there is one. If resources are not applied, it renders the host's files to find them. see says which secrets the
 // caller may learn about.
-func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
+func Sync(r state.Reader, h *model.HostRow, see resolve.See) model.SyncStatus {
 	var host model.Host
 	host.Organization, host.Environment, host.Name = placeOf(r, h.ID)
 	setState(r, &host, h.ID)
@@ -104,12 +105,12 @@ func reapplyCommand(host *model.Host) string { return "muster host reapply " + h
 // driftedResources lists the resources that a host's agent has reported as drifted, waived (accepted by a user) or
 // impossible to check. host supplies the names for the suggested commands, and see says which secrets the caller may
 // see.
-func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see plan.See) []model.SyncResource {
+func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see resolve.See) []model.SyncResource {
 	var resources []model.SyncResource
 	enforced := enforcedResources(r, h)
 	for _, c := range state.List[model.DriftRow](r, model.DriftOf(h.ID)) {
 		// Output from the host could contain any of its secrets.
-		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
+		if c.Output != (model.DriftOutput{}) && see.Secrets(resolve.HostSecrets(r, h.ID)) {
 			c = agents.WithOutput(c)
 		}
 
@@ -147,7 +148,7 @@ func driftedResources(r state.Reader, h *model.HostRow, host *model.Host, see pl
 // see, according to the parameter see, all are replaced with one generic entry, because the list itself could reveal
 // something about the secret. Conflicts in the desired state are always listed.
 func unappliedResources(
-	r state.Reader, h *model.HostRow, host *model.Host, machine *model.MachineRow, see plan.See,
+	r state.Reader, h *model.HostRow, host *model.Host, machine *model.MachineRow, see resolve.See,
 ) []model.SyncResource {
 	// The AppliedRow records which tasks have reached the machine. Without one, none has.
 	applied, ok := state.Get[model.AppliedRow](r, h.ID)

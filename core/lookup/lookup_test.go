@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -37,7 +37,7 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 			org = other
 		}
 
-		o, err := plan.Origin(w.DB.Local(), org, id, "web", "port")
+		o, err := resolve.Origin(w.DB.Local(), org, id, "web", "port")
 		if err != nil || string(o.Value) != want {
 			t.Errorf("host of %s: %s %v", org, o.Value, err)
 		}

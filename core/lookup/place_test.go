@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
@@ -43,7 +44,7 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 	w.Set(owner, coretest.PlainSetting("port", "81"))
 	before := w.DB.Local()
 	setting := lookup.SettingRows(before, host)[0]
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, host) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, host) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, host) })
 	after := w.DB.Local()
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
@@ -225,7 +226,7 @@ func namesFile(r state.Reader, row *model.SettingRow) bool {
 // valueAt returns the effective value of a key. Later owners take precedence.
 func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
 	for _, owner := range slices.Backward(owners) {
-		if e, ok := plan.ResolveKey(r, owner, key); ok {
+		if e, ok := resolve.KeyForDriver(r, owner, key); ok {
 			return e.Value
 		}
 	}
@@ -237,8 +238,8 @@ func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
 // the node itself, and the setting is neither approved nor a plain value on the platform.
 func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key string) bool {
 	for _, owner := range slices.Backward(owners) {
-		if row := plan.ActiveSetting(r, plan.ChainOf(r, owner), key); row != nil {
-			e, _ := plan.ResolveKey(r, owner, key) // without a value the driver's default applies
+		if row := resolve.ActiveSetting(r, resolve.ChainOf(r, owner), key); row != nil {
+			e, _ := resolve.KeyForDriver(r, owner, key) // without a value the driver's default applies
 			return row.Approved || (row.Owner.Level == model.LevelPlatform && row.Kind() == model.SettingSimple) ||
 				!isLocal(driver, map[string]json.RawMessage{key: e.Value})
 		}
@@ -282,6 +283,6 @@ func reachesMachine(r state.Reader, o model.Owner) bool {
 		}
 
 		attachment, _, err := lookup.PlatformOf(r, o.OrgID, id)
-		return err == nil && slices.Contains(plan.ChainOf(r, lookup.OwnerOf(attachment)).Owners, o)
+		return err == nil && slices.Contains(resolve.ChainOf(r, lookup.OwnerOf(attachment)).Owners, o)
 	})
 }

@@ -6,8 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
@@ -100,7 +102,7 @@ func (s *libvirtSite) createPlatform(name string, settings ...model.Setting) cor
 
 func put(o model.Owner, settings ...model.Setting) coretest.Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, o, settings, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, o, settings, true, delivery.Trigger{})
 	}
 }
 
@@ -222,7 +224,7 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 		"move away":        put(s.platform, textSetting(keyURL, remoteURL)),
 		"move to the node": put(far, textSetting(keyURL, "qemu+unix:///system")),
 		"delete the URL": func(tx *state.Tx) error {
-			return orchestrate.DeleteSetting(tx, far, keyURL, orchestrate.Trigger{})
+			return orchestrate.DeleteSetting(tx, far, keyURL, delivery.Trigger{})
 		},
 		"URL of host":         put(s.host, textSetting(keyURL, "test:///etc/passwd")),
 		"empty URL":           put(s.platformContext, textSetting(keyURL, "")),
@@ -398,7 +400,7 @@ func TestScriptOfPXERendersInAPreview(t *testing.T) {
 	w.Must(err)
 	h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "web1", Platform: new("rack")})
 	w.Must(err)
-	script, err := plan.RenderPlatformFile(tx, w.Org, h.ID, "pxe.ipxe.fmt", plan.SeeAll,
+	script, err := plan.RenderPlatformFile(tx, w.Org, h.ID, "pxe.ipxe.fmt", resolve.SeeAll,
 		plan.Boot{Files: pxe.New().Defaults().Files})
 	if err != nil || !strings.Contains(string(script), "kernel http://MIRROR/KERNEL ") {
 		t.Errorf("%s, %v", script, err)

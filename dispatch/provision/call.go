@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/drivers"
@@ -116,7 +117,7 @@ func resolveInto(
 ) (explicit map[string]bool, err error) {
 	explicit = map[string]bool{}
 	for _, owner := range owners {
-		all, err := plan.ResolveAt(r, owner)
+		all, err := resolve.ForDriver(r, owner)
 		if err != nil {
 			return nil, fmt.Errorf("resolve the settings: %w", err)
 		}
@@ -206,7 +207,7 @@ func propertyMap(ps []model.Property) map[string]string {
 
 // settings returns the effective settings of an owner by key.
 func settings(r state.Reader, o model.Owner) (map[string]json.RawMessage, error) {
-	all, err := plan.ResolveAt(r, o)
+	all, err := resolve.ForDriver(r, o)
 	if err != nil {
 		return nil, fmt.Errorf("resolve the settings: %w", err)
 	}

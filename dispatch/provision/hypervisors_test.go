@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/inventory"
@@ -257,7 +258,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 
 	s.Refused(model.Conflict, "has machines", by(adminOf(s.hv1, s.hv2), put(s.platform, s.pointAt("hv1"))))
 
-	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, s.Org, s.hv2) })
+	s.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, s.Org, s.hv2) })
 	s.Enroll("a3", "hv1")
 	s.report(s.hv2, "qemu:///system")
 	s.expectListing("hv2", "has enrolled after")
@@ -265,7 +266,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.expectListing("hv2", "dialed hv1")
 
 	s.Do(func(tx *state.Tx) error {
-		return errors.Join(orchestrate.DeleteMachine(tx, s.Org, s.hv2), orchestrate.DeleteHost(tx, s.Org, s.hv2))
+		return errors.Join(delivery.DeleteMachine(tx, s.Org, s.hv2), orchestrate.DeleteHost(tx, s.Org, s.hv2))
 	})
 	s.Enroll("a4", "hv1")
 	s.expectListing("hv2", "was deleted")

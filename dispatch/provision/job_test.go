@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -164,7 +165,7 @@ func (w *fixture) addHost(name, platform string) {
 func (w *fixture) addSetting(key, value string) {
 	w.do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateSetting(tx, lookup.OwnerOfOrganizationID(w.org),
-			model.Setting{Key: key, Value: []byte(value)}, orchestrate.Trigger{})
+			model.Setting{Key: key, Value: []byte(value)}, delivery.Trigger{})
 		return err
 	})
 }

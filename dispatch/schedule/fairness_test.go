@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/dispatch/schedule"
@@ -37,7 +38,7 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 		},
 		"rollouts": func(ctx context.Context, s *stalledStore) error { return rollout.Runner{Store: s, Log: log}.Run(ctx) },
 		"deferred plans": func(ctx context.Context, s *stalledStore) error {
-			return orchestrate.NewPlanner(s).Work(ctx, func(ctx context.Context) error { return ctx.Err() })
+			return delivery.NewPlanner(s).Work(ctx, func(ctx context.Context) error { return ctx.Err() })
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

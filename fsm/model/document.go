@@ -333,3 +333,13 @@ func ToJSON(v any) json.RawMessage {
 
 	return b
 }
+
+// IsSameJSON reports whether two documents are equal as JSON. Two empty ones are equal.
+func IsSameJSON(a, b json.RawMessage) bool {
+	var x, y any
+	if len(a) == 0 || len(b) == 0 {
+		return len(a) == len(b)
+	}
+
+	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && reflect.DeepEqual(x, y)
+}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"slices"
 	"strings"
 )
@@ -67,3 +68,22 @@ func (tx *Tx) Scratch(fn func() error) error {
 
 // IsSystemTable reports whether a table belongs to the store itself, such as the table of contents.
 func IsSystemTable(table string) bool { return strings.HasPrefix(table, "_") }
+
+// errDiscard makes Tx.Atomic discard the writes of a function that succeeded.
+var errDiscard = errors.New("discarded")
+
+// RunAndDiscard runs fn, and then discards its writes as if it had failed in Atomic. It returns fn's error.
+func (tx *Tx) RunAndDiscard(fn func() error) error {
+	err := tx.Atomic(func() error {
+		if err := fn(); err != nil {
+			return err
+		}
+
+		return errDiscard
+	})
+	if errors.Is(err, errDiscard) {
+		return nil
+	}
+
+	return err
+}

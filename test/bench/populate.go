@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -94,7 +95,7 @@ func createHosts(tx *state.Tx, first, end int) error {
 func addMachine(tx *state.Tx, host *model.HostRow) error {
 	facts := systems.Supported()[0].SampleFacts()
 	facts["hostname"] = host.Name
-	if err := orchestrate.Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return err
 	}
 

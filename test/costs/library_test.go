@@ -3,7 +3,7 @@ package costs
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -26,7 +26,7 @@ func newLibraryServer(t *testing.T, hosts int) *server {
 		})
 	}
 
-	s.Must(orchestrate.PlanFacts(t.Context(), s.DB, nil))
+	s.Must(delivery.PlanFacts(t.Context(), s.DB, nil))
 	apps := []string{"base", "ssh-hardening", "firewall", "automatic-updates", "node-exporter", "nginx"}
 	for _, name := range apps {
 		app, _ := library.Get(name)

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -136,7 +137,7 @@ func (s *server) send(method, path string, body any) (rolloutID string) {
 
 // plan runs the deferred plans to their end.
 func (s *server) plan() {
-	planner := orchestrate.NewPlanner(s.DB)
+	planner := delivery.NewPlanner(s.DB)
 	for more := true; more; {
 		var err error
 		_, more, err = planner.Step(s.T.Context())
@@ -167,7 +168,7 @@ func (s *server) work(names ...string) (hasWorked bool) {
 	s.Do(func(tx *state.Tx) (err error) {
 		for _, name := range names {
 			if agent, _ := state.Get[model.Agent](tx.Before(), name); agents.MaySend(tx.Before(), agent) {
-				_, _, failure := orchestrate.NextOrder(tx, agent.HostID, model.NewID(), 1, time.Hour)
+				_, _, failure := delivery.NextOrder(tx, agent.HostID, model.NewID(), 1, time.Hour)
 				err = errors.Join(err, failure)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -247,11 +248,11 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 		tx.SetActor("admin")
 		owner := model.Owner{Level: model.LevelEnvironment, OrgID: a.org, ID: a.envs[0]}
 		if err := orchestrate.BulkSettings(tx, owner, []model.Setting{{Key: key, Value: model.ToJSON(1000 + n)}},
-			true, orchestrate.Trigger{Handlers: true}); err != nil {
+			true, delivery.Trigger{Handlers: true}); err != nil {
 			return err
 		}
 
-		_, err := orchestrate.BeginRollout(tx, orchestrate.NewRollout(tx, a.org), model.Waves{})
+		_, err := delivery.BeginRollout(tx, delivery.NewRollout(tx, a.org), model.Waves{})
 		return errors.Join(err, notify.Audit(tx, a.org, model.AuditRecord{
 			Actor:   "admin",
 			Request: model.NewID(),
@@ -260,7 +261,7 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 		}))
 	})
 
-	planner := orchestrate.NewPlanner(a.store)
+	planner := delivery.NewPlanner(a.store)
 	for more := true; more && err == nil; {
 		_, more, err = planner.Step(ctx)
 	}

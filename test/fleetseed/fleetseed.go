@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/inventory"
@@ -143,7 +144,7 @@ func (s *seeder) createHosts(tx *state.Tx, first, end int) error {
 	}
 
 	// Deliver the installations while the hosts have no machines, so that no changes are queued for them.
-	if err := orchestrate.Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return err
 	}
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -102,7 +102,7 @@ func TestRebuiltHostInstallsItsApplicationsLikeANewOne(t *testing.T) {
 	s.forget()
 
 	clear(s.p1.files)
-	s.update(func(tx *state.Tx) error { return orchestrate.InstallAll(tx, s.p1.hostID) })
+	s.update(func(tx *state.Tx) error { return delivery.InstallAll(tx, s.p1.hostID) })
 	s.settle()
 	s.expectWrites(s.p1, "motd", "db", "web")
 }

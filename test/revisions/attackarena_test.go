@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/jobs"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -298,9 +298,9 @@ func (w *arena) finishWork() {
 // stepLeader runs each of the leader's tasks once, and reports whether one has more work within a minute.
 func (w *arena) stepLeader() bool {
 	ctx := w.t.Context()
-	if orchestrate.HasPendingFacts(w.db.Local()) {
+	if delivery.HasPendingFacts(w.db.Local()) {
 		w.advance(time.Minute)
-		w.must(orchestrate.PlanFacts(ctx, w.db, nil))
+		w.must(delivery.PlanFacts(ctx, w.db, nil))
 	}
 
 	w.runDueJobs()

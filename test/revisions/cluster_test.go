@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/fleet"
@@ -42,8 +43,8 @@ type cluster struct {
 	db       *statetest.DB
 	handler  http.Handler
 	clock    atomic.Int64 // Unix nanoseconds
-	planner  *orchestrate.Planner
-	lister   *orchestrate.HostLister
+	planner  *delivery.Planner
+	lister   *delivery.HostLister
 	machines []*machine
 	timeline []string // the events of all machines, each after the machine's name and a colon
 
@@ -127,7 +128,7 @@ func (s *server) Update(ctx context.Context, fn func(*state.Tx) error) error {
 func (s *server) UpdateIndex(ctx context.Context, fn func(*state.Tx) error) (uint64, error) {
 	return s.current.db.UpdateIndex(ctx, func(tx *state.Tx) error {
 		if s.current.deferPlans {
-			orchestrate.DeferChanges(tx)
+			delivery.DeferChanges(tx)
 		}
 
 		return fn(tx)
@@ -267,8 +268,8 @@ func (c *cluster) rolloutHosts(id string) []model.RolloutHost {
 
 // changeLeader discards everything that the background tasks keep in memory.
 func (c *cluster) changeLeader() {
-	c.planner = orchestrate.NewPlanner(c.db)
-	c.lister = orchestrate.NewHostLister(c.db)
+	c.planner = delivery.NewPlanner(c.db)
+	c.lister = delivery.NewHostLister(c.db)
 }
 
 // stepPlanner plans one batch of deferred work, and reports whether there was any.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -193,7 +193,7 @@ func TestHostCatchesUpInItsWindowAfterAnyAbsence(t *testing.T) {
 	s.setOffline(s.p3, true)
 	id := s.do(set(prod, "v", "v2"))
 	s.advance(2*week + 12*time.Hour)
-	_, err := orchestrate.NewChangeCleaner(s.db, orchestrate.ChangeRetention{Expiry: week}, nil).Expire(t.Context())
+	_, err := delivery.NewChangeCleaner(s.db, delivery.ChangeRetention{Expiry: week}, nil).Expire(t.Context())
 	s.must(err)
 
 	s.reconnect(s.p3)

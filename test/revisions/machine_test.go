@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -171,7 +171,7 @@ func (c *cluster) dispatch(m *machine) {
 	}
 
 	c.update(func(tx *state.Tx) error {
-		_, _, err := orchestrate.NextOrder(tx, m.hostID, model.NewID(), 1, 30*24*time.Hour)
+		_, _, err := delivery.NextOrder(tx, m.hostID, model.NewID(), 1, 30*24*time.Hour)
 		return err
 	})
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/enrollment"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -21,9 +21,9 @@ const dbPassword = "hunter2"
 func (s *shop) report(m *machine, facts object) {
 	s.t.Helper()
 	s.reportOnly(m, facts)
-	s.must(orchestrate.FollowFacts(s.t.Context(), s.db, s.db.Local(), "", []string{m.hostID}))
+	s.must(delivery.FollowFacts(s.t.Context(), s.db, s.db.Local(), "", []string{m.hostID}))
 	s.advance(time.Minute)
-	s.must(orchestrate.PlanFacts(s.t.Context(), s.db, nil))
+	s.must(delivery.PlanFacts(s.t.Context(), s.db, nil))
 	s.settle()
 }
 
@@ -173,7 +173,7 @@ func TestMachineGainsNoSecretByChangingItsAddress(t *testing.T) {
 	s.do(putSetting(prod, object{"key": "ip", "property": "ip.eth0"}))
 	s.do(onAllHosts(dbApplication("D<#if (ip!'') == '192.0.2.99'>${dbpass}</#if>", nil)))
 	s.update(func(tx *state.Tx) error {
-		return orchestrate.SetProperties(tx, s.p1.hostID, []model.Property{{Key: "ip.eth0", Value: "192.0.2.99"}})
+		return delivery.SetProperties(tx, s.p1.hostID, []model.Property{{Key: "ip.eth0", Value: "192.0.2.99"}})
 	})
 
 	s.settle()

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -118,7 +118,7 @@ func (w *twins) missEdits(edits []func()) {
 		w.check(w.steady)
 		w.log = append(w.log, "  90 days pass")
 		w.advance(90 * 24 * time.Hour)
-		_, err := orchestrate.NewChangeCleaner(w.db, orchestrate.ChangeRetention{Expiry: time.Hour}, nil).Expire(w.t.Context())
+		_, err := delivery.NewChangeCleaner(w.db, delivery.ChangeRetention{Expiry: time.Hour}, nil).Expire(w.t.Context())
 		w.must(err)
 		w.collectGarbage()
 	}

@@ -67,7 +67,7 @@ func rules() []rule {
 		{[]string{"fsm"}, nil, nil, "if the state machine ran rules, nodes of two versions could apply an entry differently"},
 		{[]string{"core"}, nil, []string{"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln"},
 			"a rule is a function over a transaction"},
-		{[]string{"core/change/plan"}, nil, []string{
+		{[]string{"core/change/plan", "core/change/resolve"}, nil, []string{
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
 		}, "planning is pure"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
@@ -100,7 +100,7 @@ func rules() []rule {
 			"a simulated machine is an agent"},
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{
 			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state",
-			"core/lookup", "core/change/revision",
+			"core/lookup", "core/change/revision", "core/change/resolve",
 			"core/change/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
 		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"},
@@ -164,10 +164,12 @@ func coreLayers() [][]string {
 	return [][]string{
 		{"lookup"},
 		{"revision", "notify", "sites", "usage"},
+		{"resolve"},
 		{"plan", "account", "auditexport", "inventory"},
 		{"agents", "advisory"},
 		{"document"},
 		{"fleet", "instances"},
+		{"delivery"},
 		{"orchestrate"},
 		{"drift", "gate", "machines"},
 		{"access"},

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -77,8 +77,8 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 		required: map[string]string{},
 	}
 
-	orchestrate.GatesOf(tx, orgID)
-	e.gates = orchestrate.GatesOf(tx.Before(), orgID)
+	delivery.GatesOf(tx, orgID)
+	e.gates = delivery.GatesOf(tx.Before(), orgID)
 	if len(e.gates) == 0 {
 		return e, nil
 	}
@@ -194,7 +194,7 @@ func inService(r state.Reader, hostID string) bool {
 // ChangedHosts returns the IDs of the hosts that a transaction changes in ways that the reach of a revision does not
 // cover, such as actions, moves and renames.
 func ChangedHosts(tx *state.Tx) ([]string, error) {
-	ids := orchestrate.AffectedHosts(tx, state.Created[model.DeferredPlan](tx))
+	ids := delivery.AffectedHosts(tx, state.Created[model.DeferredPlan](tx))
 
 	chosen, err := chosenHosts(tx)
 	ids = append(ids, chosen...)
@@ -209,7 +209,7 @@ func ChangedHosts(tx *state.Tx) ([]string, error) {
 		withdraws = withdraws || c.Old != nil
 	}
 
-	for _, c := range orchestrate.OwnChanges(tx) {
+	for _, c := range delivery.OwnChanges(tx) {
 		ids = append(ids, c.HostID)
 	}
 
@@ -310,7 +310,7 @@ func (e effects) findWeakened(tx *state.Tx, orgID string) {
 		return
 	}
 
-	after := orchestrate.GatesOf(r, orgID)
+	after := delivery.GatesOf(r, orgID)
 	for _, c := range moves(tx) {
 		if from := c.Old.EnvID(); after[c.New.EnvID()].Weakens(e.gates[from]) && inService(tx.Before(), c.New.ID) {
 			e.weakened[from] = "it moves hosts to an environment with weaker gates"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -124,7 +124,7 @@ func (p *Places) count() {
 
 // UntilWindow returns the time until the next window of an organization opens, or most if that is sooner.
 func UntilWindow(r state.Reader, orgID string, most time.Duration) time.Duration {
-	for _, g := range orchestrate.GatesOf(r, orgID) {
+	for _, g := range delivery.GatesOf(r, orgID) {
 		if left := g.Opens(r.Now()).Sub(r.Now()); left > 0 {
 			most = min(most, left)
 		}

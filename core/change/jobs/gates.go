@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,7 +19,7 @@ var errHeld = errors.New("a gate holds the run")
 // runBlindfolded calls runGated so that the job's actor learns nothing about secrets from a run that has to wait. See
 // access.Blindfold.
 func (w World) runBlindfolded(tx *state.Tx, j *model.JobRow) (held string, err error) {
-	defer plan.RemoveBlindfold(tx)
+	defer resolve.RemoveBlindfold(tx)
 
 	original := *j
 	grants := w.Actions.Grants.Get(tx, j.Actor, j.OrgID)
@@ -28,11 +28,11 @@ func (w World) runBlindfolded(tx *state.Tx, j *model.JobRow) (held string, err e
 			return err
 		}
 
-		return plan.CheckCommittable(tx)
+		return resolve.CheckCommittable(tx)
 	}
 
 	access.Blindfold(tx, j.OrgID, grants, grants)
-	if err := tx.Atomic(run); !errors.Is(err, plan.ErrBlindfolded) {
+	if err := tx.Atomic(run); !errors.Is(err, resolve.ErrBlindfolded) {
 		return held, err
 	}
 

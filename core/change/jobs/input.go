@@ -3,7 +3,7 @@ package jobs
 import (
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
@@ -112,9 +112,9 @@ func (w World) runOnInput(
 		return nil, err
 	}
 
-	ro := orchestrate.NewRollout(tx, j.OrgID)
+	ro := delivery.NewRollout(tx, j.OrgID)
 	ro.Cause = model.Cause{EnvID: h.EnvID(), HostID: h.ID}
-	if begun, err := orchestrate.BeginRollout(tx, ro, waves); !begun || err != nil {
+	if begun, err := delivery.BeginRollout(tx, ro, waves); !begun || err != nil {
 		return nil, err
 	}
 

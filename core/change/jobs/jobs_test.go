@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
@@ -25,7 +26,7 @@ func TestJobsFollowRenamedApplications(t *testing.T) {
 			}
 		}
 
-		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"name": "site"}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"name": "site"}`), delivery.Trigger{})
 		return err
 	})
 

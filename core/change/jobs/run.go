@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/gate"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -254,7 +253,7 @@ func record(tx *state.Tx, j *model.JobRow, result model.RolloutState, reason str
 	case model.RolloutMissed:
 		what += " was missed: "
 	default:
-		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))
+		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+notify.AskedBy(tx))
 	}
 
 	j.Error = reason

@@ -2,11 +2,11 @@
 // transaction. They run on the node that received the request, may be repeated after a conflict, and have no effect
 // other than the rows that they write.
 //
-// A request only validates and stores rows. One later step, BeginRollout or Deliver, records them as a revision and
+// A request only validates and stores rows. Package delivery then records them as a revision and
 // plans the changes for hosts.
 //
 // A context is an application installed on a host. A change is a list of tasks queued for a host's agent, and a draft
-// is a change that has been planned but not stored. DESIGN.md explains the other terms.
+// is a change that has been planned but not stored. See DESIGN.md.
 package orchestrate
 
 import (
@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -32,7 +33,7 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 		return nil, nil, err
 	}
 
-	view, err := currentView(tx, hostID)
+	view, err := delivery.CurrentView(tx, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -58,7 +59,7 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 		return nil, model.Errorf(model.NotFound, "application %q has no file %q", appName, file)
 	}
 
-	return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), ctx, f))
+	return delivery.QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), ctx, f))
 }
 
 // RunServiceAction queues a change that runs an action on one service of an application on a host. The verb is start,
@@ -78,11 +79,12 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 
 	switch verb {
 	case "restart":
-		return QueueChange(tx, hostID, plan.RestartService(revision.ViewOf(tx, hostID), installed, svc))
+		return delivery.QueueChange(tx, hostID, plan.RestartService(revision.ViewOf(tx, hostID), installed, svc))
 	case "reload":
-		return QueueChange(tx, hostID, plan.ReloadService(revision.ViewOf(tx, hostID), installed, svc))
+		return delivery.QueueChange(tx, hostID, plan.ReloadService(revision.ViewOf(tx, hostID), installed, svc))
 	case "start", "stop":
-		change, err := QueueChange(tx, hostID, plan.RunService(revision.ViewOf(tx, hostID), installed, svc, verb == "start"))
+		draft := plan.RunService(revision.ViewOf(tx, hostID), installed, svc, verb == "start")
+		change, err := delivery.QueueChange(tx, hostID, draft)
 		if err != nil {
 			return nil, err
 		}
@@ -90,14 +92,14 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 		// Starting or stopping is not stored, so the machine may now differ from its desired state.
 		return change, agents.CompareApplied(tx, hostID)
 	case "update":
-		return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
+		return delivery.QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
 	case "enable", "disable":
 		// A new override is a revision, which brings its own change.
 		if !plan.ServiceOn(installed, svc).Switched(verb == "enable") {
 			return nil, overrideService(tx, installed.ID, svc, verb == "enable")
 		}
 
-		return QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
+		return delivery.QueueChange(tx, hostID, plan.ApplyResource(revision.ViewOf(tx, hostID), installed, svc))
 	}
 
 	return nil, model.Errorf(model.Invalid,
@@ -158,7 +160,7 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, version 
 	}
 
 	view := revision.ViewOf(tx, hostID)
-	return QueueChange(tx, hostID, plan.InstallPackage(view, installed, pkg, version, verb == "update"))
+	return delivery.QueueChange(tx, hostID, plan.InstallPackage(view, installed, pkg, version, verb == "update"))
 }
 
 // RunHandler queues the actions of a handler. The change is nil if the handler has none. It can fail with a NotFound
@@ -175,22 +177,22 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 	}
 
 	if err := notify.Host(tx, nil, model.NoticeCustom, hostID,
-		"handler "+handler+" of application "+appName+" is run"+AskedBy(tx)); err != nil {
+		"handler "+handler+" of application "+appName+" is run"+notify.AskedBy(tx)); err != nil {
 		return nil, err
 	}
 
-	return QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), ctx, h))
+	return delivery.QueueChange(tx, hostID, plan.RunHandler(revision.ViewOf(tx, hostID), ctx, h))
 }
 
 // QueueTeardown queues a change that uninstalls all applications from a host's machine, without editing the desired
 // state. The change is nil if there is nothing to uninstall.
 func QueueTeardown(tx *state.Tx, hostID string) (*model.Change, error) {
-	view, err := currentView(tx, hostID)
+	view, err := delivery.CurrentView(tx, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	return queueChange(tx, hostID, plan.Teardown(view), &model.Change{Teardown: true})
+	return delivery.QueueAs(tx, hostID, plan.Teardown(view), &model.Change{Teardown: true})
 }
 
 // Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
@@ -205,12 +207,12 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 
-	view, err := currentView(tx, hostID)
+	view, err := delivery.CurrentView(tx, hostID)
 	if err != nil {
 		return nil, err
 	}
 
-	return QueueChange(tx, hostID, plan.Rebuild(view, hostID))
+	return delivery.QueueChange(tx, hostID, plan.Rebuild(view, hostID))
 }
 
 // ParseResource parses a resource id of the form applications/APPLICATION/TYPE/NAME. It can fail with an Invalid error.
@@ -231,12 +233,12 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 		return nil, err
 	}
 
-	view, err := currentView(tx, h.ID)
+	view, err := delivery.CurrentView(tx, h.ID)
 	if err != nil {
 		return nil, err
 	}
 
-	return QueueChange(tx, h.ID, plan.ApplyResources(view, h, resources))
+	return delivery.QueueChange(tx, h.ID, plan.ApplyResources(view, h, resources))
 }
 
 // FixDrift queues a change that reapplies a host's drifted resources, or only the one with the given id. It skips
@@ -263,13 +265,4 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	}
 
 	return ApplyResources(tx, h, drifted)
-}
-
-// AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.
-func AskedBy(tx *state.Tx) string {
-	if tx.Actor() == "" {
-		return ""
-	}
-
-	return ", asked by " + tx.Actor()
 }

@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -64,14 +65,18 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 // routes (contract section 1.6). Each provisioned host with the application receives one change with the differences,
 // or with all resources if t.Force is set. It can fail with a NotFound or Invalid error, or a Conflict error if the
 // name is taken or it is locked.
-func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger) (*model.ApplicationRow, error) {
+func UpdateApplication(
+	tx *state.Tx, orgID, appID string, patch []byte, t delivery.Trigger,
+) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, patch, t, false)
 }
 
 // WriteApplication is like UpdateApplication, but also replaces the files, their inline content and the parameters, all
 // in one revision. A file without inline content keeps its current content. A document that specifies both format 2 and
 // a name replaces the whole application instead of being merged into it.
-func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trigger) (*model.ApplicationRow, error) {
+func WriteApplication(
+	tx *state.Tx, orgID, appID string, document []byte, t delivery.Trigger,
+) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, document, t, true)
 }
 
@@ -81,7 +86,7 @@ func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trig
 // It implements UpdateApplication and, if withParts is set, WriteApplication. The parts are the application's files and
 // parameters, which the patch cannot change otherwise. trigger.Force reapplies all resources, even unchanged ones.
 func updateApplication(
-	tx *state.Tx, orgID, appID string, patch []byte, trigger Trigger, withParts bool,
+	tx *state.Tx, orgID, appID string, patch []byte, trigger delivery.Trigger, withParts bool,
 ) (*model.ApplicationRow, error) {
 	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -172,7 +177,7 @@ func storePasswords(tx *state.Tx, app *model.ApplicationRow, doc, old *model.App
 // instead of only the differences.
 func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error) error {
 	if force {
-		noteOptions(tx, orgID, model.WriteOptions{ForcedApps: []string{appID}})
+		delivery.NoteOptions(tx, orgID, model.WriteOptions{ForcedApps: []string{appID}})
 	}
 
 	return edit()

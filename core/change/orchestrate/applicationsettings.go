@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -112,7 +113,7 @@ func copyShares(tx *state.Tx, from, to *model.SettingRow) error {
 // SharedKeyWarnings returns warnings about the keys that two applications declare, if a transaction has brought them
 // together in a role or on a host.
 func SharedKeyWarnings(tx *state.Tx) (warnings []string) {
-	if len(state.Notes[applyingSite](tx)) > 0 { // the client has warned, with the file and line
+	if len(state.Notes[delivery.ApplyingSite](tx)) > 0 { // the client has warned, with the file and line
 		return nil
 	}
 

@@ -2,9 +2,9 @@ package orchestrate
 
 import (
 	"fmt"
-	"slices"
 
-	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -12,7 +12,7 @@ import (
 // checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent
 // transactions may together exceed it by what they add. It also returns Forbidden if the disks have no room.
 func checkByteQuota(tx *state.Tx) error {
-	if len(state.Notes[historyOnly](tx)) > 0 {
+	if len(state.Notes[delivery.HistoryOnly](tx)) > 0 {
 		return nil
 	}
 
@@ -25,7 +25,7 @@ func checkByteQuota(tx *state.Tx) error {
 			return err
 		}
 
-		q := QuotaOf(tx.Before(), org)
+		q := lookup.QuotaOf(tx.Before(), org)
 		has := state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
 			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: "+
@@ -43,29 +43,7 @@ func RemainingBytes(r state.Reader, org string) int64 {
 		return 0
 	}
 
-	return int64(QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
-}
-
-// historyOnly is the note of a transaction that deletes, cancels or reverts something. It adds nothing but history and
-// the changes that undo things on hosts, so the byte quota must not refuse it.
-type historyOnly struct{}
-
-// exemptIfDeleting notes historyOnly if a diff deletes something, and the transaction has so far only reduced what the
-// organization stores.
-func exemptIfDeleting(tx *state.Tx, diff revision.Diff) {
-	isDeleted := func(name state.RowName) bool { return diff.After.Row(tx, name) == nil }
-	if (slices.ContainsFunc(diff.Names(), isDeleted) || deletesPart(tx)) && state.StorageGrowth(tx)[diff.OrgID] < 0 {
-		tx.Note(historyOnly{})
-	}
-}
-
-// deletesPart reports whether a transaction deletes a file or a parameter of an application.
-func deletesPart(tx *state.Tx) bool {
-	count := func(app *model.ApplicationRow) int { return len(app.Document.Files) + len(app.Document.Parameters) }
-	return slices.ContainsFunc(state.Changed[model.ApplicationRow](tx),
-		func(app state.RowChange[model.ApplicationRow]) bool {
-			return app.Old != nil && app.New != nil && count(app.New) < count(app.Old)
-		})
+	return int64(lookup.QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
 }
 
 // QuotaWarning returns a warning if the byte quota of any of the organizations exceeds capacity, which is how many
@@ -73,7 +51,7 @@ func deletesPart(tx *state.Tx) bool {
 func QuotaWarning(r state.Reader, orgs []*model.OrganizationRow, capacity int64) string {
 	var names []string
 	for _, org := range orgs {
-		if int64(QuotaOf(r, org.ID).Bytes) > capacity {
+		if int64(lookup.QuotaOf(r, org.ID).Bytes) > capacity {
 			names = append(names, org.Name)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
@@ -32,7 +33,7 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 				return err
 			}
 
-			err := orchestrate.Deliver(tx)
+			err := delivery.Deliver(tx)
 			grown = state.StorageGrowth(tx)
 			return err
 		})
@@ -83,7 +84,7 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 				value, _ := json.Marshal(strings.Repeat("v", rnd.IntN(500)))
 				owner := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
 				_, err := orchestrate.CreateSetting(tx, owner,
-					model.Setting{Key: fmt.Sprint("k", i), Value: value}, orchestrate.Trigger{})
+					model.Setting{Key: fmt.Sprint("k", i), Value: value}, delivery.Trigger{})
 				return err
 			}
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -40,7 +41,7 @@ func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.Applicatio
 	installed, exists := state.Edit[model.ContextRow](tx, model.ContextID(hostID, app.ID))
 	switch {
 	case !exists:
-		installed = newContext(tx, orgID, hostID, app.ID)
+		installed = delivery.NewContext(tx, orgID, hostID, app.ID)
 	case !installed.ByRole:
 		return nil, model.Errorf(model.Conflict, "application %q is installed on host %q already", app.Name, host.Name)
 	default:
@@ -48,7 +49,7 @@ func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.Applicatio
 	}
 
 	if installed.Dormant {
-		installed.Position = nextPosition(tx, hostID)
+		installed.Position = delivery.NextPosition(tx, hostID)
 	}
 
 	// With ByRole, the request only prepares the installation that a role assigns, perhaps in the host's next turn.
@@ -67,40 +68,7 @@ func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.Applicatio
 		return installed, createSettings(tx, lookup.OwnerOf(installed), doc.Settings)
 	}
 
-	return installed, BulkSettings(tx, lookup.OwnerOf(installed), doc.Settings, true, Trigger{Handlers: true})
-}
-
-// AwaitedInstallation returns the installation of an application that a host's roles assign in the latest state, for a
-// host that has not had its turn yet. The row may not be stored. It returns false if no role assigns the application.
-func AwaitedInstallation(r state.Reader, host *model.HostRow, appName string) (*model.ContextRow, bool) {
-	app, err := lookup.ByName[model.ApplicationRow](r, host.OrgID, appName)
-	if err != nil {
-		return nil, false
-	}
-
-	_, membership := newMembershipPlanner(r, host.OrgID).next(host, causeOfWrite(r, host.ID))
-	return newContext(r, host.OrgID, host.ID, app.ID), slices.Contains(membership.AppIDs, app.ID)
-}
-
-// newContext returns the row of a new installation. It does not store it.
-func newContext(r state.Reader, orgID, hostID, appID string) *model.ContextRow {
-	return &model.ContextRow{
-		ID:       model.ContextID(hostID, appID),
-		OrgID:    orgID,
-		HostID:   hostID,
-		AppID:    appID,
-		Version:  1,
-		Position: nextPosition(r, hostID),
-	}
-}
-
-// nextPosition returns the position that puts an installation after all others on a host.
-func nextPosition(r state.Reader, hostID string) (position int) {
-	for _, other := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
-		position = max(position, other.Position+1)
-	}
-
-	return position
+	return installed, BulkSettings(tx, lookup.OwnerOf(installed), doc.Settings, true, delivery.Trigger{Handlers: true})
 }
 
 // checkContext validates the document that installs an application on a host, which can override whether services are
@@ -140,7 +108,7 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 // services. A context is the row that holds those overrides. If trigger.Force is set, the host also receives the whole
 // application again, with its current facts. It can fail with a NotFound or Invalid error.
 func UpdateContext(
-	tx *state.Tx, orgID, hostID, appName string, patch []byte, trigger Trigger,
+	tx *state.Tx, orgID, hostID, appName string, patch []byte, trigger delivery.Trigger,
 ) (*model.ContextRow, error) {
 	old, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
@@ -170,7 +138,7 @@ func UpdateContext(
 	}
 
 	if trigger.Force {
-		if err := applyWithNewFacts(tx, old); err != nil {
+		if err := delivery.ApplyWithNewFacts(tx, old); err != nil {
 			return nil, err
 		}
 	}
@@ -186,14 +154,14 @@ func UpdateContext(
 // UninstallApplication removes an application from a host, with its settings. The removal from the machine starts with
 // the _uninstall handlers. It can fail with a NotFound error, or a Conflict error if a role assigns the application to
 // the host.
-func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
+func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t delivery.Trigger) error {
 	installed, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return err
 	}
 
-	if err := checkNotOfRole(tx, installed); err != nil {
-		if installed.ByRole || !isApplyingSite(tx) {
+	if err := delivery.CheckNotOfRole(tx, installed); err != nil {
+		if installed.ByRole || !delivery.IsApplyingSite(tx) {
 			return err
 		}
 
@@ -214,14 +182,14 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 		options.SkipHandlers = []string{installed.ID}
 	}
 
-	noteOptions(tx, orgID, options)
+	delivery.NoteOptions(tx, orgID, options)
 	deleteRow(tx, installed)
 	if !isStillAssigned(tx, installed) {
 		return nil
 	}
 
 	// The host has yet to receive the revision that takes it out of a role, and has the application until then.
-	assigned := newContext(tx, orgID, hostID, installed.AppID)
+	assigned := delivery.NewContext(tx, orgID, hostID, installed.AppID)
 	assigned.ByRole = true
 	assigned.Position = installed.Position
 	assigned.Version = installed.Version + 1

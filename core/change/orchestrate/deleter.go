@@ -4,12 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/usage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 const (
@@ -132,12 +133,12 @@ func IsDeleted(r state.Reader, id string) bool {
 // Deleter deletes organizations and environments that are marked as deleted, in small commits. A new leader continues
 // from the rows that are left. It is not safe for concurrent use.
 type Deleter struct {
-	store Store
+	store delivery.Store
 	most  int // rows and ranges that the next commit may visit
 }
 
 // NewDeleter returns a Deleter for one term of leadership.
-func NewDeleter(s Store) *Deleter { return &Deleter{store: s, most: firstRows} }
+func NewDeleter(s delivery.Store) *Deleter { return &Deleter{store: s, most: firstRows} }
 
 // Step continues the deletion of organizations and environments that are too large to delete in one commit, and were
 // therefore only marked as deleted. It makes one commit for each. It reports whether it found any, in which case it
@@ -197,41 +198,5 @@ func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deleti
 
 // Work runs Step until ctx ends or the store fails. wait must block until there may be something to delete.
 func (d *Deleter) Work(ctx context.Context, wait func(ctx context.Context) error) error {
-	return workLoop(ctx, d.Step, wait)
-}
-
-// The pause between two steps is a multiple of the last step's duration.
-const (
-	pauseFactor  = 2
-	maxStepPause = 50 * time.Millisecond
-)
-
-// workLoop calls step repeatedly until ctx ends, which is not an error, or step fails. While step reports more work, it
-// pauses briefly between calls so that other commits get through. Otherwise it blocks in wait.
-func workLoop(
-	ctx context.Context,
-	step func(ctx context.Context) (more bool, err error),
-	wait func(ctx context.Context) error,
-) error {
-	for {
-		start := time.Now()
-		more, err := step(ctx)
-		if err != nil {
-			return err
-		}
-
-		if !more {
-			if err := wait(ctx); err != nil {
-				return nil //nolint:nilerr // ctx has ended
-			}
-
-			continue
-		}
-
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(min(pauseFactor*time.Since(start), maxStepPause)):
-		}
-	}
+	return limits.WorkLoop(ctx, d.Step, wait)
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
@@ -73,7 +74,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, host.ID) })
+				w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, host.ID) })
 				concurrent = true
 				w.DB.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
 					if concurrent {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -26,11 +27,11 @@ const digestBatch = 50
 // a reviewed plan showed. A host that the write creates has a different id in every run, so it is keyed by its path
 // instead.
 func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
-	if err := Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return nil, err
 	}
 
-	ids, err := hostsInDryRun(ctx, tx)
+	ids, err := delivery.HostsInDryRun(ctx, tx)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +49,7 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 
 	// Discard each batch's changes before planning the next, which bounds the memory.
 	for batch := range slices.Chunk(ids, digestBatch) {
-		if err := runAndDiscard(tx, func() error { return digestDeferred(ctx, tx, batch, digests) }); err != nil {
+		if err := tx.RunAndDiscard(func() error { return digestDeferred(ctx, tx, batch, digests) }); err != nil {
 			return nil, err
 		}
 	}
@@ -64,26 +65,12 @@ func digestDeferred(ctx context.Context, tx *state.Tx, ids []string, digests Dig
 			return err
 		}
 
-		if err := planAhead(tx, id); err != nil {
+		if err := delivery.PlanAhead(tx, id); err != nil {
 			return err
 		}
 	}
 
 	return addDigests(tx, ids, digests)
-}
-
-// AssumeSent discards a host's unsent configuration change in a dry run. A later write then gets a change of its own,
-// so its digest is the same before and after the earlier change is sent.
-func AssumeSent(tx *state.Tx, hostID string) error {
-	if err := CatchUp(tx, hostID); err != nil {
-		return err
-	}
-
-	for _, change := range unsentConfiguration(tx, hostID) {
-		state.Delete[model.Change](tx, change.ID)
-	}
-
-	return nil
 }
 
 // DigestHost returns the digest of what a dry run has queued for one host, or "" for nothing. It may write to tx.
@@ -97,7 +84,7 @@ func DigestHost(tx *state.Tx, hostID string) (string, error) {
 // the files of a machine that is about to be provisioned, and effects without a change, such as a deletion.
 func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 	changes := changesOfWrite(tx)
-	provisioned := newMachines(tx)
+	provisioned := delivery.NewMachines(tx)
 	otherEffects := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		var tasks []model.Task
@@ -165,9 +152,9 @@ func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
 		return !committed
 	}
 
-	own := OwnChanges(tx)
+	own := delivery.OwnChanges(tx)
 	byHost := map[string][]*model.Change{}
-	for _, c := range PlannedChanges(tx) {
+	for _, c := range delivery.PlannedChanges(tx) {
 		if slices.Contains(own, c) || slices.ContainsFunc(c.Rollouts(), isNew) {
 			byHost[c.HostID] = append(byHost[c.HostID], c)
 		}

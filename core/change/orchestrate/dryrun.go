@@ -3,14 +3,13 @@ package orchestrate
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -33,9 +32,9 @@ const (
 // The first maxDryRunHosts hosts are planned and shown, and the rest are only counted. For a machine that is about to
 // be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
 // DryRun writes to tx, and stops when ctx ends.
-func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
+func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool, see resolve.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
-	if err := Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return out, err
 	}
 
@@ -45,7 +44,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 		}
 	}
 
-	ids, err := hostsInDryRun(ctx, tx)
+	ids, err := delivery.HostsInDryRun(ctx, tx)
 	if err != nil {
 		return out, err
 	}
@@ -77,7 +76,7 @@ func DryRun(ctx context.Context, tx *state.Tx, mayRead func(*model.HostRow) bool
 	// The write may have left its hosts to a deferred plan, or to their turns. Plan the ones that we show.
 	shown := places[:min(len(places), maxDryRunHosts)]
 	for _, place := range shown {
-		if err := planAhead(tx, place.host.ID); err != nil {
+		if err := delivery.PlanAhead(tx, place.host.ID); err != nil {
 			return out, err
 		}
 	}
@@ -116,35 +115,16 @@ func needsAllHosts(tx *state.Tx) bool {
 		slices.ContainsFunc(state.Created[model.RevisionRow](tx), isPromotion)
 }
 
-// errDiscard makes Tx.Atomic discard the writes of a function that succeeded.
-var errDiscard = errors.New("discarded")
-
-// runAndDiscard runs fn and then discards its writes. It returns fn's error.
-func runAndDiscard(tx *state.Tx, fn func() error) error {
-	err := tx.Atomic(func() error {
-		if err := fn(); err != nil {
-			return err
-		}
-
-		return errDiscard
-	})
-	if errors.Is(err, errDiscard) {
-		return nil
-	}
-
-	return err
-}
-
 // checkUnshownHosts plans the hosts that a dry run does not show, looking for new secrets and for a step that is
 // certain to fail. It stops after the first batch with such a step, or after maxDryRunCheck. It sets out.Refused to the
 // failures and out.Unchecked to the number of hosts that it did not reach.
-func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see resolve.See) error {
 	const batchSize = 20
 	start := time.Now()
 	places = distinctHostsFirst(tx.Untracked(), places)
 	for len(places) > 0 && out.Refused == nil && time.Since(start) <= maxDryRunCheck {
 		batch := places[:min(len(places), batchSize)]
-		if err := runAndDiscard(tx, func() error { return checkHosts(ctx, tx, out, batch, see) }); err != nil {
+		if err := tx.RunAndDiscard(func() error { return checkHosts(ctx, tx, out, batch, see) }); err != nil {
 			return err
 		}
 
@@ -163,14 +143,14 @@ func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, place
 
 // checkHosts plans the given hosts. It adds their new secrets to out, and to out.Refused each one with a step that is
 // certain to fail.
-func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
-	machines := newMachines(tx)
+func checkHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see resolve.See) error {
+	machines := delivery.NewMachines(tx)
 	for _, p := range places {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		if err := planAhead(tx, p.host.ID); err != nil {
+		if err := delivery.PlanAhead(tx, p.host.ID); err != nil {
 			return err
 		}
 
@@ -208,8 +188,8 @@ func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 
 // knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns
 // "".
-func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
-	for _, c := range PlannedChanges(tx) {
+func knownFailure(tx *state.Tx, hostID string, see resolve.See) string {
+	for _, c := range delivery.PlannedChanges(tx) {
 		if c.HostID != hostID {
 			continue
 		}
@@ -243,20 +223,20 @@ type hostPlace struct {
 
 // describeHosts appends each shown host to out.Hosts, with the changes that the transaction queued for it and the
 // differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count.
-func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see plan.See) error {
+func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see resolve.See) error {
 	byHost := map[string][]*model.Change{}
-	for _, c := range PlannedChanges(tx) {
+	for _, c := range delivery.PlannedChanges(tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
 
 	budget := maxDryRunDiffs // shared by all hosts
-	machines := newMachines(tx)
+	machines := delivery.NewMachines(tx)
 	for _, place := range shown {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		baseline, err := baselineBefore(tx, place.host)
+		baseline, err := delivery.BaselineBefore(tx, place.host)
 		if err != nil {
 			return err
 		}
@@ -364,8 +344,8 @@ func lostApplications(before, after revision.View) (names []string) {
 // for each task of the change.
 func noteOnceCommands(r state.Reader, host *model.HostRow, c *model.Change, shown []model.PlanTask) {
 	// A command that reads no secret may have a guess in the place where an earlier version has read one.
-	hidesSecrets := slices.ContainsFunc(plan.ChainOf(r, lookup.OwnerOf(host)).Owners, func(owner model.Owner) bool {
-		return plan.IsHiddenFromViewer(r, owner)
+	hidesSecrets := slices.ContainsFunc(resolve.ChainOf(r, lookup.OwnerOf(host)).Owners, func(owner model.Owner) bool {
+		return resolve.IsHiddenFromViewer(r, owner)
 	})
 
 	for i, task := range c.Tasks {
@@ -381,76 +361,6 @@ func noteOnceCommands(r state.Reader, host *model.HostRow, c *model.Change, show
 			shown[i].Note = strings.TrimSuffix(note+"; "+shown[i].Note, "; ")
 		}
 	}
-}
-
-// hostsInDryRun returns the sorted IDs of the hosts that a transaction affects: hosts with a planned change, hosts
-// whose machine is about to be provisioned, and hosts that its deferred plans or the turns of its rollout will reach.
-func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
-	ids := slices.AppendSeq(hostsOf(PlannedChanges(tx)), maps.Keys(newMachines(tx)))
-	for _, deferred := range state.Created[model.DeferredPlan](tx) {
-		if !deferred.Delta.Unsent {
-			ids = append(ids, affectedBy(tx.Untracked(), deferred)...)
-		}
-	}
-
-	for _, u := range state.Created[model.UnreleasedRow](tx) {
-		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
-		listed, err := ListedHosts(tx, ro)
-		if err != nil {
-			return nil, err
-		}
-
-		ids = append(ids, listed...)
-	}
-
-	return model.Union(ids), ctx.Err()
-}
-
-// ListedHosts returns the IDs of all hosts of a rollout, including the ones that have no row yet.
-func ListedHosts(r state.Reader, ro *model.RolloutRow) (ids []string, err error) {
-	for _, row := range state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())) {
-		ids = append(ids, row.HostID)
-	}
-
-	if ro.Unlisted == 0 {
-		return ids, nil
-	}
-
-	selected, err := state.DecodedContent[[]string](r, ro.OrgID, ro.Selected)
-	if err != nil {
-		return nil, fmt.Errorf("read the hosts of rollout %s: %w", ro.ID, err)
-	}
-
-	return model.Union(ids, *selected), nil
-}
-
-// planAhead plans, in a dry run, what a host will receive from the transaction's deferred plans and in its turn.
-func planAhead(tx *state.Tx, hostID string) error {
-	for _, u := range state.Created[model.UnreleasedRow](tx) {
-		ro, _ := state.Get[model.RolloutRow](tx, u.Key())
-		retry := !ro.Reverts && FailingIn(tx, ro, hostID) == model.FailingThis
-		if _, err := takeTurn(tx, u, hostID, retry); err != nil {
-			return err
-		}
-	}
-
-	return CatchUp(tx, hostID)
-}
-
-// newMachines returns, by host id, the machines whose provisioning the transaction starts or retries.
-func newMachines(tx *state.Tx) map[string]*model.MachineRow {
-	out := map[string]*model.MachineRow{}
-	for _, e := range state.Changed[model.MachineRow](tx) {
-		if e.New == nil || !e.New.Provisioning {
-			continue
-		}
-
-		if e.Old == nil || (e.Old.State == model.MachineError && e.New.State != model.MachineError) {
-			out[e.New.HostID] = e.New
-		}
-	}
-
-	return out
 }
 
 // planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
@@ -507,4 +417,24 @@ func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
 	}
 
 	return groups
+}
+
+// addNewSecrets adds the secrets that a host of a dry run would gain to its plan. name is ENVIRONMENT/HOST.
+func addNewSecrets(out *model.Plan, name string, host *plan.HostPlan) {
+	after := plan.ForeignSecrets(host.After)
+	var before []plan.SecretUse
+	if len(after) > 0 && !host.NewMachine {
+		before = plan.ForeignSecrets(host.Before)
+	}
+
+	for _, secret := range plan.NewSecrets(before, after) {
+		entry := model.PlanSecret{Name: resolve.SecretName(host.After, secret)}
+		i := slices.IndexFunc(out.NewSecrets, func(other model.PlanSecret) bool { return other.Name == entry.Name })
+		if i < 0 {
+			i = len(out.NewSecrets)
+			out.NewSecrets = append(out.NewSecrets, entry)
+		}
+
+		out.NewSecrets[i].Hosts = append(out.NewSecrets[i].Hosts, name)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -22,7 +23,7 @@ const maxFileLinks = 64
 // digest is model.HashSecret of the token in the URL, and the token itself is not stored. It can fail with a NotFound
 // error, or a Forbidden error if the file reads settings that the permission check see hides.
 func CreateFileLink(
-	tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See,
+	tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see resolve.See,
 ) (time.Time, error) {
 	templated := lookup.TemplatedOfOwner(tx, owner)
 	if templated == nil || owner.OrgID != orgID {
@@ -34,7 +35,7 @@ func CreateFileLink(
 	}
 
 	// Render only to learn which settings the file reads. A rendering error is reported when the URL is used.
-	_, sources, _ := plan.RenderFor(tx, templated, owner, hostID, file, plan.SeeAll, plan.Boot{})
+	_, sources, _ := plan.RenderFor(tx, templated, owner, hostID, file, resolve.SeeAll, plan.Boot{})
 	if !see.All(sources) {
 		return time.Time{}, model.Errorf(model.Forbidden,
 			"file %q contains settings that you may not see: ask a member of the organization's group users for the address",
@@ -101,7 +102,7 @@ func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 		return nil, errNoFileLink()
 	}
 
-	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, plan.SeeAll, boot)
+	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, resolve.SeeAll, boot)
 	if slices.ContainsFunc(read, func(s model.Source) bool { return !slices.Contains(l.Sources, s) }) {
 		return nil, errNoFileLink()
 	}

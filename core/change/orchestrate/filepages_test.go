@@ -154,7 +154,7 @@ func TestDeferredPlanKeepsThePreviousFiles(t *testing.T) {
 
 	w.Content(id, "f7", "new")
 	collectContents(w)
-	planAll(w)
+	w.PlanAll()
 	if got := w.Steps(h); got != "apply files /srv/f7" {
 		t.Errorf("the host gets %q", got)
 	}
@@ -180,3 +180,6 @@ func TestFilesBeyondTheLimitsAreRefused(t *testing.T) {
 			return err
 		})
 }
+
+// manyHosts is a number of hosts that needs a deferred plan.
+const manyHosts = 80

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -38,7 +39,7 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 
 	*k.FileList() = append(*k.FileList(), clearFile(doc))
 
-	isFirstWrite := len(pendingWrites(tx)) == 0
+	isFirstWrite := !delivery.HasUndelivered(tx)
 	if err := putTemplated(tx, k); err != nil {
 		return model.File{}, err
 	}
@@ -46,7 +47,7 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	// Clients upload the content in their next request, and hosts must not get an empty file in between.
 	if a, ok := k.(*model.ApplicationRow); ok && isFirstWrite {
 		if isComplete := a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()); !isComplete {
-			markIncomplete(tx, orgID)
+			delivery.MarkIncomplete(tx, orgID)
 		}
 	}
 
@@ -335,7 +336,7 @@ func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	case !model.ParseSecrecy(doc.Schema).Covers(secrecy):
 		return model.Errorf(model.Invalid, "parameter %q is secret: to make it public, send a value with the new schema",
 			old.Name)
-	case !sameJSON(doc.Schema, old.Schema):
+	case !model.IsSameJSON(doc.Schema, old.Schema):
 		return model.Errorf(model.Invalid, "parameter %q has a secret default: to change the schema, send a default too",
 			old.Name)
 	}

@@ -3,8 +3,10 @@ package orchestrate_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -70,7 +72,7 @@ func TestHostgroupSettings(t *testing.T) {
 	w.Set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: coretest.Value("7")})
 	holds("what the host shields", "6", false)
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, h), "port", orchestrate.Trigger{Handlers: true})
+		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, h), "port", delivery.Trigger{Handlers: true})
 	})
 	holds("without the host's own", "7", true)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.Org, a.ID) })
@@ -135,23 +137,23 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 		},
 		"detach": func(tx *state.Tx) error { return orchestrate.DetachPlatform(tx, o, h) },
 		"render": func(tx *state.Tx) error {
-			_, err := plan.RenderPlatformFile(tx, o, h, "plain", plan.SeeAll, plan.Boot{})
+			_, err := plan.RenderPlatformFile(tx, o, h, "plain", resolve.SeeAll, plan.Boot{})
 			return err
 		},
 		"link": func(tx *state.Tx) error {
-			_, err := orchestrate.CreateFileLink(tx, o, h, lookup.OwnerOf(c), "plain", "d", plan.SeeAll)
+			_, err := orchestrate.CreateFileLink(tx, o, h, lookup.OwnerOf(c), "plain", "d", resolve.SeeAll)
 			return err
 		},
 		"settings of the platform": func(tx *state.Tx) error {
 			foreign := lookup.OwnerOf(p)
 			foreign.OrgID = o
-			_, err := orchestrate.CreateSetting(tx, foreign, model.Setting{Key: "x"}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, foreign, model.Setting{Key: "x"}, delivery.Trigger{})
 			return err
 		},
 		"settings of the context": func(tx *state.Tx) error {
 			foreign := lookup.OwnerOf(c)
 			foreign.OrgID = o
-			_, err := orchestrate.CreateSetting(tx, foreign, model.Setting{Key: "x"}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, foreign, model.Setting{Key: "x"}, delivery.Trigger{})
 			return err
 		},
 	} {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -54,7 +55,7 @@ func fillHost(tx *state.Tx, host *model.HostRow, doc model.Host) error {
 		return err
 	}
 
-	if err := assignFirstRoles(tx, host.ID); err != nil {
+	if err := delivery.AssignFirstRoles(tx, host.ID); err != nil {
 		return err
 	}
 
@@ -108,7 +109,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	// Templates can read the host's name and description through _host, so their files may now be out of date.
 	isRelocated := host.Name != old.Name || host.EnvID() != old.EnvID()
 	if isRelocated || host.Description != old.Description {
-		hostVariableChanged(tx, lookup.OwnerOf(host))
+		delivery.NoteRename(tx, lookup.OwnerOf(host))
 	}
 
 	if isRelocated {
@@ -339,14 +340,14 @@ func AdoptEnrollingHost(
 		}
 	}
 
-	return host, createMachine(tx, host,
+	return host, delivery.CreateMachine(tx, host,
 		instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }
 
 // addDefaultLabels adds the labels that a host does not have yet, and updates its roles.
 func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error {
 	h, _ := state.Edit[model.HostRow](tx, hostID)
-	labels := withDefaultLabels(h.Labels, defaults)
+	labels := delivery.WithDefaultLabels(h.Labels, defaults)
 	if maps.Equal(labels, h.Labels) {
 		return nil
 	}
@@ -358,4 +359,15 @@ func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error 
 	h.Labels = labels
 	h.Version++
 	return state.Put(tx, h)
+}
+
+// copiedSettings returns the settings of a host for its copy, without the secrets that were generated for it alone.
+func copiedSettings(r state.Reader, h *model.HostRow) (all []model.Setting) {
+	for _, s := range lookup.OwnSettings(r, lookup.OwnerOf(h)) {
+		if !s.Generated {
+			all = append(all, s)
+		}
+	}
+
+	return all
 }

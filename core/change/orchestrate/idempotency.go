@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -53,7 +54,7 @@ func PutRequest(tx *state.Tx, row model.RequestRow) error {
 // DeleteOldRequests deletes the idempotency records (stored responses for retried requests) that are older than a day,
 // in as many commits as necessary. It returns how many it deleted, and the time until the next full hour, when more
 // will be due.
-func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Duration, err error) {
+func DeleteOldRequests(ctx context.Context, s delivery.Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
 		return 0, 0, err

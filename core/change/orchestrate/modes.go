@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -11,11 +12,11 @@ import (
 // SwitchMode queues the change that puts a host into a mode. The host's mode follows once its agent has switched. A
 // host without an agent switches immediately, and the change is nil.
 func SwitchMode(tx *state.Tx, host *model.HostRow, mode model.HostMode) (*model.Change, error) {
-	if !HasMachine(tx, host.ID) || instances.IsAgentless(tx, host) {
+	if !delivery.HasMachine(tx, host.ID) || instances.IsAgentless(tx, host) {
 		return nil, agents.SetMode(tx, host.ID, mode)
 	}
 
-	view, err := currentView(tx, host.ID)
+	view, err := delivery.CurrentView(tx, host.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +26,7 @@ func SwitchMode(tx *state.Tx, host *model.HostRow, mode model.HostMode) (*model.
 		draft = plan.Manage(view)
 	}
 
-	return queueChange(tx, host.ID, draft, &model.Change{Switch: mode})
+	return delivery.QueueAs(tx, host.ID, draft, &model.Change{Switch: mode})
 }
 
 // EnrollObserved makes a host observed while its machine enrolls, so that the installations in its queue change

@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -102,4 +103,15 @@ func replaceJobInputs(tx *state.Tx, orgID string, convert func(input string) str
 	}
 
 	return nil
+}
+
+// newSharedObject returns the base of a new application, role or host group. If another track already has an object
+// with that name, the new one is another version of it.
+func newSharedObject(tx *state.Tx, row state.Row, orgID, name string) model.Object {
+	object := model.NewObject(orgID, orgID, name)
+	if id := revision.IDInOtherTrack(tx, orgID, row.Table(), name); id != "" {
+		object.ID = id
+	}
+
+	return object
 }

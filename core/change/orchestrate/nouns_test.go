@@ -4,8 +4,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -34,7 +35,7 @@ func TestChangesOfAHost(t *testing.T) {
 		w.Draft(h, 1)
 	}
 
-	all, err := orchestrate.Changes(w.DB.Local(), w.Org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+	all, err := delivery.Changes(w.DB.Local(), w.Org, h, delivery.ChangeFilter{Processed: true}, resolve.SeeAll)
 	if err != nil || len(all) != 4 {
 		t.Fatalf("%d changes, %v", len(all), err)
 	}
@@ -51,22 +52,22 @@ func TestChangesOfAHost(t *testing.T) {
 		return state.Put(tx, c)
 	})
 
-	w.Refused(model.Conflict, "on its way", func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 1) })
-	w.Refused(model.NotFound, "no change 9", func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 9) })
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 3) })
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, true) })
-	if _, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, 0, plan.SeeAll); model.CodeOf(err) != model.NotFound {
+	w.Refused(model.Conflict, "on its way", func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, h, 1) })
+	w.Refused(model.NotFound, "no change 9", func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, h, 9) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, h, 3) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, h, true) })
+	if _, err := delivery.GetChange(w.DB.Local(), w.Org, h, 0, resolve.SeeAll); model.CodeOf(err) != model.NotFound {
 		t.Errorf("change 0: %v", err)
 	}
 
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, false) })
-	left, _ := orchestrate.Changes(w.DB.Local(), w.Org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, h, false) })
+	left, _ := delivery.Changes(w.DB.Local(), w.Org, h, delivery.ChangeFilter{Processed: true}, resolve.SeeAll)
 	if len(left) != 1 || left[0].OrderNum != 1 {
 		t.Errorf("left: %+v", left)
 	}
 
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: coretest.Value("4")})
-	if _, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, 4, plan.SeeAll); err != nil {
+	if _, err := delivery.GetChange(w.DB.Local(), w.Org, h, 4, resolve.SeeAll); err != nil {
 		t.Errorf("a number was given twice: %v", err)
 	}
 }
@@ -172,7 +173,7 @@ func TestClonesAndMoves(t *testing.T) {
 			return err
 		}
 
-		o, err := plan.Origin(tx, w.Org, twin.ID, "web", "port")
+		o, err := resolve.Origin(tx, w.Org, twin.ID, "web", "port")
 		if string(o.Value) != "7" {
 			t.Errorf("setting %s", o.Value)
 		}
@@ -234,13 +235,13 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"changes": func(tx *state.Tx) error {
-			_, err := orchestrate.Changes(tx, other, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+			_, err := delivery.Changes(tx, other, h, delivery.ChangeFilter{Processed: true}, resolve.SeeAll)
 			return err
 		},
 		"compliance": func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, other, h) },
-		"instance":   func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, other, h) },
+		"instance":   func(tx *state.Tx) error { return delivery.DeleteMachine(tx, other, h) },
 		"resolve": func(tx *state.Tx) error {
-			_, err := plan.Resolve(tx, other, h, appID)
+			_, err := resolve.ForApplication(tx, other, h, appID)
 			return err
 		},
 		"install": func(tx *state.Tx) error {
@@ -249,7 +250,7 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		},
 		"setting": func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, model.Owner{Level: model.LevelHost, OrgID: other, ID: h},
-				model.Setting{Key: "k"}, orchestrate.Trigger{})
+				model.Setting{Key: "k"}, delivery.Trigger{})
 			return err
 		},
 		"group": func(tx *state.Tx) error {
@@ -311,7 +312,7 @@ func TestCloneIsIndependent(t *testing.T) {
 		t.Errorf("the original has the content %q %v", text, err)
 	}
 
-	if o, err := plan.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != "7" {
+	if o, err := resolve.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != "7" {
 		t.Errorf("the original has port %s %v", o.Value, err)
 	}
 

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -181,7 +182,7 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	}
 
 	// Templates can read the organization's name through _host, so their files may now be out of date.
-	hostVariableChanged(tx, lookup.OwnerOf(org))
+	delivery.NoteRename(tx, lookup.OwnerOf(org))
 	return org, nil
 }
 
@@ -285,7 +286,7 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	}
 
 	// Templates can read the environment's name through _host, so their files may now be out of date.
-	hostVariableChanged(tx, lookup.OwnerOf(env))
+	delivery.NoteRename(tx, lookup.OwnerOf(env))
 	return env, moveLinks(tx, orgID, oldPath, lookup.Path(tx, env))
 }
 
@@ -384,4 +385,54 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 	}
 
 	return to, pointLinksIntoCopy(tx, from, to)
+}
+
+// mergeGates returns the gates in a patch, or old if the patch has none. Gates are replaced as a whole, not merged
+// field by field. It can fail with an Invalid error.
+func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
+	if !model.Sends(patch, "gates") {
+		return old, nil
+	}
+
+	doc, err := model.Decode[struct {
+		Gates model.Gates `json:"gates"`
+	}](patch)
+	if err != nil {
+		return old, err
+	}
+
+	return doc.Gates, doc.Gates.Validate()
+}
+
+// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization or environment.
+func checkDefaultWaves(w model.Waves) error {
+	if w.Canary != "" {
+		return model.Errorf(model.Invalid,
+			"waves: a canary cannot be the default, because no host is part of every change: specify it with each request")
+	}
+
+	if w.Verifies() {
+		return model.Errorf(model.Invalid,
+			"waves: a check or a soak cannot be the default, because none fits every change: specify it with each request")
+	}
+
+	return w.Validate()
+}
+
+// renameSource updates the environments that are promoted from a renamed one.
+func renameSource(tx *state.Tx, orgID, oldName, newName string) error {
+	for _, env := range lookup.All[model.EnvironmentRow](tx, orgID) {
+		if env.PromoteFrom != oldName {
+			continue
+		}
+
+		renamed := *env
+		renamed.PromoteFrom = newName
+		renamed.Version++
+		if err := state.Put(tx, &renamed); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
@@ -104,7 +105,7 @@ func TestOrganizations(t *testing.T) {
 	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error {
 		return orchestrate.DeleteOrganization(tx, w.Org)
 	})
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	if n := len(lookup.Organizations(w.DB.Local())); n != 0 {
 		t.Errorf("%d organizations", n)

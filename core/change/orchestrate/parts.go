@@ -48,7 +48,7 @@ func prepareFiles(tx *state.Tx, app *model.ApplicationRow, doc *model.Applicatio
 
 		// f is a copy. Compare only the definition, because storeInlineContents handles the content later.
 		f.Content = nil
-		if !had || sameJSON(model.ToJSON(previous), model.ToJSON(f)) {
+		if !had || model.IsSameJSON(model.ToJSON(previous), model.ToJSON(f)) {
 			continue
 		}
 
@@ -112,7 +112,7 @@ func prepareParameters(tx *state.Tx, a *model.ApplicationRow, doc *model.Applica
 			}
 
 			p.Version = old.Version
-			if isStamped || !sameJSON(model.ToJSON(p), model.ToJSON(old)) {
+			if isStamped || !model.IsSameJSON(model.ToJSON(p), model.ToJSON(old)) {
 				p.Version++
 			}
 		}

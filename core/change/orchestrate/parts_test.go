@@ -7,8 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -67,7 +68,7 @@ func TestParameters(t *testing.T) {
 		t.Errorf("list %+v %v", list, err)
 	}
 
-	all, err := plan.Resolve(w.DB.Local(), w.Org, h, appID)
+	all, err := resolve.ForApplication(w.DB.Local(), w.Org, h, appID)
 	if err != nil || len(all) != 2 || all[0].Key != "mail" || all[1].Key != "port" {
 		t.Errorf("resolved %+v %v", all, err)
 	}
@@ -159,7 +160,7 @@ func TestReferencesFollowRenames(t *testing.T) {
 
 	check := func(app string) {
 		t.Helper()
-		o, err := plan.Origin(w.DB.Local(), w.Org, h1, app, "port")
+		o, err := resolve.Origin(w.DB.Local(), w.Org, h1, app, "port")
 		if err != nil || string(o.Value) != "1234" {
 			t.Errorf("got %s %v", o.Value, err)
 		}
@@ -173,7 +174,7 @@ func TestReferencesFollowRenames(t *testing.T) {
 
 	check("web")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), delivery.Trigger{})
 		return err
 	})
 
@@ -215,7 +216,7 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 	w.Set(o, model.Setting{Key: "k", Value: coretest.Value("1"), Schema: coretest.Value(`{"secret":true}`)})
 	w.Do(func(tx *state.Tx) error {
 		s, err := orchestrate.UpdateSetting(tx, o, "k",
-			[]byte(`{"link":"organizations/Demo/settings/other"}`), orchestrate.Trigger{})
+			[]byte(`{"link":"organizations/Demo/settings/other"}`), delivery.Trigger{})
 		if s.Version != 2 || string(s.Value) != "1" || s.Link == "" || string(s.Schema) != `{"secret":true}` {
 			t.Errorf("got %+v", s)
 		}
@@ -224,7 +225,7 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 	})
 
 	w.Do(func(tx *state.Tx) error {
-		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":null}`), orchestrate.Trigger{})
+		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":null}`), delivery.Trigger{})
 		if string(s.Value) != "null" {
 			t.Errorf("a null that was sent became %s", s.Value)
 		}
@@ -255,13 +256,13 @@ func TestConcurrentCommits(t *testing.T) {
 			return err
 		}, func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) }, model.Conflict},
 		{"a setting for a host that goes", func(tx *state.Tx) error {
-			if err := orchestrate.DeleteMachine(tx, w.Org, h); err != nil {
+			if err := delivery.DeleteMachine(tx, w.Org, h); err != nil {
 				return err
 			}
 
 			return orchestrate.DeleteHost(tx, w.Org, h)
 		}, func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: "k"}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: "k"}, delivery.Trigger{})
 			return err
 		}, model.NotFound},
 	} {
@@ -297,7 +298,7 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 	set := func(key string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h),
-				model.Setting{Key: key, Value: coretest.Value("1")}, orchestrate.Trigger{Handlers: true})
+				model.Setting{Key: key, Value: coretest.Value("1")}, delivery.Trigger{Handlers: true})
 			return err
 		}
 	}
@@ -307,7 +308,7 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 		first := true
 		w.Do(func(tx *state.Tx) error {
 			w.Must(loser(tx))
-			err := orchestrate.Deliver(tx)
+			err := delivery.Deliver(tx)
 			if first && err == nil {
 				first = false
 				err = w.DB.Update(context.Background(), winner)

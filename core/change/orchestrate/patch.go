@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/host/inventory"
@@ -213,7 +214,7 @@ func queuePatchTasks(tx *state.Tx, host *model.HostRow, description string, task
 		tasks[i].OrderNum = i
 	}
 
-	return QueueChange(tx, host.ID, plan.Draft{Description: description, Tasks: tasks})
+	return delivery.QueueChange(tx, host.ID, plan.Draft{Description: description, Tasks: tasks})
 }
 
 // Reboot queues a reboot by the agent, and a check that the host works afterward. It returns a Conflict error if the

@@ -34,7 +34,7 @@ func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
 
 // ResumeHost ends a host's pause. It can fail with a NotFound error, or a Conflict error if the host is not paused.
 func ResumeHost(tx *state.Tx, orgID, hostID string) error {
-	return setPause(tx, orgID, hostID, nil, "the pause has ended"+AskedBy(tx))
+	return setPause(tx, orgID, hostID, nil, "the pause has ended"+notify.AskedBy(tx))
 }
 
 // setPause stores a host's pause, or ends it if pause is nil, and writes line to the host's log. A paused host receives

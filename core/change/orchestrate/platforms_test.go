@@ -4,8 +4,9 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -109,7 +110,7 @@ func TestLinksToContexts(t *testing.T) {
 	} {
 		w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Link: link, Value: coretest.Value(`"none"`)})
 		w.Finish(h)
-		if o, err := plan.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != want {
+		if o, err := resolve.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != want {
 			t.Errorf("%s: %s %v", link, o.Value, err)
 		}
 	}
@@ -219,7 +220,7 @@ func TestAttachments(t *testing.T) {
 		return orchestrate.DetachDistribution(tx, w.Org, h.ID)
 	})
 	w.Do(func(tx *state.Tx) error {
-		if err := orchestrate.DeleteMachine(tx, w.Org, h.ID); err != nil {
+		if err := delivery.DeleteMachine(tx, w.Org, h.ID); err != nil {
 			return err
 		}
 

@@ -1,33 +1,18 @@
 package orchestrate
 
 import (
-	"slices"
-
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
-
-// QuotaOf returns the quota of an organization.
-func QuotaOf(r state.Reader, orgID string) model.Quota {
-	if row, ok := state.Get[model.QuotaRow](r, orgID); ok {
-		q := row.Quota
-		if q.Bytes == 0 { // not set
-			q.Bytes = model.DefaultQuota().Bytes
-		}
-
-		return q
-	}
-
-	return model.DefaultQuota()
-}
 
 // DescribeQuota returns the quota of an organization and its usage.
 func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
 	_, own := state.Get[model.QuotaRow](r, o.ID)
 	return model.QuotaUse{
 		Organization: o.Name,
-		Quota:        QuotaOf(r, o.ID),
+		Quota:        lookup.QuotaOf(r, o.ID),
 		Default:      !own,
 		Suspended:    o.Suspended,
 		Used: model.QuotaHas{
@@ -41,7 +26,7 @@ func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
 
 // SetQuota changes the quota of an organization. It may be below the current usage. It can fail with an Invalid error.
 func SetQuota(tx *state.Tx, orgID string, patch []byte) error {
-	q, err := model.Merge(QuotaOf(tx, orgID), patch)
+	q, err := model.Merge(lookup.QuotaOf(tx, orgID), patch)
 	if err != nil {
 		return err
 	}
@@ -62,7 +47,7 @@ func ResetQuota(tx *state.Tx, orgID string) {
 
 // changesInFlight counts an organization's open changes, plus the changes that deferred plans have yet to queue.
 func changesInFlight(r state.Reader, orgID string) int {
-	n := upcomingChanges(r, orgID)
+	n := delivery.UpcomingChanges(r, orgID)
 	for _, host := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
 		n += len(state.Keys[model.Change](r, model.OpenChangesOf(host)))
 	}
@@ -70,52 +55,12 @@ func changesInFlight(r state.Reader, orgID string) int {
 	return n
 }
 
-// upcomingChanges estimates how many hosts have yet to receive changes from an organization's deferred plans. A host
-// that caught up early is still counted until the Planner reaches it.
-func upcomingChanges(r state.Reader, orgID string) int {
-	n := 0
-	for _, i := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
-		left := max(i.Hosts, 1)
-		if m, ok := state.Get[model.DeferredProgress](r, i.Key()); ok {
-			left -= m.Given
-		}
-
-		n += max(left, 0)
-	}
-
-	return n
-}
-
-// affectedHosts returns how many hosts with a machine a deferred plan may affect, for the quota of changes in flight.
-// It returns a cheap upper bound if that already fits the quota, and counts the hosts only otherwise.
-func affectedHosts(tx *state.Tx, deferred *model.DeferredPlan) int {
-	// The write saves values without sending them, so it queues no changes.
-	if deferred.Delta.Unsent {
-		return 0
-	}
-
-	// An estimate is enough, so do not let these reads conflict with other writes.
-	r := tx.Untracked()
-	before := tx.Before()
-	bound := len(state.Keys[model.MachineRow](r, model.MachinesOf(deferred.OrgID)))
-	if !deferred.Delta.AllHosts {
-		bound = min(bound, plan.DeferredScope(r, deferred).Size()+len(deferred.Delta.HostIDs))
-	}
-
-	inFlightBound := len(state.Keys[model.Change](before, model.OpenChanges)) + upcomingChanges(before, deferred.OrgID)
-	if !deferred.Delta.Roles && inFlightBound+bound <= QuotaOf(before, deferred.OrgID).ChangesInFlight {
-		return bound
-	}
-
-	return len(slices.DeleteFunc(deferredHosts(r, deferred), func(id string) bool { return !HasMachine(r, id) }))
-}
-
 // CheckQuota returns Forbidden if the hosts, applications, changes or bytes that a transaction adds would exceed an
 // organization's quota. Call it after the last write, and after BeginRollout, because it delivers the remaining writes
 // in order to count their changes. Its reads are untracked, because otherwise all writes in an organization would
 // conflict. Concurrent transactions can therefore exceed the quota slightly.
 func CheckQuota(tx *state.Tx) error {
-	if err := Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return err
 	}
 
@@ -161,7 +106,7 @@ type made struct{ hosts, apps, changes int }
 
 // within returns Forbidden if adding the counts to the organization's usage in r would exceed its quota.
 func (m *made) within(r state.Reader, orgID string) error {
-	q := QuotaOf(r, orgID)
+	q := lookup.QuotaOf(r, orgID)
 	if m.hosts > 0 {
 		if err := errQuota("hosts", q.Hosts, m.hosts,
 			len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))); err != nil {
@@ -179,7 +124,7 @@ func (m *made) within(r state.Reader, orgID string) error {
 	// The number of open changes in the whole cluster is a cheap upper bound. Count the organization's own changes only if
 	// that bound exceeds the quota.
 	if m.changes > 0 &&
-		len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
+		len(state.Keys[model.Change](r, model.OpenChanges))+delivery.UpcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
 		return errQuota("changesInFlight", q.ChangesInFlight, m.changes, changesInFlight(r, orgID))
 	}
 

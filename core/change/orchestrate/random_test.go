@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -37,7 +38,7 @@ func TestRandomOperations(t *testing.T) {
 			}
 
 			for _, h := range r.hosts() {
-				_ = w.Try(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h.ID) })
+				_ = w.Try(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h.ID) })
 			}
 
 			w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
@@ -91,7 +92,7 @@ func (r *walker) step() {
 			return err
 		},
 		func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, r.Org, host) },
-		func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, r.Org, host) },
+		func(tx *state.Tx) error { return delivery.DeleteMachine(tx, r.Org, host) },
 		func(tx *state.Tx) error {
 			_, err := orchestrate.InstallApplication(tx, r.Org, host, model.ApplicationContext{
 				Application: app,
@@ -101,14 +102,14 @@ func (r *walker) step() {
 			return err
 		},
 		func(tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, r.Org, host, app, orchestrate.Trigger{Handlers: true})
+			return orchestrate.UninstallApplication(tx, r.Org, host, app, delivery.Trigger{Handlers: true})
 		},
 		func(tx *state.Tx) error {
 			s := model.Setting{Key: r.pick("port", "x", "y"), Value: coretest.Value(r.pick("1", "2", "3"))}
 			return orchestrate.BulkSettings(tx, r.Owner(model.LevelEnvironment, r.Env), []model.Setting{s},
-				true, orchestrate.Trigger{Handlers: true})
+				true, delivery.Trigger{Handlers: true})
 		},
-		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, r.Org, host, r.rnd.IntN(2) == 0) },
+		func(tx *state.Tx) error { return delivery.DeleteChanges(tx, r.Org, host, r.rnd.IntN(2) == 0) },
 		func(tx *state.Tx) error {
 			_, err := orchestrate.Rebuild(tx, r.Org, host)
 			return err

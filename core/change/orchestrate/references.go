@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -84,7 +86,7 @@ func (p *settingWriter) noteTemplateLike(tx *state.Tx, doc *model.Setting) {
 	// The settings of platforms and distributions can be templates, and a site has its own warning.
 	isMachineLevel := p.chain.Templated != nil && p.owner.Level != model.LevelContext
 	_, rest, found := bytes.Cut(doc.Value, []byte("${"))
-	if !found || isMachineLevel || isApplyingSite(tx) {
+	if !found || isMachineLevel || delivery.IsApplyingSite(tx) {
 		return
 	}
 
@@ -183,7 +185,7 @@ func (c *referenceChecker) checkWritten(row *model.SettingRow) error {
 	}
 
 	// A cycle can span levels, but it must come back through a setting that refers to this one.
-	chains := []plan.Chain{plan.ChainOf(c.r, row.Owner)}
+	chains := []resolve.Chain{resolve.ChainOf(c.r, row.Owner)}
 	for _, other := range c.referringTo(row.BaseKey()) {
 		if chain, ok := c.chainWithBoth(row.Owner, other.Owner); ok && c.checks < maxCycleChecks {
 			c.checks++
@@ -192,7 +194,7 @@ func (c *referenceChecker) checkWritten(row *model.SettingRow) error {
 	}
 
 	for _, chain := range chains {
-		if isMissing, problem := plan.ReferenceProblem(c.r, chain, row.Name); problem != nil && !isMissing {
+		if isMissing, problem := resolve.ReferenceProblem(c.r, chain, row.Name); problem != nil && !isMissing {
 			return model.Errorf(model.Invalid, "%v", problem)
 		}
 	}
@@ -213,8 +215,8 @@ func (c *referenceChecker) referringTo(key string) (rows []*model.SettingRow) {
 
 // chainWithBoth returns a chain that has the settings of two owners, unless the first one inherits from the second, or
 // no single chain stands for their common hosts.
-func (c *referenceChecker) chainWithBoth(first, second model.Owner) (plan.Chain, bool) {
-	chain := plan.ChainOf(c.r, second)
+func (c *referenceChecker) chainWithBoth(first, second model.Owner) (resolve.Chain, bool) {
+	chain := resolve.ChainOf(c.r, second)
 	if slices.Contains(chain.Owners, first) {
 		return chain, first != second
 	}
@@ -223,7 +225,7 @@ func (c *referenceChecker) chainWithBoth(first, second model.Owner) (plan.Chain,
 		first, second = second, first
 	}
 
-	chain = plan.ChainOf(c.r, second)
+	chain = resolve.ChainOf(c.r, second)
 	chain.Owners = slices.Insert(chain.Owners, 0, first)
 	return chain, first.Level == model.LevelRole && second.Level == model.LevelEnvironment
 }
@@ -235,7 +237,7 @@ func (c *referenceChecker) mayHaveValue(owner model.Owner, key string) bool {
 		return ok
 	}
 
-	if slices.ContainsFunc(plan.ChainOf(c.r, owner).Owners, func(o model.Owner) bool { return isSetAt(o.ID) }) {
+	if slices.ContainsFunc(resolve.ChainOf(c.r, owner).Owners, func(o model.Owner) bool { return isSetAt(o.ID) }) {
 		return true
 	}
 
@@ -253,7 +255,7 @@ func (c *referenceChecker) mayHaveValue(owner model.Owner, key string) bool {
 		return true
 	}
 
-	to := plan.DestinationOf(c.r, owner)
+	to := resolve.DestinationOf(c.r, owner)
 	environments := state.Keys[model.EnvironmentRow](c.r, model.ObjectsOf(c.orgID))
 	if to.EnvID == "" && slices.ContainsFunc(environments, isSetAt) {
 		return true
@@ -264,7 +266,7 @@ func (c *referenceChecker) mayHaveValue(owner model.Owner, key string) bool {
 	})
 }
 
-func (c *referenceChecker) hostsOf(to plan.Destination) []string {
+func (c *referenceChecker) hostsOf(to resolve.Destination) []string {
 	switch {
 	case to.HostID != "":
 		return []string{to.HostID}
@@ -278,11 +280,11 @@ func (c *referenceChecker) hostsOf(to plan.Destination) []string {
 // checkDeleted returns a Conflict error if a reference has lost its value on some host because of a deletion.
 func (c *referenceChecker) checkDeleted(tx *state.Tx, deleted model.SecretRef) error {
 	// Whoever can deploy only to a part of the setting's hosts must not be able to block its deletion.
-	from := plan.DestinationOf(c.r, deleted.Owner)
+	from := resolve.DestinationOf(c.r, deleted.Owner)
 	key := deleted.Owner.BaseKey(deleted.Key)
 	referring := slices.DeleteFunc(c.referringTo(key), func(row *model.SettingRow) bool {
-		to := plan.DestinationOf(c.r, row.Owner)
-		return to != from && to != (plan.Destination{EnvID: from.EnvID}) && to != (plan.Destination{})
+		to := resolve.DestinationOf(c.r, row.Owner)
+		return to != from && to != (resolve.Destination{EnvID: from.EnvID}) && to != (resolve.Destination{})
 	})
 	if len(referring) == 0 {
 		return nil
@@ -307,8 +309,9 @@ func (c *referenceChecker) brokenReference(
 	before state.Reader, installed *model.ContextRow, key string, referring []*model.SettingRow,
 ) *model.SettingRow {
 	owner := lookup.OwnerOf(installed)
-	chain := plan.ChainOf(c.r, owner)
-	if plan.ActiveSetting(c.r, chain, key) != nil || plan.ActiveSetting(before, plan.ChainOf(before, owner), key) == nil {
+	chain := resolve.ChainOf(c.r, owner)
+	if resolve.ActiveSetting(c.r, chain, key) != nil ||
+		resolve.ActiveSetting(before, resolve.ChainOf(before, owner), key) == nil {
 		return nil
 	}
 
@@ -317,7 +320,7 @@ func (c *referenceChecker) brokenReference(
 	}
 
 	for _, row := range referring {
-		active := plan.ActiveSetting(c.r, chain, row.BaseKey())
+		active := resolve.ActiveSetting(c.r, chain, row.BaseKey())
 		if active != nil && active.Key() == row.Key() && plan.MayRead(c.r, installed, row.BaseKey()) {
 			return row
 		}

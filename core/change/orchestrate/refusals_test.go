@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/jobs"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
@@ -36,7 +37,7 @@ func TestRefusals(t *testing.T) {
 	w.Set(org, model.Setting{Key: "there", Value: coretest.Value("1")})
 	update := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), delivery.Trigger{})
 			return err
 		}
 	}
@@ -50,7 +51,7 @@ func TestRefusals(t *testing.T) {
 
 	setting := func(s model.Setting) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, org, s, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, org, s, delivery.Trigger{})
 			return err
 		}
 	}
@@ -204,7 +205,7 @@ func TestRefusals(t *testing.T) {
 			return err
 		}},
 		"context that becomes another": {model.Invalid, "cannot change", func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateContext(tx, w.Org, h, "full", []byte(`{"application":"web"}`), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateContext(tx, w.Org, h, "full", []byte(`{"application":"web"}`), delivery.Trigger{})
 			return err
 		}},
 
@@ -216,10 +217,10 @@ func TestRefusals(t *testing.T) {
 			setting(model.Setting{Key: "x", Schema: coretest.Value(`7`)}),
 		},
 		"setting that is not": {model.NotFound, `"gone" not found`, func(tx *state.Tx) error {
-			return orchestrate.DeleteSetting(tx, org, "gone", orchestrate.Trigger{})
+			return orchestrate.DeleteSetting(tx, org, "gone", delivery.Trigger{})
 		}},
 		"setting whose key changes": {model.Invalid, "cannot change", func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateSetting(tx, org, "there", []byte(`{"key":"x"}`), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateSetting(tx, org, "there", []byte(`{"key":"x"}`), delivery.Trigger{})
 			return err
 		}},
 		"bulk with one bad setting": {model.Invalid, "not the path", func(tx *state.Tx) error {
@@ -227,20 +228,20 @@ func TestRefusals(t *testing.T) {
 				[]model.Setting{
 					{Key: "a", Value: coretest.Value("1")},
 					{Key: "b", Link: "x"},
-				}, false, orchestrate.Trigger{Handlers: true})
+				}, false, delivery.Trigger{Handlers: true})
 		}},
 		"bulk with a key twice": {model.Invalid, "twice", func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, org, []model.Setting{{Key: "a"}, {Key: "a"}}, true, orchestrate.Trigger{})
+			return orchestrate.BulkSettings(tx, org, []model.Setting{{Key: "a"}, {Key: "a"}}, true, delivery.Trigger{})
 		}},
 		"settings of what is not": {model.NotFound, "not found", func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, "gone"), nil, false, orchestrate.Trigger{})
+			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, "gone"), nil, false, delivery.Trigger{})
 		}},
 		"retry of what went well": {model.Conflict, "nothing to retry", func(tx *state.Tx) error {
-			_, err := orchestrate.RetryChange(tx, w.Org, h, 0, false)
+			_, err := delivery.RetryChange(tx, w.Org, h, 0, false)
 			return err
 		}},
 		"retry of what is not": {model.NotFound, "no change 99", func(tx *state.Tx) error {
-			_, err := orchestrate.RetryChange(tx, w.Org, h, 99, false)
+			_, err := delivery.RetryChange(tx, w.Org, h, 99, false)
 			return err
 		}},
 		"key with an odd method": {model.Invalid, "TOKEN or BASIC_AUTH", func(tx *state.Tx) error {
@@ -296,7 +297,7 @@ func TestLockedApplication(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockApplication(tx, w.Org, appID, true) })
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"update": func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"description":"x"}`), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"description":"x"}`), delivery.Trigger{})
 			return err
 		},
 		"delete":  func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) },
@@ -341,7 +342,7 @@ func TestLockedApplication(t *testing.T) {
 		}
 
 		_, err = orchestrate.UpdateApplication(tx, w.Org, a.ID,
-			[]byte(`{"description":"the copy is not locked"}`), orchestrate.Trigger{})
+			[]byte(`{"description":"the copy is not locked"}`), delivery.Trigger{})
 		return err
 	})
 }
@@ -363,10 +364,10 @@ func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	i, _ := state.Get[model.MachineRow](w.DB.Local(), h)
 	since := "is locked by alice since " + i.LockedAt.UTC().Format(time.DateTime)
 	w.Refused(model.Conflict, "the instance "+since, func(tx *state.Tx) error {
-		return orchestrate.DeleteMachine(tx, w.Org, h)
+		return delivery.DeleteMachine(tx, w.Org, h)
 	})
 	w.Refused(model.Conflict, `application "web" `+since, func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"description": "x"}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"description": "x"}`), delivery.Trigger{})
 		return err
 	})
 }

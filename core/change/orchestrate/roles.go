@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -35,7 +36,7 @@ func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, err
 		return nil, err
 	}
 
-	return role, checkRoles(tx, orgID)
+	return role, delivery.ValidateRoles(tx, orgID)
 }
 
 // fillRole validates a document, and copies everything except its name and settings to role.
@@ -102,7 +103,7 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 		return nil, err
 	}
 
-	return role, checkRoles(tx, orgID)
+	return role, delivery.ValidateRoles(tx, orgID)
 }
 
 // hasAssignments reports whether a role has applications or settings. Memberships are stored only for such roles.
@@ -119,7 +120,7 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 	}
 
 	deleteRow(tx, role)
-	return checkRoles(tx, orgID)
+	return delivery.ValidateRoles(tx, orgID)
 }
 
 // followRoleSettings updates a role after its settings were written. The first or last setting can change whether the
@@ -137,7 +138,7 @@ func followRoleSettings(tx *state.Tx, id string) error {
 		}
 	}
 
-	return checkRoles(tx, role.OrgID)
+	return delivery.ValidateRoles(tx, role.OrgID)
 }
 
 // renameInSelectors makes the selectors of roles and host lists follow the rename of an environment.
@@ -155,7 +156,7 @@ func renameInSelectors(tx *state.Tx, orgID, oldName, newName string) error {
 		}
 	}
 
-	for _, list := range HostListSettings(tx, orgID) {
+	for _, list := range delivery.HostListSettings(tx, orgID) {
 		renamed := *list
 		renamed.Hosts = revision.RenameEnvironment(list.Hosts, oldName, newName)
 		renamed.Version++
@@ -238,4 +239,24 @@ func fleetTables() []state.TableDef {
 		internal(plaintext, state.TableOptions[model.PositionRow]{}),
 		internal(plaintext, state.TableOptions[model.HostCountsRow]{Unmetered: true}),
 	}
+}
+
+// renameInAfter makes other roles follow the rename of a role.
+func renameInAfter(tx *state.Tx, orgID, oldName, newName string) error {
+	for _, role := range state.List[model.RoleRow](tx, model.OrderedRolesOf(orgID)) {
+		i := slices.Index(role.After, oldName)
+		if i < 0 || oldName == newName {
+			continue
+		}
+
+		renamed := *role
+		renamed.After = slices.Clone(role.After)
+		renamed.After[i] = newName
+		renamed.Version++
+		if err := state.Put(tx, &renamed); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

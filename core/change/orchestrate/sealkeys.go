@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -87,7 +87,7 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 	value, err := seal.OpenSetting(secrets, model.SealedPlace(model.SecretRef{Owner: o, Key: key}), text)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster secret seal",
-			key, err, plan.SecretPath(tx, model.SecretRef{Owner: o, Key: key}))
+			key, err, resolve.SecretPath(tx, model.SecretRef{Owner: o, Key: key}))
 	}
 
 	object, isObject := strings.CutPrefix(value, seal.ObjectPrefix)

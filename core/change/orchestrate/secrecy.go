@@ -1,8 +1,6 @@
 package orchestrate
 
 import (
-	"encoding/json"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -52,25 +50,6 @@ func ExposedSettings(tx *state.Tx, orgID string) (exposed []*model.SettingRow) {
 	exposed = append(exposed, revision.UnmarkedRestoredSecrets(tx)...)
 	slices.SortFunc(exposed, func(a, b *model.SettingRow) int { return strings.Compare(a.Key(), b.Key()) })
 	return slices.CompactFunc(exposed, func(a, b *model.SettingRow) bool { return a.Key() == b.Key() })
-}
-
-// KeepSecret marks settings from ExposedSettings as secret in their own schemas. The whole value becomes secret, even
-// if the parameter marked only a part of it.
-func KeepSecret(tx *state.Tx, exposed []*model.SettingRow) error {
-	for _, setting := range exposed {
-		row, ok := state.Edit[model.SettingRow](tx, setting.Key())
-		if !ok {
-			continue
-		}
-
-		row.Schema = model.SecretSchema(row.Schema)
-		row.Version++
-		if err := state.Put(tx, row); err != nil {
-			return err
-		}
-	}
-
-	return nil
 }
 
 // ParameterEdit is an application, platform or distribution before and after a transaction. New is nil if the
@@ -154,16 +133,6 @@ func organizationOwners(r state.Reader, orgID string) []string {
 		state.Keys[model.RoleRow](r, model.ObjectsOf(orgID)),
 		state.Keys[model.EnvironmentRow](r, model.ObjectsOf(orgID)),
 		state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))
-}
-
-// sameJSON reports whether two documents are equal as JSON. Two empty ones are equal.
-func sameJSON(a, b json.RawMessage) bool {
-	var x, y any
-	if len(a) == 0 || len(b) == 0 {
-		return len(a) == len(b)
-	}
-
-	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && reflect.DeepEqual(x, y)
 }
 
 // AddedLinks returns the link settings that a transaction creates or redirects.

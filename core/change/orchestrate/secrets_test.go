@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -26,7 +27,7 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 				Key:    "s",
 				Value:  json.RawMessage(`"` + marker + `"`),
 				Schema: json.RawMessage(`{"type": "string", "secret": true}`),
-			}, orchestrate.Trigger{})
+			}, delivery.Trigger{})
 
 		return err
 	})

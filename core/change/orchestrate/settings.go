@@ -6,7 +6,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -36,7 +37,7 @@ func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 // transaction writes nothing but settings.
 type settingWriter struct {
 	owner     model.Owner
-	chain     plan.Chain
+	chain     resolve.Chain
 	templated func() []model.TemplatedRow // loaded when the first value is checked
 	checker   jsonschema.Checker
 	above     map[string][]string // sorted setting keys of the owners above, by their ids; nil: look up single settings
@@ -50,7 +51,7 @@ const manySettings = 8
 func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
 	return settingWriter{
 		owner:     o,
-		chain:     plan.ChainOf(r, o),
+		chain:     resolve.ChainOf(r, o),
 		templated: sync.OnceValue(func() []model.TemplatedRow { return lookup.TemplatedFor(r, o) }),
 	}
 }
@@ -156,9 +157,9 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 
 	switch {
 	case doc.Hosts != "":
-		return true, p.fillHostList(tx, doc, old)
+		return true, delivery.FillHostList(tx, p.owner, doc, old)
 	case doc.Generate > 0:
-		doc.Value = generateSecret(tx, doc.Key, doc.Generate)
+		doc.Value = delivery.GenerateSecret(tx, doc.Key, doc.Generate)
 		doc.Schema = model.SecretSchema(doc.Schema)
 	case doc.Sealed != "":
 		// If the ciphertext is unchanged, the stored value is its result.
@@ -193,7 +194,7 @@ func checkValueBesideSource(doc *model.Setting, old *model.SettingRow) error {
 		return nil
 	case doc.Sealed != "" && doc.Sealed != old.Sealed:
 		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)
-	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)):
+	case doc.Hosts != "" && (old.Hosts == "" || !model.IsSameJSON(doc.Value, old.Value)):
 		// Compare the values only if the old one is a host list. Any other value may be a secret that the client is guessing.
 		return model.Errorf(model.Invalid,
 			"setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
@@ -242,12 +243,12 @@ func (p *settingWriter) keepSecret(tx *state.Tx, doc *model.Setting, old *model.
 // writeSettings runs write, which modifies the given keys of an owner, and records the request's options for them. If
 // t.Handlers is false, hosts get no tasks, and the files that now render differently are marked as not applied
 // (contract section 4.2).
-func writeSettings(tx *state.Tx, o model.Owner, keys []string, t Trigger, write func() error) error {
+func writeSettings(tx *state.Tx, o model.Owner, keys []string, t delivery.Trigger, write func() error) error {
 	if err := write(); err != nil || len(keys) == 0 {
 		return err
 	}
 
-	noteSettings(tx, o, keys, t)
+	delivery.NoteSettings(tx, o, keys, t)
 	if o.Level != model.LevelRole {
 		return nil
 	}
@@ -257,7 +258,7 @@ func writeSettings(tx *state.Tx, o model.Owner, keys []string, t Trigger, write 
 
 // replaceSetting stores a setting, and returns the new document.
 func replaceSetting(
-	tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t Trigger,
+	tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t delivery.Trigger,
 ) (model.Setting, error) {
 	var row *model.SettingRow
 	err := writeSettings(tx, o, []string{doc.Key}, t, func() (err error) {
@@ -285,7 +286,7 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 	}
 
 	// An edit that waits for promotion must not stop an environment's deployers from changing its settings.
-	promoted := revision.Head(r, revision.TrackOf(r, plan.DestinationOf(r, p.owner).EnvID))
+	promoted := revision.Head(r, revision.TrackOf(r, resolve.DestinationOf(r, p.owner).EnvID))
 	writer := newSettingWriter(promoted, p.owner)
 	return writer.checkNotFinalIn(promoted, key)
 }
@@ -312,7 +313,7 @@ func (p *settingWriter) checkNotFinalIn(r state.Reader, key string) error {
 			continue
 		}
 
-		if plan.IsFinal(r, row, p.chain.Templated) {
+		if resolve.IsFinal(r, row, p.chain.Templated) {
 			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below",
 				key, lookup.OwnerPath(r, above))
 		}
@@ -324,7 +325,7 @@ func (p *settingWriter) checkNotFinalIn(r state.Reader, key string) error {
 // CreateSetting creates a setting. The trigger decides what delivery sends to hosts. It can fail with an Invalid error,
 // a NotFound error if the owner does not exist, or a Conflict error if the setting exists, an inherited one is final,
 // or the owner is locked.
-func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (model.Setting, error) {
+func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t delivery.Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
 	}
@@ -339,7 +340,9 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 // UpdateSetting applies a JSON patch to a setting. The key cannot change. A secret that is omitted or sent masked keeps
 // its value. It can fail with a NotFound or Invalid error, or a Conflict error if an inherited setting is final, or the
 // owner is locked.
-func UpdateSetting(tx *state.Tx, owner model.Owner, key string, patch []byte, trigger Trigger) (model.Setting, error) {
+func UpdateSetting(
+	tx *state.Tx, owner model.Owner, key string, patch []byte, trigger delivery.Trigger,
+) (model.Setting, error) {
 	if err := checkOwner(tx, owner); err != nil {
 		return model.Setting{}, err
 	}
@@ -394,7 +397,7 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 }
 
 // DeleteSetting deletes a setting. It can fail with a NotFound error, or a Conflict error if the owner is locked.
-func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
+func DeleteSetting(tx *state.Tx, o model.Owner, key string, t delivery.Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
 	}
@@ -418,7 +421,9 @@ func deleteSetting(tx *state.Tx, owner model.Owner, key string) {
 // other settings. A handler for several of the keys runs only once, and masked secrets keep their values. It can fail
 // with an Invalid error, a NotFound error if the owner does not exist, or a Conflict error if an inherited setting is
 // final, or the owner is locked.
-func BulkSettings(tx *state.Tx, owner model.Owner, docs []model.Setting, noDelete bool, trigger Trigger) error {
+func BulkSettings(
+	tx *state.Tx, owner model.Owner, docs []model.Setting, noDelete bool, trigger delivery.Trigger,
+) error {
 	if err := checkOwner(tx, owner); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package orchestrate_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
@@ -16,30 +17,30 @@ func TestBadSettings(t *testing.T) {
 	o := w.Owner(model.LevelOrganization, w.Org)
 	w.Set(o, model.Setting{Key: "k", Value: coretest.Value("1")})
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
-		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "k"}, orchestrate.Trigger{})
+		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "k"}, delivery.Trigger{})
 		return err
 	})
 
 	w.Refused(model.Invalid, "reserved", func(tx *state.Tx) error {
-		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "_host"}, orchestrate.Trigger{})
+		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "_host"}, delivery.Trigger{})
 		return err
 	})
 
 	w.Refused(model.NotFound, `"x" not found`, func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateSetting(tx, o, "x", []byte(`{}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateSetting(tx, o, "x", []byte(`{}`), delivery.Trigger{})
 		return err
 	})
 
 	w.Refused(model.Invalid, "cannot change", func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"key":"l"}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"key":"l"}`), delivery.Trigger{})
 		return err
 	})
 
 	w.Refused(model.Invalid, "twice", func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: "a"}, {Key: "a"}}, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: "a"}, {Key: "a"}}, true, delivery.Trigger{})
 	})
 	w.Refused(model.NotFound, "not found", func(tx *state.Tx) error {
-		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, w.Env), "k", orchestrate.Trigger{})
+		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, w.Env), "k", delivery.Trigger{})
 	})
 }
 
@@ -55,7 +56,7 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 				return err
 			}
 
-			return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+			return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, delivery.Trigger{Handlers: true})
 		}
 	}
 
@@ -107,7 +108,7 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 			one := func(key string) func(tx *state.Tx) error {
 				return func(tx *state.Tx) error {
 					return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: key, Value: coretest.Value("1")}},
-						test.noDelete, orchestrate.Trigger{Handlers: true})
+						test.noDelete, delivery.Trigger{Handlers: true})
 				}
 			}
 
@@ -148,7 +149,7 @@ func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		for _, key := range []string{"own", "pass", "open"} {
 			if _, err := orchestrate.UpdateSetting(tx, o, key, []byte(`{"value":"********"}`),
-				orchestrate.Trigger{}); err != nil {
+				delivery.Trigger{}); err != nil {
 				return err
 			}
 		}
@@ -158,7 +159,7 @@ func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 				Key:    "own",
 				Value:  masked,
 				Schema: coretest.Value(`{"secret":true}`),
-			}}, true, orchestrate.Trigger{})
+			}}, true, delivery.Trigger{})
 	})
 
 	for key, want := range map[string]string{"own": `"deep"`, "pass": `"deep"`, "open": string(masked)} {
@@ -180,7 +181,7 @@ func TestErrorsOfSchemas(t *testing.T) {
 	} {
 		w.Refused(model.Invalid, want, func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, o,
-				model.Setting{Key: "k", Value: coretest.Value("1"), Schema: coretest.Value(schema)}, orchestrate.Trigger{})
+				model.Setting{Key: "k", Value: coretest.Value("1"), Schema: coretest.Value(schema)}, delivery.Trigger{})
 			return err
 		})
 	}
@@ -204,7 +205,7 @@ func TestSettingsOfALockedDistribution(t *testing.T) {
 	})
 
 	lock(true)
-	none := orchestrate.Trigger{}
+	none := delivery.Trigger{}
 	for what, write := range map[string]func(tx *state.Tx) error{
 		"create": func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "l", Value: coretest.Value("1")}, none)

@@ -1,7 +1,7 @@
 package orchestrate
 
 import (
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -18,9 +18,9 @@ func stampOfSetting(tx *state.Tx, owner model.Owner, doc *model.Setting, old *mo
 		old = &model.SettingRow{}
 	}
 
-	sealsNewValue := doc.Sealed != "" && doc.Sealed != old.Sealed && plan.IsHiddenFromAuthor(tx, owner)
-	if sealsNewValue || plan.HiddenSecrecy(tx, owner, doc.Key, doc.Schema).IsUnmasked(doc.Value) {
-		return plan.NewStamp(tx, old.Stamp)
+	sealsNewValue := doc.Sealed != "" && doc.Sealed != old.Sealed && resolve.IsHiddenFromAuthor(tx, owner)
+	if sealsNewValue || resolve.HiddenSecrecy(tx, owner, doc.Key, doc.Schema).IsUnmasked(doc.Value) {
+		return resolve.NewStamp(tx, old.Stamp)
 	}
 
 	return old.Stamp
@@ -29,11 +29,11 @@ func stampOfSetting(tx *state.Tx, owner model.Owner, doc *model.Setting, old *mo
 // stampTemplated gives an application, platform or distribution a new stamp if the request's author must not learn its
 // secrets, and reports whether it did. Call it if the request has sent a password or a secret default.
 func stampTemplated(tx *state.Tx, object model.TemplatedRow) bool {
-	if !plan.IsHiddenFromAuthor(tx, lookup.OwnerOfOrganizationID(object.Base().OrgID)) {
+	if !resolve.IsHiddenFromAuthor(tx, lookup.OwnerOfOrganizationID(object.Base().OrgID)) {
 		return false
 	}
 
-	object.State().Stamp = plan.NewStamp(tx, object.State().Stamp)
+	object.State().Stamp = resolve.NewStamp(tx, object.State().Stamp)
 	return true
 }
 

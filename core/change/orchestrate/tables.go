@@ -1,7 +1,8 @@
 package orchestrate
 
 import (
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -29,11 +30,11 @@ func Tables() []state.TableDef {
 
 // finish is the last step of every transaction that commits. It ensures that no machine receives a mask.
 func finish(tx *state.Tx) error {
-	if err := Deliver(tx); err != nil {
+	if err := delivery.Deliver(tx); err != nil {
 		return err
 	}
 
-	return plan.CheckCommittable(tx)
+	return resolve.CheckCommittable(tx)
 }
 
 // tables lists the tables other than fleetTables. Each entry says whether its rows are encrypted, whether writing them

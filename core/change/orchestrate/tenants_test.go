@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -59,9 +61,9 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"lock":   func(tx *state.Tx) error { return instances.LockMachine(tx, o, h, true) },
-		"forget": func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, o, h) },
+		"forget": func(tx *state.Tx) error { return delivery.DeleteMachine(tx, o, h) },
 		"application update": func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateApplication(tx, o, appID, []byte(`{"name":"x"}`), orchestrate.Trigger{Force: true})
+			_, err := orchestrate.UpdateApplication(tx, o, appID, []byte(`{"name":"x"}`), delivery.Trigger{Force: true})
 			return err
 		},
 		"application clone": func(tx *state.Tx) error {
@@ -110,32 +112,32 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"context edit": func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateContext(tx, o, h, "full", []byte(`{}`), orchestrate.Trigger{Force: true})
+			_, err := orchestrate.UpdateContext(tx, o, h, "full", []byte(`{}`), delivery.Trigger{Force: true})
 			return err
 		},
 		"uninstall": func(tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, o, h, "full", orchestrate.Trigger{})
+			return orchestrate.UninstallApplication(tx, o, h, "full", delivery.Trigger{})
 		},
 		"render": func(tx *state.Tx) error {
-			_, err := plan.RenderHostFile(tx, o, h, "full", "a", plan.SeeAll)
+			_, err := plan.RenderHostFile(tx, o, h, "full", "a", resolve.SeeAll)
 			return err
 		},
 		"origin": func(tx *state.Tx) error {
-			_, err := plan.Origin(tx, o, h, "full", "k")
+			_, err := resolve.Origin(tx, o, h, "full", "k")
 			return err
 		},
 		"changes": func(tx *state.Tx) error {
-			_, err := orchestrate.Changes(tx, o, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+			_, err := delivery.Changes(tx, o, h, delivery.ChangeFilter{Processed: true}, resolve.SeeAll)
 			return err
 		},
 		"change": func(tx *state.Tx) error {
-			_, err := orchestrate.GetChange(tx, o, h, 0, plan.SeeAll)
+			_, err := delivery.GetChange(tx, o, h, 0, resolve.SeeAll)
 			return err
 		},
-		"change delete":  func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, o, h, 0) },
-		"changes delete": func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, o, h, false) },
+		"change delete":  func(tx *state.Tx) error { return delivery.DeleteChange(tx, o, h, 0) },
+		"changes delete": func(tx *state.Tx) error { return delivery.DeleteChanges(tx, o, h, false) },
 		"retry": func(tx *state.Tx) error {
-			_, err := orchestrate.RetryChange(tx, o, h, 1, false)
+			_, err := delivery.RetryChange(tx, o, h, 1, false)
 			return err
 		},
 		"rebuild": func(tx *state.Tx) error {
@@ -159,7 +161,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"compliance": func(tx *state.Tx) error {
-			_, err := agents.ListDrift(tx, o, h, plan.SeeAll)
+			_, err := agents.ListDrift(tx, o, h, resolve.SeeAll)
 			return err
 		},
 	} {
@@ -192,15 +194,15 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 					return err
 				},
 				"create": func(tx *state.Tx) error {
-					_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "x"}, orchestrate.Trigger{})
+					_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "x"}, delivery.Trigger{})
 					return err
 				},
 				"update": func(tx *state.Tx) error {
-					_, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":2}`), orchestrate.Trigger{})
+					_, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":2}`), delivery.Trigger{})
 					return err
 				},
-				"delete": func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "k", orchestrate.Trigger{}) },
-				"bulk":   func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, o, nil, false, orchestrate.Trigger{}) },
+				"delete": func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "k", delivery.Trigger{}) },
+				"bulk":   func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, o, nil, false, delivery.Trigger{}) },
 				"impact": func(tx *state.Tx) error {
 					_, err := plan.Impact(tx, o, "k", coretest.All)
 					return err
@@ -252,7 +254,7 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		w.Reply("a2", "O1", agents.StepOutcome{OK: true})
 	})
 	w.Alert("a2", 1, w.DB.Now(), false, `{"mode":"1"}`)
-	if list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	if list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)
 	}
 

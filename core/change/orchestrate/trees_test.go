@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -18,7 +19,7 @@ const withTree = `{"name":"site","services":[{"name":"web","enabled":true}],"fil
 
 func patchApplication(w *coretest.World, appID, patch string) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), delivery.Trigger{})
 		return err
 	}
 }
@@ -173,7 +174,7 @@ func TestTreeWithThousandsOfFilesReachesItsHosts(t *testing.T) {
 
 	for _, upload := range [][]string{pairs, nil} {
 		w.Do(w.PutTree(id, upload...))
-		planAll(w)
+		w.PlanAll()
 		if got := strings.Count(w.TakeResources(h), "/s/f"); got != thousands {
 			t.Errorf("%d files are written or removed", got)
 		}

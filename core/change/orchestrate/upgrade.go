@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
@@ -38,7 +39,7 @@ func UpgradeAgent(
 	}
 
 	description := "Upgrade the agent to version " + version
-	return QueueChange(tx, hostID, plan.Draft{
+	return delivery.QueueChange(tx, hostID, plan.Draft{
 		Description: description,
 		Tasks: []model.Task{{
 			Description: description,

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -152,7 +152,7 @@ func checkParameters(k model.TemplatedRow) error {
 }
 
 // checkLinkCycle follows a link from target to target. It returns Invalid if the chain loops or is longer than
-// plan.MaxLinks. A link whose target does not exist is allowed. Call it after all settings are written, because they
+// resolve.MaxLinks. A link whose target does not exist is allowed. Call it after all settings are written, because they
 // may link to one another.
 func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 	var chain []*model.SettingRow
@@ -168,9 +168,9 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 		}
 
 		chain = append(chain, current)
-		if len(chain) > plan.MaxLinks {
+		if len(chain) > resolve.MaxLinks {
 			return model.Errorf(model.Invalid,
-				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
+				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, resolve.MaxLinks)
 		}
 
 		target, err := model.ParseLink(current.Link)
@@ -178,12 +178,12 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 			return nil //nolint:nilerr // a malformed link ends the chain, so there is no cycle
 		}
 
-		o, ok := plan.OwnerAt(r, target)
+		o, ok := resolve.OwnerAt(r, target)
 		if !ok || o.OrgID != current.Owner.OrgID {
 			return nil
 		}
 
-		current = plan.ActiveSetting(r, plan.ChainOf(r, o), target.Key)
+		current = resolve.ActiveSetting(r, resolve.ChainOf(r, o), target.Key)
 		if current != nil && len(current.References) > 0 {
 			return model.Errorf(model.Invalid, "setting %q: its link leads to a setting that contains a reference: "+
 				"link to the value itself", row.Name)

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -47,15 +48,16 @@ func (s *Scope) changesValue(was, is revision.View, installed *model.ContextRow)
 		return false
 	}
 
-	chainOf := ChainOf
+	chainOf := resolve.ChainOf
 	if len(s.places) > manyKeys {
-		chainOf = listedChain
+		chainOf = resolve.ListedChain
 	}
 
 	old := chainOf(was, lookup.OwnerOf(installed))
 	current := chainOf(is, lookup.OwnerOf(installed))
 	return slices.ContainsFunc(model.Union(keys), func(key string) bool {
-		return s.isForcedKey(is, installed, key) || valueAt(was, old, key) != valueAt(is, current, key)
+		return s.isForcedKey(is, installed, key) ||
+			resolve.Fingerprint(was, old, key) != resolve.Fingerprint(is, current, key)
 	})
 }
 

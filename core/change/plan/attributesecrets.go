@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/resourcetype"
@@ -63,7 +64,7 @@ func (re *Renderer) secretTextsOf(value, source any, results []templateResult) (
 
 	for _, result := range results {
 		var copied []string
-		if len(SecretOwners(result.read)) > 0 {
+		if len(resolve.SecretOwners(result.read)) > 0 {
 			var isCopy bool
 			if copied, isCopy = re.copiedSecrets(result); !isCopy {
 				continue
@@ -94,13 +95,13 @@ func (re *Renderer) copiedSecrets(result templateResult) (secrets []string, isCo
 	for key := range result.uses.Names {
 		// A computed default or a list item is itself the result of a template.
 		sources, isComputed := re.derived[key]
-		secrecy := re.marks.of(re.chain, key, nil)
-		if len(SecretOwners(sources)) > 0 || (isComputed && secrecy != nil) {
+		secrecy := re.marks.Of(re.chain, key)
+		if len(resolve.SecretOwners(sources)) > 0 || (isComputed && secrecy != nil) {
 			return nil, false
 		}
 
-		if setting, ok := resolveKey(re.r, re.chain, key, nil); ok {
-			setting, _ = re.chain.blindfolded(re.r, setting)
+		if setting, ok := re.chain.Get(re.r, key); ok {
+			setting, _ = re.chain.Blindfolded(re.r, setting)
 			secrets = append(secrets, secrecy.Texts(setting.Value)...)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -104,7 +105,7 @@ type level struct {
 
 // newMachineData resolves the settings of a host's platform and distribution, and renders the distribution's settings
 // that are templates. It returns an Invalid error if one cannot be rendered.
-func newMachineData(latest state.Reader, host *model.HostRow, see See, boot Boot) (*machineData, error) {
+func newMachineData(latest state.Reader, host *model.HostRow, see resolve.See, boot Boot) (*machineData, error) {
 	r := revision.ViewOf(latest, host.ID)
 	m := &machineData{r: r, host: host, boot: boot, distribution: level{vars: variables{}}}
 	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
@@ -274,9 +275,9 @@ func (m *machineData) isTemplate(key string) bool {
 func (m *machineData) rank(key string) int {
 	chain := m.distribution.chain
 	switch {
-	case chain.listed[model.SettingKey(chain.Owners[0].ID, key)] != nil:
+	case chain.Listed[model.SettingKey(chain.Owners[0].ID, key)] != nil:
 		return 2
-	case chain.listed[model.SettingKey(chain.Templated.Base().ID, key)] != nil,
+	case chain.Listed[model.SettingKey(chain.Templated.Base().ID, key)] != nil,
 		model.ParameterFor(chain.Templated, key) != nil:
 		return 1
 	}
@@ -366,7 +367,7 @@ func (m *machineData) fillSpellings() {
 // obtain every secret of the machine, so they are as secret as all of them together.
 func machineSources(r state.Reader, host *model.HostRow) []model.Source {
 	out := []model.Source{{Owner: lookup.OwnerOf(host), Secret: true}}
-	for _, o := range HostSecrets(r, host.ID) {
+	for _, o := range resolve.HostSecrets(r, host.ID) {
 		out = append(out, model.Source{Owner: o, Secret: true})
 	}
 
@@ -397,7 +398,9 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 //
 // It returns a NotFound error if the host has no platform or distribution as requested, and an Invalid error if a
 // setting cannot be rendered.
-func newMachineRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+func newMachineRenderer(
+	r state.Reader, host *model.HostRow, owner model.Owner, see resolve.See, boot Boot,
+) (*Renderer, error) {
 	m, err := newMachineData(r, host, see, boot)
 	if err != nil {
 		return nil, err
@@ -466,8 +469,8 @@ func networkBootExamples(r state.Reader, host *model.HostRow) variables {
 // withPublicError calls render with access to all secrets. Errors are shown to everyone who may read the host, and
 // could reveal a secret. So after a failure it renders again without secrets, and returns that error, or a generic one
 // that names what.
-func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, error)) (T, error) {
-	out, err := render(SeeAll, boot)
+func withPublicError[T any](what string, boot Boot, render func(resolve.See, Boot) (T, error)) (T, error) {
+	out, err := render(resolve.SeeAll, boot)
 	if err == nil {
 		return out, nil
 	}
@@ -485,7 +488,7 @@ func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, e
 // RenderForMachine renders a file with all secrets, for a driver or an installer. of is RenderPlatformFile or
 // RenderDistributionFile. Errors do not depend on secrets.
 func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string, boot Boot) ([]byte, error) {
-	return withPublicError(`file "`+file+`"`, boot, func(see See, boot Boot) ([]byte, error) {
+	return withPublicError(`file "`+file+`"`, boot, func(see resolve.See, boot Boot) ([]byte, error) {
 		return of(r, orgID, hostID, file, see, boot)
 	})
 }
@@ -493,7 +496,7 @@ func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string,
 // DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings. It
 // can fail with an Invalid error.
 func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
-	return withPublicError("a setting of the distribution", boot, func(see See, boot Boot) (variables, error) {
+	return withPublicError("a setting of the distribution", boot, func(see resolve.See, boot Boot) (variables, error) {
 		m, err := newMachineData(r, host, see, boot)
 		if err != nil {
 			return nil, err

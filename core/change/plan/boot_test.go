@@ -6,8 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -35,7 +37,7 @@ func TestFileLinksExpire(t *testing.T) {
 	link := func(digest string) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.CreateFileLink(tx, w.Org, h, lookup.OwnerOf(c), "ks", digest, plan.SeeAll)
+			_, err := orchestrate.CreateFileLink(tx, w.Org, h, lookup.OwnerOf(c), "ks", digest, resolve.SeeAll)
 			return err
 		})
 	}
@@ -72,7 +74,7 @@ func TestFileLinksExpire(t *testing.T) {
 	w.Do(use("many 69"))
 
 	// The URL of a file in a deleted context is invalid.
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DetachDistribution(tx, w.Org, h) })
 	w.Refused(model.NotFound, "expired or was used already", use("many 68"))
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, h) })
@@ -102,7 +104,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 
 	rendered := func() string {
 		t.Helper()
-		b, err := plan.RenderPlatformFile(w.DB.Local(), w.Org, h, "boot.ipxe", plan.SeeAll, plan.Boot{})
+		b, err := plan.RenderPlatformFile(w.DB.Local(), w.Org, h, "boot.ipxe", resolve.SeeAll, plan.Boot{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +132,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 			t.Errorf("from %s: %q", o.Level, got)
 		}
 
-		all, err := plan.ResolveAt(w.DB.Local(), lookup.OwnerOf(c))
+		all, err := resolve.ForDriver(w.DB.Local(), lookup.OwnerOf(c))
 		if err != nil || !strings.Contains(fmt.Sprintf("%+v", all), "From:organizations/Demo") {
 			t.Errorf("resolved %+v %v", all, err)
 		}
@@ -147,7 +149,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.DeleteSetting(tx, lookup.OwnerOf(p), "zone", orchestrate.Trigger{})
+		return orchestrate.DeleteSetting(tx, lookup.OwnerOf(p), "zone", delivery.Trigger{})
 	})
 	for _, o := range []model.Owner{
 		w.Owner(model.LevelOrganization, w.Org),
@@ -155,7 +157,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 		w.Owner(model.LevelHost, h),
 		lookup.OwnerOf(c),
 	} {
-		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "zone", orchestrate.Trigger{}) })
+		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "zone", delivery.Trigger{}) })
 	}
 
 	if got := rendered(); !strings.HasPrefix(got, "default big") {

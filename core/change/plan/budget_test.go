@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -53,7 +55,7 @@ func (w adapting) preview(r state.Reader, doc string) error {
 	draft, err := model.Decode[model.Application]([]byte(doc))
 	w.Must(err)
 	host, _ := state.Get[model.HostRow](r, w.HostID)
-	return coretest.Err(plan.PreviewApplication(r, host, "", &draft, plan.SeeAll))
+	return coretest.Err(plan.PreviewApplication(r, host, "", &draft, resolve.SeeAll))
 }
 
 func TestPreviewFailsWhenItsTemplatesExhaustTheBudgetTogether(t *testing.T) {
@@ -109,7 +111,7 @@ func TestExhaustedExpansionIsNotRepeatedAfterARestartUntilItsInputsChange(t *tes
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		return coretest.Err(orchestrate.UpdateSetting(tx, w.At, "width", []byte(`{"value": 2}`), orchestrate.Trigger{}))
+		return coretest.Err(orchestrate.UpdateSetting(tx, w.At, "width", []byte(`{"value": 2}`), delivery.Trigger{}))
 	})
 	w.Must(coretest.Err(plan.Expansion(revision.ViewOf(w.DB.Local(), w.HostID), installed)))
 }

@@ -3,8 +3,10 @@ package plan_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,14 +18,14 @@ const byRack = `{"format": 2, "name": "x", "parameters": [{"key": "rack", "value
 
 func setRack(hostID, rack string) coretest.Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.SetProperties(tx, hostID, []model.Property{{Key: "rack", Value: rack}})
+		return delivery.SetProperties(tx, hostID, []model.Property{{Key: "rack", Value: rack}})
 	}
 }
 
 func (w adapting) acceptFacts(app string) {
 	w.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, app,
-			[]byte("{}"), orchestrate.Trigger{Force: true}))
+			[]byte("{}"), delivery.Trigger{Force: true}))
 	})
 }
 
@@ -89,17 +91,17 @@ func TestExplanationEvaluatesDefaultsWithoutSecrets(t *testing.T) {
 		{"key": "n", "value": 1}, {"key": "workers", "value": "${_facts.cpus * n}"}, {"key": "url", "value": "db://${pw?base64}"},
 		{"key": "bad", "value": "${_facts.none}"}]}`)
 	w.set("n", "3")
-	explain := func(key string, see plan.See, parts ...string) {
+	explain := func(key string, see resolve.See, parts ...string) {
 		t.Helper()
 		e, err := plan.Explain(w.DB.Local(), w.Context(w.HostID, "x"), key, see)
 		w.Must(err)
 		w.ExpectJSON(e, parts...)
 	}
 
-	explain("workers", plan.SeeAll, `"key":"workers","value":6`, `"kind":"default","value":"${_facts.cpus * n}"`)
+	explain("workers", resolve.SeeAll, `"key":"workers","value":6`, `"kind":"default","value":"${_facts.cpus * n}"`)
 	explain("workers", func(o model.Owner, _ bool) bool { return o != w.At }, `"key":"workers","value":"********"`)
-	explain("url", plan.SeeAll, `"key":"url","value":"********"`)
-	explain("bad", plan.SeeAll, `"key":"bad","from"`, `"problem":"parameter bad: value: line 1`)
+	explain("url", resolve.SeeAll, `"key":"url","value":"********"`)
+	explain("bad", resolve.SeeAll, `"key":"bad","from"`, `"problem":"parameter bad: value: line 1`)
 }
 
 func TestImpactFollowsDefaultsConditionsAndLists(t *testing.T) {

@@ -7,8 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -48,7 +50,7 @@ func TestSavedSettingIsNotAppliedUntilItIsSentOrUndone(t *testing.T) {
 	for _, o := range []model.Owner{org, w.Owner(model.LevelEnvironment, w.Env), w.At, w.Context(w.HostID, "site")} {
 		w.Save(o, coretest.PlainSetting("port", "81"))
 		w.Expect(aBehind)
-		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "port", orchestrate.Trigger{}) })
+		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "port", delivery.Trigger{}) })
 		w.Expect(coretest.InSync)
 	}
 
@@ -77,7 +79,7 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 		}, "/etc/a: not applied: mode changed"},
 		"package": {func(w *coretest.Synced, tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID,
-				[]byte(`{"packages": [{"name": "vim"}]}`), orchestrate.Trigger{})
+				[]byte(`{"packages": [{"name": "vim"}]}`), delivery.Trigger{})
 			return err
 		}, "package vim: not applied: it is new"},
 		"deleted file": {func(w *coretest.Synced, tx *state.Tx) error {
@@ -85,7 +87,7 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 		},
 			"/etc/b: not applied: it was removed from the desired state"},
 		"uninstall": {func(w *coretest.Synced, tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, w.Org, w.HostID, "site", orchestrate.Trigger{})
+			return orchestrate.UninstallApplication(tx, w.Org, w.HostID, "site", delivery.Trigger{})
 		}, "service httpd: not applied: it was removed from the desired state"},
 	} {
 		for _, cancel := range []bool{false, true} {
@@ -94,13 +96,13 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 				w.Do(func(tx *state.Tx) error { return c.write(w, tx) })
 				if cancel {
 					w.Do(func(tx *state.Tx) error {
-						_, err := orchestrate.CancelChange(tx, w.Org, w.HostID, 1)
+						_, err := delivery.CancelChange(tx, w.Org, w.HostID, 1)
 						return err
 					})
 				}
 
-				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, w.HostID, 1) })
-				if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED") ||
+				w.Do(func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, w.HostID, 1) })
+				if got := w.Status(w.HostID, resolve.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED") ||
 					!strings.HasSuffix(got, c.want) {
 					t.Errorf("the host is %q, want %q", got, c.want)
 				}
@@ -118,7 +120,7 @@ func TestFailedRestartIsNotApplied(t *testing.T) {
 	w.Finish(w.HostID, 1)
 	w.Expect("ERROR NOT_APPLIED; service httpd: not applied: its restart in change 1 did not succeed")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
+		_, err := delivery.RetryChange(tx, w.Org, w.HostID, 1, false)
 		return err
 	})
 
@@ -149,7 +151,7 @@ func TestHostIsNotInSyncAfterRestoreLostItsChange(t *testing.T) {
 		})
 	}
 
-	if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got,
+	if got := w.Status(w.HostID, resolve.SeeAll); !strings.HasPrefix(got,
 		"READY NOT_APPLIED; /etc/a: not applied: the machine got changes that") {
 		t.Errorf("the host is %q", got)
 	}
@@ -191,7 +193,7 @@ func TestSettingOfManyHostsIsPendingUntilItIsPlanned(t *testing.T) {
 	}
 
 	work := func() {
-		for p := orchestrate.NewPlanner(w.DB); orchestrate.HasDeferredPlans(w.DB.Local()); {
+		for p := delivery.NewPlanner(w.DB); delivery.HasDeferredPlans(w.DB.Local()); {
 			if _, _, err := p.Step(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -225,7 +227,7 @@ func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, env, all, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, env, all, true, delivery.Trigger{Handlers: true})
 	})
 	for _, id := range state.Keys[model.HostRow](w.DB.Local(), model.ObjectsOf(w.Env)) {
 		w.Finish(id)
@@ -269,9 +271,9 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 		}
 
 		w.Finish(w.HostID, failing...)
-		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, w.HostID, true) })
+		w.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, w.HostID, true) })
 		same := maps.Equal(machine, described())
-		if got := w.Status(w.HostID, plan.SeeAll); (got == coretest.InSync) != same {
+		if got := w.Status(w.HostID, resolve.SeeAll); (got == coretest.InSync) != same {
 			t.Fatalf("round %d: the host is %q; its machine has the described files: %v", round, got, same)
 		}
 
@@ -324,7 +326,7 @@ func TestDiffMasksPresentAndFormerSecrets(t *testing.T) {
 		w.Set(w.At, secretSetting("pw", "hunter2"))
 		w.Finish(w.HostID)
 		w.Save(w.At, secretSetting("pw", "hunter3"))
-		v, err := plan.VersionsOf(w.DB.Local(), w.Org, w.HostID, "site", "a", plan.SeeAll)
+		v, err := plan.VersionsOf(w.DB.Local(), w.Org, w.HostID, "site", "a", resolve.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}

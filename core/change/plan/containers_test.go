@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -21,7 +21,7 @@ func planOf(w *coretest.Synced, entries ...string) string {
 		w.T.Fatal(err)
 	}
 
-	p, err := orchestrate.DryRun(w.T.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
+	p, err := orchestrate.DryRun(w.T.Context(), tx, func(*model.HostRow) bool { return true }, resolve.SeeAll)
 	if err != nil {
 		w.T.Fatal(err)
 	}

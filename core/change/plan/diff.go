@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -228,13 +229,13 @@ func (rec *recording) keysChangedSince(r state.Reader, old *recording) (changed 
 	to := rec.chain(r)
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(old.Settings)), maps.Keys(rec.Settings))
 	if old.App != rec.App {
-		keys = slices.Concat(from.keys(r), to.keys(r))
+		keys = slices.Concat(from.Keys(r), to.Keys(r))
 	}
 
 	for _, key := range model.Union(keys) {
 		_, isSet := rec.Settings[key]
 		isComparable := usageOf(r, rec.app).uses(key) && (!isSet || usageOf(r, old.app).uses(key))
-		if isComparable && valueAt(r, from, key) != valueAt(r, to, key) {
+		if isComparable && resolve.Fingerprint(r, from, key) != resolve.Fingerprint(r, to, key) {
 			changed = append(changed, key)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -31,7 +32,7 @@ type machineFile struct {
 // machineFiles renders the files of a host's platform and distribution as they would be for a new machine, with
 // placeholders for the addresses and the machine's ID. Values that the permission check see hides are masked. Errors
 // are stored with each file.
-func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
+func machineFiles(r state.Reader, h *model.HostRow, see resolve.See) (out []machineFile) {
 	// These placeholders stand for values that are known only when the machine is created.
 	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}, machineID: "00000000-0000-0000-0000-000000000000"}
 	add := func(k model.TemplatedRow, owner model.Owner) {
@@ -134,9 +135,9 @@ type HostPlan struct {
 	Baseline   Target        // what the host had been sent before the write
 	After      revision.View // the view after the write
 	Host       *model.HostRow
-	See        See  // what the caller may see; files never show secrets
-	Budget     *int // remaining bytes for diffs
-	NewMachine bool // the machine does not exist yet
+	See        resolve.See // what the caller may see; files never show secrets
+	Budget     *int        // remaining bytes for diffs
+	NewMachine bool        // the machine does not exist yet
 
 	applied map[resourceKey]*model.Task // read on first use
 	sides   map[string][2]*side         // results of sidesOf
@@ -312,14 +313,14 @@ func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
 	}
 
 	uses := usesOf(o.After, after.app, file)
-	marked := newMarks(o.After, o.Host.OrgID)
-	for _, setting := range after.chain.resolve(o.After) {
-		if !uses.Reads(setting.Key) || marked.of(after.chain, setting.Key, nil) == nil {
+	marked := resolve.NewMarks(o.After, o.Host.OrgID)
+	for _, setting := range after.chain.All(o.After) {
+		if !uses.Reads(setting.Key) || marked.Of(after.chain, setting.Key) == nil {
 			continue
 		}
 
-		earlier, _ := resolveKey(o.Before, before.chain, setting.Key, nil)
-		if usageOf(o.Before, before.chain.application()).uses(setting.Key) && earlier.version != setting.version {
+		earlier, _ := before.chain.Get(o.Before, setting.Key)
+		if usageOf(o.Before, before.chain.Application()).uses(setting.Key) && earlier.Version != setting.Version {
 			keys = append(keys, setting.Key)
 		}
 	}
@@ -371,7 +372,7 @@ func (o *HostPlan) text(s *side, task *model.Task) ([]byte, bool, error) {
 	}
 
 	if s.renderer == nil {
-		s.renderer = s.chain.renderer(s.view, o.Host, o.masked)
+		s.renderer = newChainRenderer(s.view, o.Host, s.chain, o.masked)
 	}
 
 	app := s.app
@@ -404,7 +405,7 @@ func (o *HostPlan) text(s *side, task *model.Task) ([]byte, bool, error) {
 // side is an application on the host, either as it was sent or as it is after the write.
 type side struct {
 	view     revision.View
-	chain    Chain
+	chain    resolve.Chain
 	app      *model.ApplicationRow // expanded
 	renderer *Renderer             // created on first use
 }
@@ -423,7 +424,7 @@ func (o *HostPlan) sidesOf(task *model.Task) (before, after *side) {
 
 	if installed, ok := state.Find[model.ContextRow](o.After, model.ContextOf(o.Host.ID, task.AppID)); ok {
 		if app, ok := ApplicationOn(o.After, installed); ok {
-			after = &side{view: o.After, chain: listedChain(o.After, lookup.OwnerOf(installed)), app: app}
+			after = &side{view: o.After, chain: resolve.ListedChain(o.After, lookup.OwnerOf(installed)), app: app}
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -106,7 +107,8 @@ func (e edit) changes(key string) bool {
 
 	old := e.before.renderer()
 	cur := e.after.renderer()
-	return !bytes.Equal(old.defaults[key], cur.defaults[key]) || (!e.byMachine && len(SecretOwners(cur.derived[key])) > 0)
+	return !bytes.Equal(old.defaults[key], cur.defaults[key]) ||
+		(!e.byMachine && len(resolve.SecretOwners(cur.derived[key])) > 0)
 }
 
 // unchangedFiles returns the files whose declaration and template are unchanged, that read none of the keys, and that

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -111,7 +112,7 @@ func (re *Renderer) entry(
 		// size limit.
 		afterRender := func(result templateResult, err error) error {
 			results = append(results, result)
-			if secretOwners := SecretOwners(result.read); len(secretOwners) > 0 {
+			if secretOwners := resolve.SecretOwners(result.read); len(secretOwners) > 0 {
 				secret = true
 				owners = model.AddOwners(owners, secretOwners)
 				secrets.Texts = append(secrets.Texts, re.secretsIn(result.text, result.uses)...)
@@ -182,7 +183,7 @@ func (re *Renderer) attribute(
 func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string) {
 	keys := slices.Sorted(maps.Keys(uses.Names))
 	if re.compiled != nil { // items and defaults may contain any of them
-		keys = re.chain.keys(re.r)
+		keys = re.chain.Keys(re.r)
 	}
 
 	_ = re.budget.Spend(freemarker.Cost{Steps: 4 * len(keys)}) // the next rendering checks it
@@ -191,9 +192,9 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 			continue
 		}
 
-		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
-			e, _ = re.chain.blindfolded(re.r, e)
-			found = append(found, re.marks.of(re.chain, key, nil).Texts(e.Value)...)
+		if e, ok := re.chain.Get(re.r, key); ok {
+			e, _ = re.chain.Blindfolded(re.r, e)
+			found = append(found, re.marks.Of(re.chain, key).Texts(e.Value)...)
 		}
 	}
 

@@ -7,8 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -24,7 +26,7 @@ func entry(resourceType, name, attributes string, more ...string) string {
 func withEntries(w *coretest.Synced, entries ...string) func(*state.Tx) error {
 	return func(tx *state.Tx) error {
 		patch := `{"resources": [` + strings.Join(entries, ", ") + `]}`
-		_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID, []byte(patch), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID, []byte(patch), delivery.Trigger{})
 		return err
 	}
 }
@@ -135,7 +137,7 @@ func TestSecretsInEntriesAreNotShown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	p, err := orchestrate.DryRun(t.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
+	p, err := orchestrate.DryRun(t.Context(), tx, func(*model.HostRow) bool { return true }, resolve.SeeAll)
 	shown := strings.ToLower(string(model.ToJSON(p)))
 	for _, want := range []string{`+password: ********\n+port: 80`, `type \"***\" is not known`, "verbatim"} {
 		if err != nil || !strings.Contains(shown, want) || strings.Contains(shown, "hunter2") {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -22,13 +23,12 @@ import (
 
 // compiled holds the parsed templates of a format 2 application. All hosts share it.
 type compiled struct {
-	templates  map[string]parsed             // templates in fields and defaults, by their text
-	uses       freemarker.Uses               // variables that those templates read, and the keys of parameters
-	fields     freemarker.Uses               // variables that the fields alone read, which decide what is declared
-	defaults   map[string]freemarker.Uses    // variables that each default that is a template reads, by key
-	schemas    map[string]*jsonschema.Schema // by key
-	text       string                        // the templates that read facts
-	namesFacts bool                          // true if text names every fact that the templates read
+	templates map[string]parsed             // templates in fields and defaults, by their text
+	uses      freemarker.Uses               // variables that those templates read, and the keys of parameters
+	fields    freemarker.Uses               // variables that the fields alone read, which decide what is declared
+	defaults  map[string]freemarker.Uses    // variables that each default that is a template reads, by key
+	schemas   map[string]*jsonschema.Schema // by key
+	usage     *usage                        // of all those templates
 
 	orgID    string
 	digest   string          // of the application's document
@@ -119,18 +119,10 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[model.AcceptedSystemsKey] = true
 	}
 
-	// Facts describe a machine, and the cache key should include only the ones that the templates read. namesFacts says
-	// that searching c.text finds them all. That requires every access to have the form _facts.NAME, with no dynamic
-	// lookups (uses.Any) and no backslash escapes that could disguise a name.
-	c.text = strings.Join(readFacts, "\n")
-	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) &&
-		!strings.Contains(c.text, `\`)
+	c.usage = templateUsage(strings.Join(readFacts, "\n"), c.uses)
 	c.cost = budget.Used()
 	return c
 }
-
-// namedFact matches the beginning of a fact that a template reads by its name.
-var namedFact = regexp.MustCompile(FactsVariable + `\.\w`)
 
 // clock matches the special variable with the current time.
 var clock = regexp.MustCompile(`(^|[^\w)\]])\.now\b`)
@@ -264,8 +256,8 @@ func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, e
 		return app.Unexpanded(), nil
 	}
 
-	chain := listedChain(r, lookup.OwnerOf(ctx))
-	expanded, err := expandFor(r, host, app, chain, SeeAll)
+	chain := resolve.ListedChain(r, lookup.OwnerOf(ctx))
+	expanded, err := expandFor(r, host, app, chain, resolve.SeeAll)
 	if err != nil {
 		return expanded, err
 	}
@@ -275,9 +267,9 @@ func Expansion(r revision.View, ctx *model.ContextRow) (*model.ApplicationRow, e
 
 // checkExpansion completes Expansion with the checks that depend on the host's other applications and on its machine.
 func checkExpansion(
-	r revision.View, host *model.HostRow, expanded *model.ApplicationRow, chain Chain,
+	r revision.View, host *model.HostRow, expanded *model.ApplicationRow, chain resolve.Chain,
 ) (*model.ApplicationRow, error) {
-	app := chain.application()
+	app := chain.Application()
 	if err := checkFollowers(r, host, expanded); err != nil {
 		return app.Unexpanded(), err
 	}
@@ -320,7 +312,7 @@ func Installed(r revision.View, orgID, hostID, appName string) (*model.ContextRo
 //
 // On failure it returns the application without resources and an Invalid error.
 func expandFor(
-	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See,
+	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain resolve.Chain, see resolve.See,
 ) (*model.ApplicationRow, error) {
 	chain.Templated = app
 	renderer, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
@@ -335,7 +327,7 @@ func expandFor(
 	}
 
 	// Hosts that agree on every value that the templates read share one cached result.
-	inputs := templates.inputs(chain.hostVariable(r, host), app, renderer.withUnresolved(vars), renderer.defaults, facts)
+	inputs := templates.inputs(hostSeenBy(r, chain, host), app, renderer.withUnresolved(vars), renderer.defaults, facts)
 	key := expansionKey{compiledKey{app, app.Version}, inputs}
 	result, ok := state.NodeCache(r).Get(key).(expansion)
 	if !ok {
@@ -383,7 +375,9 @@ func expansionFailure(app *model.ApplicationRow, host *model.HostRow, err error)
 
 // inputs returns a digest of everything that an expansion may depend on: the application, and the settings, computed
 // defaults, facts and host attributes that its templates read. It is the same on every node.
-func (c *compiled) inputs(host hostVariable, app *model.ApplicationRow, vars, defaults, facts variables) string {
+func (c *compiled) inputs(
+	host resolve.HostAttributes, app *model.ApplicationRow, vars, defaults, facts variables,
+) string {
 	digest := sha256.New()
 	fmt.Fprintln(digest, c.digest)
 
@@ -409,7 +403,7 @@ func (c *compiled) inputs(host hostVariable, app *model.ApplicationRow, vars, de
 	checksSystem := dependsOnSystem(&app.Document)
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
 		decidesCompatibility := checksSystem && identifiesSystem(name)
-		if !c.namesFacts || decidesCompatibility || strings.Contains(c.text, FactsVariable+"."+name) {
+		if decidesCompatibility || c.usage.readsFact(name) {
 			fmt.Fprintf(digest, "fact %q=%s\n", name, facts[name])
 		}
 	}

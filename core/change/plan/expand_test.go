@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
@@ -59,12 +61,12 @@ func (w adapting) report(facts string) {
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(facts))
 	})
 
-	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
+	w.Must(delivery.PlanFacts(w.T.Context(), w.DB, nil))
 }
 
 func (w adapting) aMinuteLater() {
 	w.Advance(time.Minute)
-	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
+	w.Must(delivery.PlanFacts(w.T.Context(), w.DB, nil))
 }
 
 func (w adapting) set(key, value string) {
@@ -102,14 +104,14 @@ func (w adapting) renders(app, file, want string) {
 
 func (w adapting) hasStatus(text string) {
 	w.T.Helper()
-	if got := w.Status(w.HostID, plan.SeeAll); !strings.Contains(got, text) {
+	if got := w.Status(w.HostID, resolve.SeeAll); !strings.Contains(got, text) {
 		w.T.Fatalf("the host is %q, want %q", got, text)
 	}
 }
 
 func (w adapting) uninstall(app string) {
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, w.HostID, app, orchestrate.Trigger{Handlers: true})
+		return orchestrate.UninstallApplication(tx, w.Org, w.HostID, app, delivery.Trigger{Handlers: true})
 	})
 }
 
@@ -117,7 +119,7 @@ func (w adapting) write(doc string) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.WriteApplication(tx, w.Org, w.AppID,
-			[]byte(doc), orchestrate.Trigger{Handlers: true}))
+			[]byte(doc), delivery.Trigger{Handlers: true}))
 	})
 }
 
@@ -218,7 +220,7 @@ func TestChangedFactNeverReleases(t *testing.T) {
 	w = upgraded()
 	w.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, "postgresql",
-			[]byte("{}"), orchestrate.Trigger{Force: true}))
+			[]byte("{}"), delivery.Trigger{Force: true}))
 	})
 
 	if got := w.Steps(w.HostID); !strings.Contains(got, "apply packages postgresql-17") ||
@@ -268,7 +270,7 @@ func TestExpansionKeepsTypesAndTreatsSettingsAsData(t *testing.T) {
 		"handlers": [{"on": ["text"], "do": [{"action": "restart", "resource": "service://s-${item}"}]}]}`)
 	w.set("text", `"${uid}"`)
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
-	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
+	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, resolve.SeeAll)
 	w.Must(err)
 	w.ExpectJSON(doc, `"users":[{"groups":["a","b","c"],"name":"u900","system":true,"uid":900}]`,
 		`"packages":[{"name":"p","risky":{"timeout":900},"version":"900"},{"name":"q",`,
@@ -296,7 +298,7 @@ func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
 	w.renders("x", "url", "db://hunter22")
 	w.renders("x", "key[ann]", "k-ann")
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
-	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
+	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, resolve.SeeAll)
 	if text := string(model.ToJSON(doc)); err != nil || strings.Contains(text, "hunter22") ||
 		strings.Contains(text, "k-ann") {
 		t.Errorf("the preview is %s, %v", text, err)
@@ -369,7 +371,7 @@ func FuzzExpand(f *testing.F) {
 			rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(host), Name: key, Value: []byte(value)})
 		}
 
-		if _, err := plan.PreviewApplication(rows, host, "", &doc, plan.SeeAll); err != nil &&
+		if _, err := plan.PreviewApplication(rows, host, "", &doc, resolve.SeeAll); err != nil &&
 			model.CodeOf(err) == model.Internal {
 			t.Error(err)
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -48,7 +48,7 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 		runtime.GC()
 		began := processorTime(t)
 		w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: coretest.Value("81")})
-		for planner, more := orchestrate.NewPlanner(w.DB), true; more; {
+		for planner, more := delivery.NewPlanner(w.DB), true; more; {
 			var err error
 			_, more, err = planner.Step(t.Context())
 			w.Must(err)

@@ -3,6 +3,7 @@ package plan_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
@@ -34,7 +35,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 	}
 	retry := func(num int, skip bool) func(failedHost) {
 		return act(func(tx *state.Tx, w failedHost) error {
-			_, err := orchestrate.RetryChange(tx, w.Org, w.h, num, skip)
+			_, err := delivery.RetryChange(tx, w.Org, w.h, num, skip)
 			return err
 		})
 	}
@@ -46,7 +47,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 	})
 
 	uninstall := act(func(tx *state.Tx, w failedHost) error {
-		return orchestrate.UninstallApplication(tx, w.Org, w.h, "full", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, w.h, "full", delivery.Trigger{})
 	})
 	upload := func(w failedHost) { w.Content(w.app, "b", "other") }
 	applyFile := act(func(tx *state.Tx, w failedHost) error {
@@ -58,7 +59,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 	})
 
 	remove := func(num int) func(failedHost) {
-		return act(func(tx *state.Tx, w failedHost) error { return orchestrate.DeleteChange(tx, w.Org, w.h, num) })
+		return act(func(tx *state.Tx, w failedHost) error { return delivery.DeleteChange(tx, w.Org, w.h, num) })
 	}
 
 	// In the installation, change 0, the packages and all later tasks failed, including the script.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -35,7 +36,7 @@ type version struct {
 // It returns a NotFound error if the file does not exist, and a Forbidden error if it reads settings that the
 // permission check see hides. It returns an Invalid error if the application cannot be expanded, or if the file cannot
 // be rendered and was never applied.
-func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
+func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see resolve.See) (*FileVersions, error) {
 	r := revision.ViewOf(latest, hostID)
 	installed, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
@@ -78,7 +79,7 @@ func VersionsOf(latest state.Reader, orgID, hostID, appName, file string, see Se
 	}
 
 	versions.mask.secrets = KnownSecrets(r, hostID)
-	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
+	if len(resolve.SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		// A template can transform a secret, so its value is not enough to find it. Render again with masks to see which
 		// lines change.
 		public, _, err := newRenderer(r, host, lookup.OwnerOf(installed),

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -52,31 +53,31 @@ func TestWhoseHandlersRun(t *testing.T) {
 		}
 	}
 
-	change := func(v string, tr orchestrate.Trigger) {
+	change := func(v string, tr delivery.Trigger) {
 		w.Do(func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, env,
 				[]model.Setting{{Key: "port", Value: coretest.Value(v)}, {Key: "other", Value: coretest.Value(v)}}, true, tr)
 		})
 	}
 
-	change("1", orchestrate.Trigger{Handlers: true})
+	change("1", delivery.Trigger{Handlers: true})
 	expect("environment", one, one)
-	change("1", orchestrate.Trigger{Handlers: true})
+	change("1", delivery.Trigger{Handlers: true})
 	expect("same value", "", "")
-	change("1", orchestrate.Trigger{Handlers: true, Force: true})
+	change("1", delivery.Trigger{Handlers: true, Force: true})
 	expect("same value by force", one, one)
-	change("2", orchestrate.Trigger{})
+	change("2", delivery.Trigger{})
 	expect("without handlers", "", "")
 	w.Set(w.Owner(model.LevelHost, h2), model.Setting{Key: "port", Value: coretest.Value("9")})
 	expect("host", "", one)
-	change("3", orchestrate.Trigger{Handlers: true})
+	change("3", delivery.Trigger{Handlers: true})
 	expect("overridden at h2", one, "")
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, h2), "port", orchestrate.Trigger{Handlers: true})
+		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, h2), "port", delivery.Trigger{Handlers: true})
 	})
 	expect("override deleted", "", one)
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, env, nil, false, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, env, nil, false, delivery.Trigger{Handlers: true})
 	})
 	expect("all deleted: the default holds", one, one)
 }

@@ -20,7 +20,8 @@ func (t *Transition) Holds(obstacle error) map[string]model.HeldFacts {
 
 		s := t.step(in)
 		if why := s.holdReason(obstacle); why != "" {
-			holds[t.installed(in.AppID).ID] = model.HeldFacts{Why: why, Values: s.earlierProperties()}
+			properties := s.old.ChangedProperties(t.View, &s.current.Inputs)
+			holds[t.installed(in.AppID).ID] = model.HeldFacts{Why: why, Values: properties}
 		}
 	}
 
@@ -68,36 +69,6 @@ func (s step) firstDropped(expanded *model.ApplicationRow) string {
 	}
 
 	return ""
-}
-
-// earlierProperties returns the earlier values of the settings whose property has changed, by propertyKey.
-func (s step) earlierProperties() map[string]string {
-	values := map[string]string{}
-	for key, setting := range s.current.Settings {
-		old := s.old.activeSetting(key)
-		if setting.Property != "" && old != nil && string(old.Value) != string(s.current.activeSetting(key).Value) {
-			values[propertyKey(key, setting.Property)] = string(old.Value)
-		}
-	}
-
-	return values
-}
-
-// propertyKey returns the key under which a held property value is stored. It includes the property, so the hold ends
-// when a user points the setting elsewhere.
-func propertyKey(key, property string) string { return key + " " + property }
-
-// heldValue returns the earlier value that the application of a chain keeps for a setting that reads a property.
-func (c Chain) heldValue(r state.Reader, e Effective) (value string, held bool) {
-	if e.property == "" || c.templateOf() == nil || len(c.Owners) == 0 {
-		return "", false
-	}
-
-	if row, ok := state.Get[model.FactsRow](r, c.host); ok {
-		value, held = row.Held[c.Owners[0].ID].Values[propertyKey(e.Key, e.property)]
-	}
-
-	return value, held
 }
 
 // heldFactsReason returns why a context keeps earlier facts, or "".

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -104,7 +105,7 @@ func (p *planner) literalSecrets() SecretSet {
 		case *model.UserResource:
 			isSecret = res.Password != "" && model.BindingOf(res).Secret == ""
 		case *model.Entry:
-			isSecret = hasSecretAttribute(*res)
+			isSecret = resolve.HasSecretAttribute(*res)
 		}
 
 		if isSecret {
@@ -126,12 +127,12 @@ type secretSetting struct {
 // secretSettings returns the secret settings that the current application could read, by key. It omits the empty and
 // the generated ones. A setting with references has one element for each of its secret parts.
 func (p *planner) secretSettings() map[string][]secretSetting {
-	chain := listedChain(p.r, lookup.OwnerOf(p.ctx))
-	marked := newMarks(p.r, p.host.OrgID)
+	chain := resolve.ListedChain(p.r, lookup.OwnerOf(p.ctx))
+	marked := resolve.NewMarks(p.r, p.host.OrgID)
 	settings := map[string][]secretSetting{}
-	for _, setting := range chain.resolve(p.r) {
-		for _, part := range setting.pieces() {
-			secrecy, _ := marked.ofSetting(chain, part.Key, nil)
+	for _, setting := range chain.All(p.r) {
+		for _, part := range setting.Pieces() {
+			secrecy, _ := marked.OfSetting(chain, part.Key, nil)
 			if texts := secrecy.Texts(part.Value); len(texts) > 0 && !p.isGenerated(part) {
 				secret := secretSetting{ownerID: part.Owner.ID, value: part.Value, texts: texts}
 				settings[setting.Key] = append(settings[setting.Key], secret)
@@ -143,7 +144,7 @@ func (p *planner) secretSettings() map[string][]secretSetting {
 }
 
 // isGenerated reports whether a setting belongs to the host, and is for a parameter whose values are generated.
-func (p *planner) isGenerated(setting Effective) bool {
+func (p *planner) isGenerated(setting resolve.Effective) bool {
 	return setting.Owner.ID == p.host.ID &&
 		slices.ContainsFunc(*p.unexpanded.ParameterList(), func(param model.Parameter) bool {
 			return param.Key == setting.Key && param.Generate > 0

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -101,7 +102,7 @@ func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 // hasTargetValue reports whether row is the changed setting, or leads to it through links within the organization. row
 // may be nil.
 func (x *impact) hasTargetValue(row *model.SettingRow) bool {
-	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= MaxLinks; {
+	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= resolve.MaxLinks; {
 		if row.Key() == x.target {
 			return true
 		}
@@ -116,12 +117,12 @@ func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 			return false
 		}
 
-		owner, ok := OwnerAt(x.r, target)
+		owner, ok := resolve.OwnerAt(x.r, target)
 		if !ok || owner.OrgID != row.Owner.OrgID {
 			return false
 		}
 
-		row = ActiveSetting(x.r, ChainOf(x.r, owner), target.Key)
+		row = resolve.ActiveSetting(x.r, resolve.ChainOf(x.r, owner), target.Key)
 	}
 
 	return false
@@ -129,15 +130,15 @@ func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 
 // affectedKeys returns the keys that have the changed value at an owner.
 func (x *impact) affectedKeys(o model.Owner) []string {
-	c := ChainOf(x.r, o)
+	c := resolve.ChainOf(x.r, o)
 	var out []string
 	for _, key := range x.keys {
-		row := ActiveSetting(x.r, c, key)
+		row := resolve.ActiveSetting(x.r, c, key)
 		isAffected := x.hasTargetValue(row)
 		if row != nil && len(row.References) > 0 {
-			e, _ := resolveKey(x.r, c, key, nil)
-			isAffected = isAffected || slices.ContainsFunc(e.pieces(), func(part Effective) bool {
-				return x.hasTargetValue(ActiveSetting(x.r, c, part.Key))
+			e, _ := c.Get(x.r, key)
+			isAffected = isAffected || slices.ContainsFunc(e.Pieces(), func(part resolve.Effective) bool {
+				return x.hasTargetValue(resolve.ActiveSetting(x.r, c, part.Key))
 			})
 		}
 

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -33,7 +34,7 @@ func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string
 	})
 
 	// The stamps keep an author from storing a guess and then watching whether a plan's ID stays the same.
-	inputs := []string{state.Digest(text), committedStamp(app.Stamp)}
+	inputs := []string{state.Digest(text), resolve.CommittedStamp(app.Stamp)}
 	inTemplate := func(string) bool { return false }
 	if expanded, ok := ApplicationOn(r, installation); ok && task.Type == model.TypeFiles {
 		if f := expanded.Document.File(task.Origin.Name); f != nil {
@@ -56,9 +57,9 @@ func InputsDigest(r revision.View, host *model.HostRow, task *model.Task) string
 		inputs = append(inputs, FactsDigest(r, host.ID, installation.ID))
 	}
 
-	for _, e := range listedChain(r, lookup.OwnerOf(installation)).resolve(r) {
+	for _, e := range resolve.ListedChain(r, lookup.OwnerOf(installation)).All(r) {
 		if isMentioned(e.Key) {
-			inputs = append(inputs, e.Key, string(e.Value), committedStamp(e.stamp))
+			inputs = append(inputs, e.Key, string(e.Value), resolve.CommittedStamp(e.Stamp))
 		}
 	}
 

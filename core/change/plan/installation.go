@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -11,7 +12,7 @@ import (
 // unfinishedInstallations returns the IDs of the applications whose installation on a host has not succeeded yet.
 func unfinishedInstallations(r state.Reader, hostID string) []string {
 	// Every result writes this row. The ones that matter here also write the host's failed changes, which are tracked.
-	if applied, ok := state.Get[model.AppliedRow](untracked(r), hostID); ok {
+	if applied, ok := state.Get[model.AppliedRow](revision.Untracked(r), hostID); ok {
 		return applied.Unfinished
 	}
 
@@ -22,7 +23,7 @@ func unfinishedInstallations(r state.Reader, hostID string) []string {
 func isInstallationDue(r state.Reader, hostID, appID string) bool {
 	installs := func(change *model.Change) bool { return slices.Contains(change.Installs, appID) }
 	return slices.Contains(unfinishedInstallations(r, hostID), appID) &&
-		!slices.ContainsFunc(state.List[model.Change](untracked(r), model.OpenChangesOf(hostID)), installs)
+		!slices.ContainsFunc(state.List[model.Change](revision.Untracked(r), model.OpenChangesOf(hostID)), installs)
 }
 
 func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) bool {

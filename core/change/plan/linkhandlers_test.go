@@ -3,6 +3,7 @@ package plan_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/lookup"
@@ -48,7 +49,7 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		return err
 	}
 
-	forget := func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, back(tx)) }
+	forget := func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, back(tx)) }
 	remove := func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, back(tx)) }
 	move := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -20,29 +21,12 @@ func MissingSecrets(r revision.View, ctx *model.ContextRow) (missing []model.Par
 	}
 
 	for _, p := range app.Document.Parameters {
-		if p.Generate > 0 && ActiveSetting(r, ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil {
+		if p.Generate > 0 && resolve.ActiveSetting(r, resolve.ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil {
 			missing = append(missing, p)
 		}
 	}
 
 	return missing
-}
-
-// assumeGenerated adds a masked placeholder for each secret that installing the chain's application would generate. The
-// chain must come from listedChain.
-func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
-	for _, p := range *c.Templated.ParameterList() {
-		if p.Generate > 0 && ActiveSetting(r, c, p.Key) == nil {
-			row := &model.SettingRow{
-				Owner:  lookup.OwnerOf(host),
-				Name:   p.Key,
-				Value:  []byte(lookup.Mask),
-				Schema: model.SecretSchema(nil),
-			}
-
-			c.listed[row.Key()] = row
-		}
-	}
 }
 
 // checkEmptyLists keeps a host list (a setting that Muster fills with the hosts matching a selector) from removing
@@ -51,7 +35,9 @@ func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 // lacks or declares absent.
 //
 // The error makes the expansion fail, which stops every kind of plan until the list has a host again.
-func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain Chain) error {
+func checkEmptyLists(
+	r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain resolve.Chain,
+) error {
 	key := decidingEmptyList(r, app, chain)
 	if key == "" {
 		return nil
@@ -96,9 +82,9 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 }
 
 // decidingEmptyList returns the alphabetically first key whose value is an empty list of hosts that a field of the
-// application may read, or "". The chain must come from listedChain.
-func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (first string) {
-	for _, s := range chain.listed {
+// application may read, or "". The chain must come from ListedChain.
+func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain resolve.Chain) (first string) {
+	for _, s := range chain.Listed {
 		mayHaveList := s.Hosts != "" || s.Link != "" || len(s.References) > 0
 		key := s.BaseKey()
 		if !mayHaveList || (first != "" && key >= first) {
@@ -110,7 +96,7 @@ func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (
 			continue
 		}
 
-		if e, _ := resolveKey(r, chain, key, nil); e.hasEmptyList() {
+		if e, _ := chain.Get(r, key); e.HasEmptyList() {
 			first = key
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
@@ -25,7 +25,7 @@ func expectCompleteManifest(w *coretest.World, app string) {
 	w.Do(func(tx *state.Tx) error {
 		return inventory.Put(tx, w.HostRow(hostID), model.DocumentFacts, model.ToJSON(systems.Supported()[0].SampleFacts()))
 	})
-	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
+	w.Must(delivery.PlanFacts(w.T.Context(), w.DB, nil))
 	w.Do(w.Install(hostID, app))
 
 	view := revision.ViewOf(w.DB.Local(), hostID)

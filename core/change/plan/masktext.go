@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -68,9 +69,9 @@ const maxFormerSecrets = 64
 
 // secretHistory returns the former secret values of a host, the oldest first, and then the present ones.
 func secretHistory(r state.Reader, h *model.HostRow) []string {
-	present := model.Union(secretTexts(revision.ViewOf(r, h.ID), h))
+	present := model.Union(resolve.SecretTexts(revision.ViewOf(r, h.ID), h))
 	if len(revision.Versions(r, h.OrgID)) > 1 {
-		present = model.Union(present, secretTexts(revision.Latest(r), h))
+		present = model.Union(present, resolve.SecretTexts(revision.Latest(r), h))
 	}
 
 	var former []string

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -49,7 +50,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 
 	update := func(patch string) {
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), delivery.Trigger{})
 			return err
 		})
 	}
@@ -75,7 +76,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "a", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "a", delivery.Trigger{})
 	})
 	if got := w.Steps(h); got !=
 		"release services null stop, release services ssh stop, release services null, release services ssh" {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -19,7 +20,7 @@ const maxParsed = 500
 //
 // all is false if the list may be incomplete, because a template computes names or there are too many templates to
 // parse.
-func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []string, all bool) {
+func OtherKeys(r state.Reader, o model.Owner, key string, see resolve.See) (keys []string, all bool) {
 	used, ok := keysInTemplates(r, lookup.OwnerOfOrganizationID(o.OrgID))
 	if !ok {
 		return nil, false
@@ -85,7 +86,7 @@ func addDocumentKeys(used freemarker.Uses, r state.Reader, k model.TemplatedRow)
 
 // addSettingKeys adds to found the keys of the visible settings of o, its organization and all environments, and the
 // keys that visible links and references point to. It skips the setting exceptKey of o itself.
-func addSettingKeys(found map[string]bool, r state.Reader, o model.Owner, exceptKey string, see See) {
+func addSettingKeys(found map[string]bool, r state.Reader, o model.Owner, exceptKey string, see resolve.See) {
 	owners := []model.Owner{lookup.OwnerOfOrganizationID(o.OrgID), o}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 		owners = append(owners, lookup.OwnerOf(e))

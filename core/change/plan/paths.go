@@ -3,6 +3,7 @@ package plan
 import (
 	"regexp"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,17 +20,17 @@ func PathOrigins(latest state.Reader, host *model.HostRow) map[string]model.Path
 		return nil
 	}
 
-	chain := listedChain(r, lookup.OwnerOf(attachment))
+	chain := resolve.ListedChain(r, lookup.OwnerOf(attachment))
 	m := machineData{distribution: level{Renderer: &Renderer{chain: chain}}}
 	origins := map[string]model.PathOrigin{}
 	for _, key := range model.PathKeys() {
 		for _, name := range model.Spellings(key) {
-			e, ok := resolveKey(r, chain, name, nil)
+			e, ok := chain.Get(r, name)
 			if !ok || (name != key && m.rank(name) == 0) { // as in fillSpellings
 				continue
 			}
 
-			origin := pathOrigin(ActiveSetting(r, chain, name), textOf(e.Value))
+			origin := pathOrigin(resolve.ActiveSetting(r, chain, name), textOf(e.Value))
 			if other, ok := origins[key]; !ok || origin < other {
 				origins[key] = origin
 			}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -518,7 +519,7 @@ func (p *planner) content(file *model.File, task *model.Task, want map[string]an
 	}
 
 	content, sources, err := p.renderer().file(p.app, file)
-	owners := SecretOwners(sources)
+	owners := resolve.SecretOwners(sources)
 	task.Secret = len(owners) > 0
 	p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 	switch {

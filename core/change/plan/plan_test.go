@@ -6,8 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -134,7 +136,7 @@ func TestTemplateErrorBecomesTheTasks(t *testing.T) {
 	}
 
 	if _, err := plan.RenderHostFile(w.DB.Local(), w.Org, h, "full", "a",
-		plan.SeeAll); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "line 2") {
+		resolve.SeeAll); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("rendering: %v", err)
 	}
 }
@@ -147,14 +149,14 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 	h := w.Host("h1", "full", "other")
 	uninstall := func(handlers bool) {
 		w.Do(func(tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, w.Org, h, "full", orchestrate.Trigger{Handlers: handlers})
+			return orchestrate.UninstallApplication(tx, w.Org, h, "full", delivery.Trigger{Handlers: handlers})
 		})
 	}
 
 	dryRun := state.DryRun(w.DB.Local(), "")
-	w.Must(orchestrate.UninstallApplication(dryRun, w.Org, h, "full", orchestrate.Trigger{}))
-	w.Must(orchestrate.Deliver(dryRun))
-	without := lookup.WithTasks(dryRun, orchestrate.OwnChanges(dryRun)[0])
+	w.Must(orchestrate.UninstallApplication(dryRun, w.Org, h, "full", delivery.Trigger{}))
+	w.Must(delivery.Deliver(dryRun))
+	without := lookup.WithTasks(dryRun, delivery.OwnChanges(dryRun)[0])
 	uninstall(true)
 	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, " +
 		"release files /a, " +
@@ -174,7 +176,7 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 	}
 
 	w.Refused(model.NotFound, "not installed", func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "full", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "full", delivery.Trigger{})
 	})
 }
 
@@ -208,7 +210,7 @@ func TestRepositories(t *testing.T) {
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, appID,
-			[]byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), orchestrate.Trigger{})
+			[]byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), delivery.Trigger{})
 		return err
 	})
 
@@ -218,7 +220,7 @@ func TestRepositories(t *testing.T) {
 
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "debs", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "debs", delivery.Trigger{})
 	})
 	if got := w.Steps(h); !strings.Contains(got, "release packages p, release repos r") {
 		t.Errorf("uninstalled: %s", got)
@@ -270,8 +272,8 @@ func TestLiveActions(t *testing.T) {
 
 			// Enabling or disabling a service is a revision, so delivery creates its change.
 			if change == nil {
-				w.Must(orchestrate.Deliver(tx))
-				change = orchestrate.OwnChanges(tx)[0]
+				w.Must(delivery.Deliver(tx))
+				change = delivery.OwnChanges(tx)[0]
 			}
 
 			key = change.ID
@@ -351,7 +353,7 @@ func TestDisableIsRemembered(t *testing.T) {
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
-			[]byte(`{"services":[{"name":"off","enabled":true}]}`), orchestrate.Trigger{})
+			[]byte(`{"services":[{"name":"off","enabled":true}]}`), delivery.Trigger{})
 		return err
 	})
 
@@ -361,7 +363,7 @@ func TestDisableIsRemembered(t *testing.T) {
 
 	w.Refused(model.Invalid, `names "z"`, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
-			[]byte(`{"services":[{"name":"z"}]}`), orchestrate.Trigger{})
+			[]byte(`{"services":[{"name":"z"}]}`), delivery.Trigger{})
 		return err
 	})
 }
@@ -371,25 +373,25 @@ func TestChangedApplicationIsApplied(t *testing.T) {
 	w := coretest.New(t)
 	appID := w.App(coretest.FullApp)
 	h := w.Host("h1", "full")
-	update := func(patch string, tr orchestrate.Trigger) {
+	update := func(patch string, tr delivery.Trigger) {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), tr)
 			return err
 		})
 	}
 
-	update(`{"description":"new","files":[]}`, orchestrate.Trigger{})
+	update(`{"description":"new","files":[]}`, delivery.Trigger{})
 	if got := w.Steps(h); got != "" {
 		t.Errorf("nothing differs, and files change in their collection only: %s", got)
 	}
 
-	update(`{"packages":[{"name":"q"}],"users":[]}`, orchestrate.Trigger{})
+	update(`{"packages":[{"name":"q"}],"users":[]}`, delivery.Trigger{})
 	if got := w.Steps(h); got != "apply packages q, release packages p, release users u" {
 		t.Errorf("got %s", got)
 	}
 
 	w.Finish(h)
-	update(`{"directories":[]}`, orchestrate.Trigger{Force: true})
+	update(`{"directories":[]}`, delivery.Trigger{Force: true})
 	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") ||
 		!strings.HasSuffix(got, "release directories /d") {
 		t.Errorf("by force: %s", got)
@@ -407,7 +409,7 @@ func TestRetry(t *testing.T) {
 	})
 
 	w.Refused(model.Conflict, "not processed yet", func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, h, 0, false)
+		_, err := delivery.RetryChange(tx, w.Org, h, 0, false)
 		return err
 	})
 
@@ -447,7 +449,7 @@ func TestRetry(t *testing.T) {
 
 	retry := func(skip bool) {
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.RetryChange(tx, w.Org, h, 0, skip)
+			_, err := delivery.RetryChange(tx, w.Org, h, 0, skip)
 			return err
 		})
 	}
@@ -475,7 +477,7 @@ func TestRetry(t *testing.T) {
 
 	w.Finish(h)
 	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, h, 1, false)
+		_, err := delivery.RetryChange(tx, w.Org, h, 1, false)
 		return err
 	})
 }

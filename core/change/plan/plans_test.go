@@ -4,8 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -78,7 +79,7 @@ func TestHandlerPlans(t *testing.T) {
 					[]model.Setting{
 						{Key: "x", Value: coretest.Value("2")},
 						{Key: "y", Value: coretest.Value("2")},
-					}, true, orchestrate.Trigger{Handlers: true})
+					}, true, delivery.Trigger{Handlers: true})
 			})
 
 			if got := w.Steps(h); got != c.xy {
@@ -120,7 +121,7 @@ func TestInstallHandlersRunOnce(t *testing.T) {
 
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "app", orchestrate.Trigger{Handlers: true})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "app", delivery.Trigger{Handlers: true})
 	})
 	if got := w.Steps(h); count() != 1 || !strings.HasPrefix(got, "act executables") {
 		t.Errorf("uninstalled: %s", got)
@@ -152,7 +153,7 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		w.Reply("a1", "O1", agents.StepOutcome{Step: i, Skipped: true})
 	}
 
-	view, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, plan.SeeAll)
+	view, err := delivery.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, resolve.SeeAll)
 	if err != nil || !view.Done || view.Tasks[1].Error != fail || view.Tasks[2].Error == "" {
 		t.Errorf("the change is shown as %+v, %v", view, err)
 	}
@@ -166,7 +167,7 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		var c2 *model.Change
 		w.Do(func(tx *state.Tx) error {
 			var err error
-			c2, err = orchestrate.RetryChange(tx, w.Org, h, c.OrderNum, false)
+			c2, err = delivery.RetryChange(tx, w.Org, h, c.OrderNum, false)
 			return err
 		})
 
@@ -229,7 +230,7 @@ func TestRetryAfterInterruption(t *testing.T) {
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 1, Interrupted: true})
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 2, Skipped: true})
 			w.Do(func(tx *state.Tx) error {
-				_, err := orchestrate.RetryChange(tx, w.Org, h, num, c.skip)
+				_, err := delivery.RetryChange(tx, w.Org, h, num, c.skip)
 				return err
 			})
 
@@ -260,7 +261,7 @@ func TestRetryDoesNotBringBackADeletedResource(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "a") })
 	w.Finish(h) // the one that removes it
 	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, h, num, false)
+		_, err := delivery.RetryChange(tx, w.Org, h, num, false)
 		return err
 	})
 }
@@ -279,7 +280,7 @@ func TestSharedResourcesSurviveInAnyOrder(t *testing.T) {
 		h := w.Host("h1", "one", "two")
 		off := func(name string) string {
 			w.Do(func(tx *state.Tx) error {
-				return orchestrate.UninstallApplication(tx, w.Org, h, name, orchestrate.Trigger{Handlers: true})
+				return orchestrate.UninstallApplication(tx, w.Org, h, name, delivery.Trigger{Handlers: true})
 			})
 			steps := w.Steps(h)
 			w.Finish(h)
@@ -306,7 +307,7 @@ func TestRetryOfUninstallLeavesWhatIsDeclaredAgain(t *testing.T) {
 	w.App(`{"name":"two","packages":[{"name":"p"}]}`)
 	h := w.Host("h1", "one")
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "one", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "one", delivery.Trigger{})
 	})
 	failed := w.Change(h).OrderNum
 	partly(w, h, 0)
@@ -317,7 +318,7 @@ func TestRetryOfUninstallLeavesWhatIsDeclaredAgain(t *testing.T) {
 
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, h, failed, false)
+		_, err := delivery.RetryChange(tx, w.Org, h, failed, false)
 		return err
 	})
 

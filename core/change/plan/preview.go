@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -20,7 +21,7 @@ func Preview(
 	r state.Reader,
 	orgID, hostID, appName, machinePart, text string,
 	options freemarker.Options,
-	see See,
+	see resolve.See,
 	boot Boot,
 ) ([]byte, error) {
 	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
@@ -40,7 +41,7 @@ func Preview(
 
 	if machinePart != "" {
 		// The levels of these owners are named "platformcontext" and "distributioncontext".
-		owners := machineOwners(r, host)
+		owners := resolve.MachineOwners(r, host)
 		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == machinePart+"context" })
 		if i < 0 || appName != "" {
 			return nil, model.Errorf(model.Invalid,
@@ -68,7 +69,7 @@ func renderPreview(
 	owner model.Owner,
 	text string,
 	options freemarker.Options,
-	see See,
+	see resolve.See,
 	boot Boot,
 ) (string, error) {
 	p := parse(newBudget(r, host.OrgID), "template", text, options)
@@ -99,7 +100,7 @@ func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) mod
 		})
 	}
 
-	owners := machineOwners(r, host)
+	owners := resolve.MachineOwners(r, host)
 	switch {
 	case len(owners) == 0:
 	case names("_mode", "_path", "_libvirt_uuid", "_kernel", "_mac", "vm_capacity", distributionVariable):

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -21,7 +22,7 @@ const maxPreviewBytes = 4 << 20
 // If draft is not nil, it replaces the stored document, and its files without inline content use the stored content. It
 // can fail with a NotFound, Invalid or TooLarge error.
 func PreviewApplication(
-	r state.Reader, host *model.HostRow, name string, draft *model.Application, see See,
+	r state.Reader, host *model.HostRow, name string, draft *model.Application, see resolve.See,
 ) (model.Application, error) {
 	app, err := draftRow(r, host.OrgID, name, draft)
 	if err != nil {
@@ -33,12 +34,12 @@ func PreviewApplication(
 		owner = lookup.OwnerOf(installed)
 	}
 
-	chain := listedChain(r, owner)
+	chain := resolve.ListedChain(r, owner)
 	expanded := app
 	chain.Templated = app
 	if app.Document.IsTemplate() {
 		// Installing the application would generate its missing secrets, so use masks in their place.
-		chain.assumeGenerated(r, host)
+		chain.AssumeGenerated(r, host)
 		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
 			return model.Application{}, err
 		}

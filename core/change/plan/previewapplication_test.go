@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -18,7 +19,7 @@ func TestMaskInDraftStandsForAnEmptyDefaultButRevealsNoOther(t *testing.T) {
 		"files": [{"name": "f", "path": "/f", "content": "[${empty}] [${full}]"}]}`))
 	w.Must(err)
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
-	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", &draft, plan.SeeAll)
+	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", &draft, resolve.SeeAll)
 	w.Must(err)
 	w.ExpectJSON(doc, `"content":"[] [********]"`)
 }
@@ -27,7 +28,7 @@ func TestMaskInDraftStandsForAnEmptyDefaultButRevealsNoOther(t *testing.T) {
 func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 	w := newAdapting(t, `{"format": 2, "name": "x", "users": [{"name": "a", "password": "hush"}, {"name": "b"}]}`)
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
-	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
+	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, resolve.SeeAll)
 	w.Must(err)
 	if text := string(model.ToJSON(doc)); strings.Contains(text, "hush") ||
 		doc.Users[0].Password != model.MaskText || doc.Users[1].Password != "" {

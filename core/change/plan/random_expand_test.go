@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -115,13 +116,13 @@ func (x *expanding) maybeDeferred(write coretest.Write) {
 	deferred := x.IntN(4) == 0
 	x.Do(func(tx *state.Tx) error {
 		if deferred {
-			orchestrate.DeferChanges(tx)
+			delivery.DeferChanges(tx)
 		}
 
 		return write(tx)
 	})
 
-	for planner, more := orchestrate.NewPlanner(x.DB), deferred; more; {
+	for planner, more := delivery.NewPlanner(x.DB), deferred; more; {
 		var err error
 		_, more, err = planner.Step(x.T.Context())
 		x.Must(err)
@@ -147,7 +148,7 @@ func (x *expanding) reportSomething() {
 
 func (x *expanding) writeSomething() {
 	name := x.pick("a", "b")
-	t := orchestrate.Trigger{Handlers: true}
+	t := delivery.Trigger{Handlers: true}
 	_, installed := x.declared[name]
 	what := x.pick("setting", "setting", "setting", "setting", "edit", "edit",
 		"rebuild", "retry", "dismiss", "accept", "install")
@@ -173,7 +174,7 @@ func (x *expanding) writeSomething() {
 	case what == "retry":
 		for _, c := range agents.ByNumber(state.List[model.Change](x.DB.Local(), model.FailedChangesOf(x.HostID))) {
 			_ = x.Try(func(tx *state.Tx) error { // there may be nothing left to retry
-				return coretest.Err(orchestrate.RetryChange(tx, x.Org, x.HostID, c.OrderNum, false))
+				return coretest.Err(delivery.RetryChange(tx, x.Org, x.HostID, c.OrderNum, false))
 			})
 		}
 	case what == "dismiss":

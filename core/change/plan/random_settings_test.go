@@ -7,8 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -158,7 +159,7 @@ func (l *ledger) values() map[string]string {
 func (l *ledger) change() string {
 	p := l.owners[l.rnd.IntN(len(l.owners))]
 	key := []string{"port", "a", "b"}[l.rnd.IntN(3)]
-	all := orchestrate.Trigger{Handlers: true}
+	all := delivery.Trigger{Handlers: true}
 	var s model.Setting
 	switch l.rnd.IntN(8) {
 	case 0, 1:
@@ -176,7 +177,7 @@ func (l *ledger) change() string {
 
 		v := fmt.Sprint("v", l.rnd.IntN(3))
 		l.Do(func(tx *state.Tx) error {
-			return orchestrate.SetProperties(tx, p.host, []model.Property{{Key: "rack", Value: v}})
+			return delivery.SetProperties(tx, p.host, []model.Property{{Key: "rack", Value: v}})
 		})
 		l.props[p.host]["rack"] = v
 		return "property of " + p.path
@@ -229,7 +230,7 @@ func (l *ledger) compare(what string, before, after map[string]string) {
 	for at := 4; at <= 5; at++ {
 		p := l.owners[at]
 		for _, key := range []string{"port", "a", "b"} {
-			got, err := plan.Origin(view, l.Org, p.host, "web", key)
+			got, err := resolve.Origin(view, l.Org, p.host, "web", key)
 			want := after[fmt.Sprint(at, key)]
 			if string(got.Value) != want || (err == nil) != (want != "") {
 				l.T.Fatalf("after %s: %s at %s is %s (%v), want %q", what, key, p.path, got.Value, err, want)

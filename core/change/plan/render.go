@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -21,8 +22,8 @@ import (
 // All its renderings share one budget.
 type Renderer struct {
 	r          state.Reader
-	chain      Chain
-	marks      marks
+	chain      resolve.Chain
+	marks      resolve.Marks
 	data       *freemarker.Value
 	err        error
 	errSources []model.Source            // sources that err may depend on; found on first use
@@ -30,7 +31,7 @@ type Renderer struct {
 	sources    map[string]model.Source   // origins of the settings that renderings have read, by key
 	derived    map[string][]model.Source // settings that each computed variable depends on, by name
 
-	see      See                 // nil: nothing is masked
+	see      resolve.See         // nil: nothing is masked
 	compiled *compiled           // nil unless the application has format 2
 	defaults variables           // its defaults that apply and are templates; load replaces them by their values
 	bound    model.Binding       // list item and secret field of the resource being rendered
@@ -50,33 +51,33 @@ type Renderer struct {
 }
 
 // newRenderer returns a Renderer that masks what see hides.
-func newRenderer(r revision.View, host *model.HostRow, owner model.Owner, see See) *Renderer {
-	return listedChain(r, owner).renderer(r, host, see)
+func newRenderer(r revision.View, host *model.HostRow, owner model.Owner, see resolve.See) *Renderer {
+	return newChainRenderer(r, host, resolve.ListedChain(r, owner), see)
 }
 
-// renderer is like newRenderer, for the values of a chain.
-func (c Chain) renderer(r revision.View, host *model.HostRow, see See) *Renderer {
+// newChainRenderer is like newRenderer, for the values of a chain.
+func newChainRenderer(r revision.View, host *model.HostRow, c resolve.Chain, see resolve.See) *Renderer {
 	out, vars := resolveChain(r, host.OrgID, c, see)
 	out.load(host, vars)
 	return out
 }
 
 // resolveVariables returns the settings of an owner, and a Renderer that knows their sources but has no data yet.
-func resolveVariables(r revision.View, owner model.Owner, see See) (*Renderer, variables) {
-	return resolveChain(r, owner.OrgID, listedChain(r, owner), see)
+func resolveVariables(r revision.View, owner model.Owner, see resolve.See) (*Renderer, variables) {
+	return resolveChain(r, owner.OrgID, resolve.ListedChain(r, owner), see)
 }
 
 // resolveChain resolves all settings of a chain of owners (such as host, environment and organization) into template
 // variables, with masks for the values that the permission check see hides. A nil see masks nothing. It also returns a
 // Renderer that has no data yet. Parameter defaults that are templates are not among the variables: Renderer.load
 // evaluates them.
-func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer, variables) {
+func resolveChain(r state.Reader, orgID string, chain resolve.Chain, see resolve.See) (*Renderer, variables) {
 	// Every rendering starts here and is expensive, so wait until the organization may start such work.
 	budget := newBudget(r, orgID)
 	renderer := &Renderer{
 		r:       r,
 		chain:   chain,
-		marks:   newMarks(r, orgID),
+		marks:   resolve.NewMarks(r, orgID),
 		sources: map[string]model.Source{},
 		see:     see,
 		budget:  budget,
@@ -84,23 +85,23 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 	}
 
 	// Only an application whose fields are templates (format 2) has computed defaults and repeated resources.
-	if chain.templateOf() != nil {
+	if chain.Template() != nil {
 		renderer.defaults = variables{}
 		renderer.items = map[string]itemList{}
 	}
 
 	vars := map[string]json.RawMessage{}
-	for _, setting := range renderer.chain.resolve(r) {
-		if setting.problem() != nil {
+	for _, setting := range renderer.chain.All(r) {
+		if setting.Problem() != nil {
 			renderer.noteUnresolved(setting)
 			continue
 		}
 
-		if setting.isWithheld && renderer.omitsWithheld(setting, see) {
+		if setting.IsWithheld && renderer.omitsWithheld(setting, see) {
 			continue
 		}
 
-		setting, isHidden := chain.blindfolded(r, setting)
+		setting, isHidden := chain.Blindfolded(r, setting)
 		if isHidden && renderer.see == nil {
 			// This tells load that a default may fail only because it has read a mask.
 			renderer.see = func(_ model.Owner, secret bool) bool { return !secret }
@@ -112,12 +113,12 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 			// Whatever the caller may not see is masked. There is one exception, for format 2 (where renderer.defaults is
 			// not nil): an empty secret stays empty if the caller may see its owner's ordinary settings. A template must be able
 			// to test whether an optional secret was specified, and a mask would make it look set.
-			if renderer.defaults == nil || string(setting.Value) != `""` || !see.owners(setting) {
+			if renderer.defaults == nil || string(setting.Value) != `""` || !see.Owners(setting) {
 				setting = masked
 			}
 		}
 
-		if chain.isComputed(r, setting.Key) {
+		if chain.IsComputed(r, setting.Key) {
 			renderer.defaults[setting.Key] = setting.Value
 		} else {
 			vars[setting.Key] = setting.Value
@@ -129,7 +130,9 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 
 // rendererFor returns the Renderer for any owner on a host. It returns an Invalid error if a setting of the
 // distribution cannot be rendered.
-func rendererFor(latest state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+func rendererFor(
+	latest state.Reader, host *model.HostRow, owner model.Owner, see resolve.See, boot Boot,
+) (*Renderer, error) {
 	r := revision.ViewOf(latest, host.ID)
 	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
 		return newMachineRenderer(r, host, owner, see, boot)
@@ -143,8 +146,8 @@ func rendererFor(latest state.Reader, host *model.HostRow, owner model.Owner, se
 func (re *Renderer) source(key string) model.Source {
 	if _, ok := re.sources[key]; !ok {
 		re.sources[key] = model.Source{}
-		if e, has := resolveKey(re.r, re.chain, key, nil); has {
-			re.noteSources(e, SeeAll)
+		if e, has := re.chain.Get(re.r, key); has {
+			re.noteSources(e, resolve.SeeAll)
 		}
 	}
 
@@ -155,7 +158,7 @@ func (re *Renderer) source(key string) model.Source {
 func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 	keys := slices.Collect(maps.Keys(read.Names))
 	if read.Any {
-		keys = slices.AppendSeq(re.chain.keys(re.r), maps.Keys(re.derived))
+		keys = slices.AppendSeq(re.chain.Keys(re.r), maps.Keys(re.derived))
 		_ = re.budget.Spend(freemarker.Cost{Steps: 4 * len(keys)}) // the next rendering checks it
 	}
 
@@ -187,17 +190,8 @@ func (re *Renderer) render(t *freemarker.Template) (string, []model.Source, erro
 // HostVariable is the template variable that describes the host.
 const HostVariable = "_host"
 
-// hostVariable has the attributes from which HostVariable is made.
-type hostVariable struct {
-	ID           string `json:"id"`
-	Name         string `json:"name,omitempty"` // empty until a name that the machine has chosen is approved
-	Description  string `json:"description,omitempty"`
-	Environment  string `json:"environment,omitempty"`
-	Organization string `json:"organization"`
-}
-
-func hostVariableOf(r state.Reader, host *model.HostRow) hostVariable {
-	variable := hostVariable{
+func hostVariableOf(r state.Reader, host *model.HostRow) resolve.HostAttributes {
+	variable := resolve.HostAttributes{
 		ID:           templateID(r, host),
 		Name:         acceptedName(r, host),
 		Description:  host.Description,
@@ -211,10 +205,10 @@ func hostVariableOf(r state.Reader, host *model.HostRow) hostVariable {
 	return variable
 }
 
-// hostVariable returns the attributes of a host as the templates of the chain see them.
-func (c Chain) hostVariable(r state.Reader, host *model.HostRow) hostVariable {
-	if c.recording != nil {
-		return c.recording.Host
+// hostSeenBy returns the attributes of a host as the templates of a chain see them.
+func hostSeenBy(r state.Reader, c resolve.Chain, host *model.HostRow) resolve.HostAttributes {
+	if c.Recorded != nil {
+		return c.Recorded.Host
 	}
 
 	return hostVariableOf(r, host)
@@ -237,7 +231,7 @@ func templateID(r state.Reader, host *model.HostRow) string {
 // dataOf converts variables to the data model of the template engine, and adds the built-in _host object. It reserves
 // the key _host in vars. It returns a *freemarker.Error if a value is invalid or the values together need too much
 // memory.
-func dataOf(host hostVariable, vars map[string]json.RawMessage) (*freemarker.Value, error) {
+func dataOf(host resolve.HostAttributes, vars map[string]json.RawMessage) (*freemarker.Value, error) {
 	hostObject := freemarker.NewObject()
 	hostObject.Set("description", freemarker.Text(host.Description))
 	if host.Environment != "" {
@@ -458,7 +452,7 @@ func LoadContent(r state.Reader, k model.TemplatedRow, name string) ([]byte, err
 
 // RenderHostFile renders a file of an application for a host, with masks for what see hides. It can fail with a
 // NotFound error, or an Invalid error with line and column if the template fails.
-func RenderHostFile(latest state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
+func RenderHostFile(latest state.Reader, orgID, hostID, appName, file string, see resolve.See) ([]byte, error) {
 	r := revision.ViewOf(latest, hostID)
 	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -470,10 +464,10 @@ func RenderHostFile(latest state.Reader, orgID, hostID, appName, file string, se
 }
 
 // RenderFunc is RenderPlatformFile or RenderDistributionFile.
-type RenderFunc func(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error)
+type RenderFunc func(r state.Reader, orgID, hostID, file string, see resolve.See, boot Boot) ([]byte, error)
 
 // RenderPlatformFile renders a file of a host's platform as RenderHostFile does.
-func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
+func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see resolve.See, boot Boot) ([]byte, error) {
 	ctx, p, err := lookup.PlatformOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -484,7 +478,7 @@ func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See, boo
 }
 
 // RenderDistributionFile renders a file of a host's distribution as RenderHostFile does.
-func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
+func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see resolve.See, boot Boot) ([]byte, error) {
 	ctx, d, err := lookup.DistributionOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -501,7 +495,7 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 // It also returns the sources of the settings that were read, even after an error, so that the caller can decide who
 // may see the result. It can fail with a NotFound or Invalid error.
 func RenderFor(
-	latest state.Reader, object model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
+	latest state.Reader, object model.TemplatedRow, owner model.Owner, hostID, file string, see resolve.See, boot Boot,
 ) ([]byte, []model.Source, error) {
 	r := revision.ViewOf(latest, hostID)
 
@@ -546,4 +540,19 @@ func RenderFor(
 	}
 
 	return content, sources, nil
+}
+
+// noteSources records the origins of a setting, and returns the setting with everything masked that see hides.
+func (re *Renderer) noteSources(setting resolve.Effective, see resolve.See) resolve.Effective {
+	masked, sources := re.marks.Mask(re.chain, setting, see)
+	re.sources[setting.Key] = sources[0]
+	if len(sources) > 1 {
+		if re.parts == nil {
+			re.parts = map[string][]model.Source{}
+		}
+
+		re.parts[setting.Key] = sources[1:]
+	}
+
+	return masked
 }

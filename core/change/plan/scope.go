@@ -240,26 +240,6 @@ func isWithin(o model.Owner, ctx *model.ContextRow, states ...state.Reader) bool
 	})
 }
 
-// valueAt returns a string that differs whenever the effective value may differ. For a property, that is the value as
-// JSON. It returns "" if the key has no value.
-func valueAt(r state.Reader, c Chain, key string) string {
-	e, _ := resolveKey(r, c, key, nil)
-	if e.problem() != nil {
-		return e.problem().Error()
-	}
-
-	// All masks are equal, so a hidden secret counts as changed if it comes from another write.
-	if masked, isHidden := c.blindfolded(r, e); isHidden {
-		return string(masked.Value) + e.version + e.stamp
-	}
-
-	if e.hasEmptyList() { // must differ from a [] that a user set, which may release resources
-		return string(e.Value) + " " + e.stamp
-	}
-
-	return string(e.Value) + e.stamp
-}
-
 // Concerns reports whether the scope may matter to a host, without comparing values or parsing templates. It is false
 // for a host without a machine.
 func (s *Scope) Concerns(hostID string) bool {

@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -18,24 +19,21 @@ type SecretUse struct {
 	IsWithheld bool // it doesn't reach the host
 }
 
-// SeePublic is a See that hides all secrets, and nothing else.
-func SeePublic(_ model.Owner, secret bool) bool { return !secret }
-
 // SecretUses returns the secrets that the templates in a host's view mention, except for those for which skip returns
 // true. It renders the applications that mention any, with masks for what see hides. With SeePublic, the result
 // therefore doesn't depend on the value of any secret.
-func SecretUses(view revision.View, see See, skip func(model.SecretRef) bool) (uses []SecretUse) {
+func SecretUses(view revision.View, see resolve.See, skip func(model.SecretRef) bool) (uses []SecretUse) {
 	host, ok := state.Get[model.HostRow](view, view.HostID())
 	if !ok {
 		return nil
 	}
 
-	finder := secretFinder{view: view, see: see, skip: skip, secretKeys: newMarks(view, host.OrgID).parameters}
+	finder := secretFinder{view: view, see: see, skip: skip, locator: resolve.NewLocator(view, host.OrgID)}
 	for _, installed := range ContextsByPosition(view, host.ID) {
 		uses = append(uses, finder.inApplication(installed)...)
 	}
 
-	for _, owner := range machineOwners(view, host) {
+	for _, owner := range resolve.MachineOwners(view, host) {
 		uses = append(uses, finder.inMachineFiles(owner)...)
 	}
 
@@ -44,34 +42,22 @@ func SecretUses(view revision.View, see See, skip func(model.SecretRef) bool) (u
 
 // secretFinder holds the arguments of SecretUses.
 type secretFinder struct {
-	view       revision.View
-	see        See
-	skip       func(model.SecretRef) bool
-	secretKeys func() map[string]*model.Secrecy
+	view    revision.View
+	see     resolve.See
+	skip    func(model.SecretRef) bool
+	locator resolve.Locator
 }
 
-// secretsAt returns the chain of an owner, and its effective settings that are secret and not skipped. A
-// setting with references appears once for each of its secret parts.
-func (f secretFinder) secretsAt(owner model.Owner) (Chain, []Effective) {
-	chain := listedChain(f.view, owner)
-	chain.secretKeys = f.secretKeys
-	var secrets []Effective
-	for _, setting := range chain.resolve(f.view) {
-		for _, part := range setting.pieces() {
-			if chain.secrecyOf(&part) != nil && !f.skip(part.stored) {
-				part.Key = setting.Key
-				secrets = append(secrets, part)
-			}
-		}
-	}
-
-	return chain, secrets
+// secretsAt returns the chain of an owner, and its effective settings that are secret and not skipped.
+func (f secretFinder) secretsAt(owner model.Owner) (resolve.Chain, []resolve.Effective) {
+	chain := resolve.ListedChain(f.view, owner)
+	return chain, slices.DeleteFunc(f.locator.Secrets(chain), func(e resolve.Effective) bool { return f.skip(e.Stored) })
 }
 
 func (f secretFinder) inApplication(installed *model.ContextRow) (uses []SecretUse) {
 	app, _ := state.Get[model.ApplicationRow](f.view, installed.AppID)
 	chain, secrets := f.secretsAt(lookup.OwnerOf(installed))
-	secrets = slices.DeleteFunc(secrets, func(e Effective) bool { return !readsAny(f.view, app, []string{e.Key}) })
+	secrets = slices.DeleteFunc(secrets, func(e resolve.Effective) bool { return !readsAny(f.view, app, []string{e.Key}) })
 	mayHavePasswords := len(app.Document.Users) > 0 && !f.skip(passwordsOf(app))
 	if len(secrets) == 0 && !mayHavePasswords {
 		return nil
@@ -79,7 +65,7 @@ func (f secretFinder) inApplication(installed *model.ContextRow) (uses []SecretU
 
 	p := newPlanner(f.view, installed)
 	if mayHavePasswords && slices.ContainsFunc(p.app.Document.Resources(), isLiteralPasswordUser) {
-		isWithheld := !Reaches(f.view, passwordsOf(app), chain.destination())
+		isWithheld := !resolve.Reaches(f.view, passwordsOf(app), chain.Destination())
 		uses = append(uses, SecretUse{SecretRef: passwordsOf(app), Reader: app, IsRead: true, IsWithheld: isWithheld})
 	}
 
@@ -91,8 +77,8 @@ func (f secretFinder) inApplication(installed *model.ContextRow) (uses []SecretU
 	p.applyAll()
 	for _, e := range secrets {
 		// A template that looks at all variables doesn't find a withheld one.
-		isRead := p.data.readVariables.Names[e.Key] || (p.data.readVariables.Any && !e.isWithheld)
-		uses = append(uses, SecretUse{SecretRef: e.stored, Reader: app, IsRead: isRead, IsWithheld: e.isWithheld})
+		isRead := p.data.readVariables.Names[e.Key] || (p.data.readVariables.Any && !e.IsWithheld)
+		uses = append(uses, SecretUse{SecretRef: e.Stored, Reader: app, IsRead: isRead, IsWithheld: e.IsWithheld})
 	}
 
 	return uses
@@ -111,7 +97,7 @@ func (f secretFinder) inMachineFiles(owner model.Owner) (uses []SecretUse) {
 		read := usesOf(f.view, chain.Templated, &files[i])
 		for _, e := range secrets {
 			if read.Reads(e.Key) {
-				use := SecretUse{SecretRef: e.stored, Reader: chain.Templated, IsWithheld: e.isWithheld}
+				use := SecretUse{SecretRef: e.Stored, Reader: chain.Templated, IsWithheld: e.IsWithheld}
 				use.IsRead = read.Names[e.Key]
 				uses = append(uses, use)
 			}
@@ -124,8 +110,8 @@ func (f secretFinder) inMachineFiles(owner model.Owner) (uses []SecretUse) {
 // ForeignSecrets returns the uses of the secrets that are set above a host or elsewhere. It doesn't depend on the value
 // of any secret.
 func ForeignSecrets(view revision.View) []SecretUse {
-	return SecretUses(view, SeePublic, func(secret model.SecretRef) bool {
-		return DestinationOf(view, secret.Owner).HostID == view.HostID()
+	return SecretUses(view, resolve.SeePublic, func(secret model.SecretRef) bool {
+		return resolve.DestinationOf(view, secret.Owner).HostID == view.HostID()
 	})
 }
 

@@ -253,7 +253,7 @@ func (p *planner) inputs(declared *model.File) string {
 	parts := []string{string(file.content), start, end}
 	uses := file.uses
 	if uses.Reads(HostVariable) {
-		parts = append(parts, string(model.ToJSON(p.data.chain.hostVariable(p.r, p.host))))
+		parts = append(parts, string(model.ToJSON(hostSeenBy(p.r, p.data.chain, p.host))))
 	}
 
 	if p.data.compiled != nil { // in format 2, list items and computed defaults may depend on any setting
@@ -261,9 +261,9 @@ func (p *planner) inputs(declared *model.File) string {
 		parts = append(parts, declared.Name, model.BindingOf(declared).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}
 
-	for _, e := range p.data.chain.resolve(p.r) {
+	for _, e := range p.data.chain.All(p.r) {
 		if uses.Reads(e.Key) {
-			e, _ = p.data.chain.blindfolded(p.r, e)
+			e, _ = p.data.chain.Blindfolded(p.r, e)
 			parts = append(parts, e.Key, string(e.Value))
 		}
 	}
@@ -271,4 +271,10 @@ func (p *planner) inputs(declared *model.File) string {
 	encoded := model.ToJSON(parts)
 	_ = p.data.budget.Spend(freemarker.Cost{Steps: len(parts) + len(encoded)/bytesPerStep}) // the next file checks it
 	return state.Digest(encoded)
+}
+
+// MayRead reports whether the templates of an installation's application may read a key.
+func MayRead(r state.Reader, installed *model.ContextRow, key string) bool {
+	app, ok := state.Get[model.ApplicationRow](r, installed.AppID)
+	return ok && readsAny(r, app, []string{key})
 }

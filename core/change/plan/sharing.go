@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -13,9 +14,9 @@ import (
 // sharedExpansion is like Expansion, for an installation whose manifest has a digest. Within a transaction, it resolves
 // the settings only for the first host with that manifest.
 func sharedExpansion(
-	view revision.View, installed *model.ContextRow, chain Chain, digest string,
+	view revision.View, installed *model.ContextRow, chain resolve.Chain, digest string,
 ) (*model.ApplicationRow, error) {
-	app := chain.application()
+	app := chain.Application()
 	if !app.Document.IsTemplate() {
 		return app, nil
 	}
@@ -83,28 +84,18 @@ func (t *Transition) sharedDraft(in Installation) Draft {
 
 // mayShare reports whether the draft for an installation depends only on its draftKey, and not on the host's history.
 func (t *Transition) mayShare(in Installation) bool {
-	if IsBlindfolded(t.View) || slices.ContainsFunc(slices.Concat(t.From, t.To), Installation.hasFailed) {
+	if resolve.IsBlindfolded(t.View) || slices.ContainsFunc(slices.Concat(t.From, t.To), Installation.hasFailed) {
 		return false
 	}
 
-	if state.MustDecode[manifest](t.View, t.Host.OrgID, in.Manifest).Host != (hostVariable{}) {
+	if state.MustDecode[manifest](t.View, t.Host.OrgID, in.Manifest).Host != (resolve.HostAttributes{}) {
 		return false
 	}
 
 	// A result that arrives meanwhile can only end a change, so the open changes are read untracked.
 	_, isBehind := state.Get[model.NotAppliedRow](t.View, t.Host.ID)
 	return !isBehind && !state.Any[model.Change](t.View, model.FailedChangesOf(t.Host.ID)) &&
-		!state.Any[model.Change](untracked(t.View), model.OpenChangesOf(t.Host.ID))
-}
-
-// untracked returns the latest state behind r, for reads that a transaction doesn't have to verify.
-func untracked(r state.Reader) state.Reader {
-	latest := revision.Latest(r)
-	if tx, ok := latest.(*state.Tx); ok {
-		return tx.Untracked()
-	}
-
-	return latest
+		!state.Any[model.Change](revision.Untracked(t.View), model.OpenChangesOf(t.Host.ID))
 }
 
 func (t *Transition) draftKey(in Installation) draftKey {
@@ -128,13 +119,7 @@ func (t *Transition) secretsOf(in Installation) (secrets []model.SecretRef) {
 	}
 
 	rec := t.load(in.AppID, in.Manifest)
-	chain := rec.chain(t.View)
-	for key := range rec.Marks {
-		if value, ok := lookUpKey(t.View, chain, key, nil); ok && chain.secrecyOf(&value) != nil {
-			secrets = append(secrets, value.stored)
-		}
-	}
-
+	secrets = rec.chain(t.View).RecordedSecrets(t.View)
 	if slices.ContainsFunc(rec.app.Document.Users, func(user model.UserResource) bool { return user.Password != "" }) {
 		secrets = append(secrets, passwordsOf(rec.app))
 	}
@@ -144,8 +129,8 @@ func (t *Transition) secretsOf(in Installation) (secrets []model.SecretRef) {
 
 // receives reports whether all of some secrets reach the host.
 func (t *Transition) receives(secrets []model.SecretRef) bool {
-	to := Destination{EnvID: t.Host.EnvID(), HostID: t.Host.ID}
-	return !slices.ContainsFunc(secrets, func(secret model.SecretRef) bool { return !Reaches(t.View, secret, to) })
+	to := resolve.Destination{EnvID: t.Host.EnvID(), HostID: t.Host.ID}
+	return !slices.ContainsFunc(secrets, func(secret model.SecretRef) bool { return !resolve.Reaches(t.View, secret, to) })
 }
 
 // clone returns a copy of the draft to which tasks can be added.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -33,7 +34,7 @@ func TestReleaseComesLastOrNamesItsSuccessor(t *testing.T) {
 		id := w.App(`{"name": "app", ` + c[0] + `}`)
 		h := w.Host("h1", "app")
 		w.Do(func(tx *state.Tx) error {
-			return coretest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte("{"+c[1]+"}"), orchestrate.Trigger{}))
+			return coretest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte("{"+c[1]+"}"), delivery.Trigger{}))
 		})
 		var got []string
 		for _, task := range w.Change(h).Tasks {

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -124,7 +125,7 @@ func (s *Scope) covers(view revision.View, installed *model.ContextRow) bool {
 
 // record stores the manifest of an installation in a view.
 func record(tx *state.Tx, view revision.View, installed *model.ContextRow) (Installation, error) {
-	chain := listedChain(view, lookup.OwnerOf(installed))
+	chain := resolve.ListedChain(view, lookup.OwnerOf(installed))
 	m, err := newManifest(tx, view, installed, chain)
 	if err != nil {
 		return Installation{}, err
@@ -189,7 +190,7 @@ func (m *manifest) rebased(old, current *manifest) *manifest {
 	out.Host = current.Host
 	if m.App == old.App {
 		out.App = current.App
-	} else if current.Host == (hostVariable{}) { // only the version that was sent reads it
+	} else if current.Host == (resolve.HostAttributes{}) { // only the version that was sent reads it
 		out.Host = m.Host
 	}
 

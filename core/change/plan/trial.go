@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -27,17 +28,19 @@ type Trial struct {
 }
 
 // NewTrial returns a Trial that masks what see hides.
-func NewTrial(r revision.View, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see See) Trial {
+func NewTrial(
+	r revision.View, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see resolve.See,
+) Trial {
 	re, vars := resolveVariables(r, lookup.OwnerOf(ctx), see)
 	t := Trial{Public: map[string]json.RawMessage{}, Budget: re.budget, r: r, host: host, vars: vars, options: o}
 	for key, value := range vars {
 		sources := append([]model.Source{re.source(key)}, re.parts[key]...)
-		if len(SecretOwners(sources)) == 0 && see.All(sources) {
+		if len(resolve.SecretOwners(sources)) == 0 && see.All(sources) {
 			t.Public[key] = value
 		}
 	}
 
-	if re.chain.templateOf() != nil { // add the facts and computed defaults to vars
+	if re.chain.Template() != nil { // add the facts and computed defaults to vars
 		re.load(host, vars)
 	}
 

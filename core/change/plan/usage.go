@@ -119,8 +119,7 @@ func documentUsage(r state.Reader, app *model.ApplicationRow) *usage {
 		return u
 	}
 
-	fields := compile(r, app)
-	u.add(templateUsage(fields.text, fields.uses))
+	u.add(compile(r, app).usage)
 	if dependsOnSystem(doc) {
 		u.variables.Names[FactsVariable] = true
 		u.facts = append(u.facts, "os") // see identifiesSystem

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,26 +20,6 @@ const (
 	FactsVariable = "_facts"
 	itemVariable  = "item"
 )
-
-// templateOf returns the application of a chain if it has format 2, or nil.
-func (c Chain) templateOf() *model.ApplicationRow {
-	if app, ok := c.Templated.(*model.ApplicationRow); ok && app.Document.IsTemplate() {
-		return app
-	}
-
-	return nil
-}
-
-// isComputed reports whether the value of a key is a default that is a template.
-func (c Chain) isComputed(r state.Reader, key string) bool {
-	app := c.templateOf()
-	if app == nil {
-		return false
-	}
-
-	_, ok := compile(r, app).defaults[key]
-	return ok && ActiveSetting(r, c, key) == nil
-}
 
 // FactsDigest returns the digest of the facts that a context's application is expanded with. These are the host's
 // facts, unless the context keeps earlier ones. It returns "" if the host has no facts.
@@ -77,7 +58,7 @@ func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessag
 }
 
 func (re *Renderer) facts(host *model.HostRow) variables {
-	if rec := re.chain.recording; rec != nil {
+	if rec := re.chain.Recorded; rec != nil {
 		facts := variables{}
 		maps.Copy(facts, rec.Facts)
 		return facts
@@ -96,14 +77,14 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 // that each can read the earlier ones. Both are also added to vars. An error is stored in re.err, and fails every later
 // rendering.
 func (re *Renderer) load(host *model.HostRow, vars variables) {
-	app := re.chain.templateOf()
+	app := re.chain.Template()
 	if app != nil {
 		vars[FactsVariable] = model.ToJSON(re.facts(host))
 		re.compiled = compile(re.r, app)
 		re.derived = map[string][]model.Source{}
 	}
 
-	re.data, re.err = dataOf(re.chain.hostVariable(re.r, host), vars)
+	re.data, re.err = dataOf(hostSeenBy(re.r, re.chain, host), vars)
 	if app == nil {
 		return
 	}
@@ -146,7 +127,7 @@ func (re *Renderer) evaluateDefault(
 		err = nil
 	}
 
-	value = asTyped(re.r, value, schema)
+	value = resolve.AsTyped(re.r, value, schema)
 	if err != nil {
 		return value, nil, sources, err
 	}
@@ -261,18 +242,18 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 }
 
 // chain returns the chain of the current application.
-func (p *planner) chain() Chain {
+func (p *planner) chain() resolve.Chain {
 	if p.recording != nil {
 		return p.recording.chain(p.r)
 	}
 
-	return listedChain(p.r, lookup.OwnerOf(p.ctx))
+	return resolve.ListedChain(p.r, lookup.OwnerOf(p.ctx))
 }
 
 // renderer returns the Renderer of the current application.
 func (p *planner) renderer() *Renderer {
 	if p.data == nil {
-		p.data = p.chain().renderer(p.r, p.host, nil)
+		p.data = newChainRenderer(p.r, p.host, p.chain(), nil)
 		p.data.afterFields(p.app)
 		if err := costsOf(p.r, p.host.ID).check(p.app.ID); err != nil {
 			p.data.err = err
@@ -295,21 +276,21 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	sources := []model.Source{}
 	renderer.bound = binding
 	value, err := renderer.evaluator(&sources)(binding.Secret)
-	text := textOf(asTyped(p.r, value, json.RawMessage(`{"type":"string"}`)))
+	text := textOf(resolve.AsTyped(p.r, value, json.RawMessage(`{"type":"string"}`)))
 	switch r := r.(type) {
 	case *model.UserResource:
 		u := *r
 		u.Password = text
-		return &u, SecretOwners(sources), err
+		return &u, resolve.SecretOwners(sources), err
 	case *model.Repository:
 		repository := *r
 		repository.Location = text
 		if _, invalid := repository.Source(); err == nil && invalid != nil {
 			// The real error could quote the location, and with it a secret.
-			return r, SecretOwners(sources), errors.New("with its secrets, the location is invalid")
+			return r, resolve.SecretOwners(sources), errors.New("with its secrets, the location is invalid")
 		}
 
-		return &repository, SecretOwners(sources), err
+		return &repository, resolve.SecretOwners(sources), err
 	}
 
 	return r, nil, nil
@@ -317,7 +298,9 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 
 // WithComputedDefaults returns the settings of a context, with each default that is a template replaced by its value.
 // The values may contain secrets.
-func WithComputedDefaults(latest state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+func WithComputedDefaults(
+	latest state.Reader, ctx *model.ContextRow, settings []resolve.Effective,
+) []resolve.Effective {
 	r := revision.ViewOf(latest, ctx.HostID)
 	p := newPlanner(r, ctx)
 	if p == nil || p.app.Document.Format != model.Format2 {
@@ -332,31 +315,4 @@ func WithComputedDefaults(latest state.Reader, ctx *model.ContextRow, settings [
 	}
 
 	return settings
-}
-
-// defaultsOf returns a function that evaluates a parameter default of a context's application. The function returns a
-// mask if the default reads a secret or a setting that see hides.
-func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (json.RawMessage, error) {
-	public := See(func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
-	var re *Renderer
-	return func(key string) (json.RawMessage, error) {
-		if re == nil {
-			host, ok := state.Get[model.HostRow](r, ChainOf(r, context).host)
-			if !ok {
-				return nil, errors.New("it depends on the host")
-			}
-
-			re = newRenderer(revision.ViewOf(r, host.ID), host, context, public)
-		}
-
-		read, evaluated := re.derived[key]
-		switch {
-		case !public.All(read):
-			return json.RawMessage(lookup.Mask), nil
-		case !evaluated || re.defaults[key] == nil:
-			return nil, re.err
-		}
-
-		return re.defaults[key], nil
-	}
 }

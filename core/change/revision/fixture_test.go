@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
@@ -83,7 +84,7 @@ func (f *fixture) expectValues(key, want string) {
 // put returns the write that creates or replaces a setting.
 func put(owner model.Owner, setting model.Setting) coretest.Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, owner, []model.Setting{setting}, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, owner, []model.Setting{setting}, true, delivery.Trigger{Handlers: true})
 	}
 }
 
@@ -137,7 +138,7 @@ func (f *fixture) renameEnvironment(id, name string) coretest.Write {
 
 func (f *fixture) deleteHost(id string) {
 	f.T.Helper()
-	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, f.Org, id) })
+	f.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, f.Org, id) })
 	f.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, id) })
 }
 
@@ -172,6 +173,6 @@ func (f *fixture) commit(write coretest.Write) *model.RevisionRow {
 
 func (f *fixture) revert(row *model.RevisionRow) coretest.Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.RevertRevisions(tx, orchestrate.NewRollout(tx, f.Org), []string{row.ID}, model.Waves{})
+		return orchestrate.RevertRevisions(tx, delivery.NewRollout(tx, f.Org), []string{row.ID}, model.Waves{})
 	}
 }

@@ -269,3 +269,22 @@ func deletionProblem(before, r state.Reader, diff Diff, name state.RowName) stri
 
 	return ""
 }
+
+// KeepSecret marks settings as secret in their own schemas. The whole value becomes secret, even if a
+// parameter marked only a part of it.
+func KeepSecret(tx *state.Tx, exposed []*model.SettingRow) error {
+	for _, setting := range exposed {
+		row, ok := state.Edit[model.SettingRow](tx, setting.Key())
+		if !ok {
+			continue
+		}
+
+		row.Schema = model.SecretSchema(row.Schema)
+		row.Version++
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}

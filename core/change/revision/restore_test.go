@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
@@ -101,7 +102,7 @@ func TestRestoringARevertedFileIsFoundAmongOtherEdits(t *testing.T) {
 	f.Do(f.revert(f.commit(f.SetTemplate("bad"))))
 	addPackage := func(tx *state.Tx) error {
 		patch := []byte(`{"packages": [{"name": "nginx"}, {"name": "curl"}]}`)
-		return coretest.Err(orchestrate.UpdateApplication(tx, f.Org, f.AppID, patch, orchestrate.Trigger{Handlers: true}))
+		return coretest.Err(orchestrate.UpdateApplication(tx, f.Org, f.AppID, patch, delivery.Trigger{Handlers: true}))
 	}
 
 	f.ExpectError(f.checkNoUndo(all(addPackage, f.SetTemplate("bad"))), model.Conflict, "/etc/nginx/site.conf")

@@ -357,3 +357,13 @@ func advanced(position []string, u *model.UnreleasedRow) []string {
 	})
 	return append(position, u.Rollout)
 }
+
+// Untracked returns the latest state behind r, for reads that a transaction doesn't have to verify.
+func Untracked(r state.Reader) state.Reader {
+	latest := Latest(r)
+	if tx, ok := latest.(*state.Tx); ok {
+		return tx.Untracked()
+	}
+
+	return latest
+}

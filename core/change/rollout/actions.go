@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -172,7 +173,7 @@ func (t *target) checkApplies(def Action) error {
 	switch {
 	case (def.needsAgent() || t.Action == "install") && instances.IsAgentless(t.tx, t.host):
 		return skip(model.NoAgent)
-	case def.machine && !orchestrate.HasMachine(t.tx, t.host.ID):
+	case def.machine && !delivery.HasMachine(t.tx, t.host.ID):
 		return errNoMachine
 	case def.needsManagedHost() && t.host.Observed:
 		return errObserved
@@ -198,7 +199,7 @@ func (t *target) run(def Action) error {
 	app, err := lookup.ByName[model.ApplicationRow](t.tx, t.host.OrgID, t.Application)
 	if err == nil && deliveredName(app.ID) != app.Name {
 		// The action would catch up too, which can deliver the rename.
-		if err := orchestrate.CatchUp(t.tx, t.host.ID); err != nil {
+		if err := delivery.CatchUp(t.tx, t.host.ID); err != nil {
 			return err
 		}
 
@@ -219,7 +220,7 @@ func (t *target) runInRollout(def Action) error {
 		return err
 	}
 
-	return orchestrate.DeliverTurn(t.tx, t.host.OrgID, t.host.ID)
+	return delivery.DeliverTurn(t.tx, t.host.OrgID, t.host.ID)
 }
 
 // stillHas reports whether the host is still in the state that the action leaves it in. If it is not, someone has
@@ -300,14 +301,14 @@ func (t *target) remove() error {
 	}
 
 	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application,
-		orchestrate.Trigger{Handlers: true, Purge: t.Purge})
+		delivery.Trigger{Handlers: true, Purge: t.Purge})
 }
 
 func (t *target) configure() error {
 	t.undo = &model.HostAction{Action: "configure", Application: t.Application, Services: t.context().Services}
 	patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, t.Services...)})
 	_, err := orchestrate.UpdateContext(t.tx, t.host.OrgID, t.host.ID, t.Application,
-		patch, orchestrate.Trigger{Handlers: true})
+		patch, delivery.Trigger{Handlers: true})
 	return err
 }
 
@@ -316,7 +317,7 @@ func (t *target) configure() error {
 // too.
 func (t *target) set() error {
 	owner := t.owner()
-	trigger := orchestrate.Trigger{Handlers: true}
+	trigger := delivery.Trigger{Handlers: true}
 	doc := model.Setting{Key: t.Key, Value: t.Value}
 	t.undo = &model.HostAction{Action: "unset", Application: t.Application, Key: t.Key}
 	old, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(owner.ID, t.Key))

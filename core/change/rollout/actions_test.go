@@ -3,6 +3,7 @@ package rollout_test
 import (
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -116,7 +117,7 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`,
 			func(tx *state.Tx) error {
 				return coretest.Err(orchestrate.UpdateContext(tx, s.Org, h, "web",
-					[]byte(`{"services": []}`), orchestrate.Trigger{Handlers: true}))
+					[]byte(`{"services": []}`), delivery.Trigger{Handlers: true}))
 			}},
 	} {
 		id := s.Act(waves{}, c.fields)

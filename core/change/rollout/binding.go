@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -168,7 +169,7 @@ func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error
 // returns "" if the host would be skipped or the action would fail.
 func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) string {
 	dryRun := state.DryRun(view, ro.Actor)
-	if err := orchestrate.AssumeSent(dryRun, hostID); err != nil {
+	if err := delivery.AssumeSent(dryRun, hostID); err != nil {
 		return ""
 	}
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/fsm/model"
@@ -68,7 +68,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		// A rollout has an Outcome once it is canceled, reverted or replaced.
 		row.Check = ""
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has done its work, but was not checked to the end")
-	case row.Check == model.CheckDue && !orchestrate.HasMachine(tx, host.ID):
+	case row.Check == model.CheckDue && !delivery.HasMachine(tx, host.ID):
 		row.Check = model.CheckSkipped
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded,
 			"it has no machine with an agent, so nothing was checked")

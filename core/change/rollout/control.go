@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
@@ -304,7 +305,7 @@ func (s status) resume(tx *state.Tx, ro *model.RolloutRow) error {
 
 	ro.Halt = ""
 	ro.Reason = ""
-	return orchestrate.ListHosts(tx, ro, found)
+	return delivery.ListHosts(tx, ro, found)
 }
 
 // isStuck reports whether the order keeps hosts waiting until a person acts. A rollout that has stopped for another
@@ -410,7 +411,7 @@ func (w World) Revert(
 			"a write is still being planned: pause rollout %s now, or try again in a moment", original.ID)
 	}
 
-	ro = orchestrate.NewRollout(tx, original.OrgID)
+	ro = delivery.NewRollout(tx, original.OrgID)
 	ro.Replaces = original.ID
 	ro.Reverts = true
 	ro.Title = "Revert: " + strings.TrimPrefix(original.Title, "Revert: ")
@@ -453,7 +454,7 @@ func (w World) RevertRevision(
 			"the rollout of this revision has expired: make the opposite change instead")
 	}
 
-	ro := orchestrate.NewRollout(tx, row.OrgID)
+	ro := delivery.NewRollout(tx, row.OrgID)
 	ro.Replaces = row.Rollout
 	ro.Reverts = true
 	ro.Title = "Revert: " + strings.TrimPrefix(row.Title, "Revert: ")

@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -23,7 +23,7 @@ func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
 		return false
 	}
 
-	if agents.FirstOpen(r, row.HostID) != nil || !orchestrate.HasMachine(r, row.HostID) || hasFailures(r, row.HostID) {
+	if agents.FirstOpen(r, row.HostID) != nil || !delivery.HasMachine(r, row.HostID) || hasFailures(r, row.HostID) {
 		return false
 	}
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/host/machines"
@@ -369,7 +370,7 @@ func machineActions() []Action {
 			driver:  true,
 		},
 		destroy,
-		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, orchestrate.DeleteMachine),
+		newAction("forget", "Forget the machine", Route{Name: routePrefix + "forget"}, delivery.DeleteMachine),
 		lockAction("lock", "Lock the machine", true),
 		lockAction("unlock", "Unlock the machine", false),
 	}

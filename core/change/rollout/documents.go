@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -30,7 +31,7 @@ type Viewer struct {
 	// Grants holds the caller's permissions.
 	Grants access.Grants
 	// See reports which settings and secrets the caller may see.
-	See plan.See
+	See resolve.See
 	// WithEffects makes Hosts say what each host has changed, which requires reading all its tasks.
 	WithEffects bool
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -27,7 +27,7 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 		return p
 	}
 
-	p.gates = orchestrate.GatesOf(r, ro.OrgID)
+	p.gates = delivery.GatesOf(r, ro.OrgID)
 	if len(p.gates) == 0 || actionOf(ro).executes() {
 		return p
 	}
@@ -46,7 +46,7 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 	type key struct{ rollout string }
 	return state.Cached(tx, key{ro.Key()}, func() pacer {
-		for envID, g := range orchestrate.GatesOf(tx, ro.OrgID) {
+		for envID, g := range delivery.GatesOf(tx, ro.OrgID) {
 			gate.TrackPlaces(tx, ro.OrgID, envID, g)
 		}
 
@@ -163,7 +163,7 @@ func (s status) hasLostApprover(r state.Reader) bool {
 // toward the limits for approval. Otherwise someone could collect small paused rollouts and resume them together.
 func (s status) declareRemainingHosts(tx *state.Tx, unlisted ...string) error {
 	cleared := s.Clearance.Approved || s.Clearance.Emergency || s.Clearance.AnyTime
-	if cleared || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
+	if cleared || changesNoMachine(s.RolloutRow, s.Waves) || len(delivery.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
 	}
 
@@ -189,7 +189,7 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 		return nil
 	}
 
-	orchestrate.MarkPaced(tx, ro, ids)
+	delivery.MarkPaced(tx, ro, ids)
 	if ro.Action.Action == "provision" {
 		gate.DeclareMachines(tx, ids)
 	}
@@ -200,7 +200,7 @@ func (w World) prepareChecks(tx *state.Tx, ro *model.RolloutRow, ids []string, w
 
 	access.Propose(tx, ids...)
 	deploysEverywhere := w.Grants.Get(tx, waves.Author, ro.OrgID).Everywhere().Has(model.PermDeploy)
-	if deploysEverywhere && len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+	if deploysEverywhere && len(delivery.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
 

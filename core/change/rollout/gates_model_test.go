@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
@@ -56,7 +57,7 @@ func withGates(seed uint64, moves []move) (all []move) {
 	return all
 }
 
-func (f *fleet) gates() model.Gates { return orchestrate.GatesOf(f.DB.Local(), f.Org)[f.Env] }
+func (f *fleet) gates() model.Gates { return delivery.GatesOf(f.DB.Local(), f.Org)[f.Env] }
 
 func (f *fleet) setGates(m move) error {
 	if err := f.runDuties(); err != nil { // writes from before the gates are planned without them

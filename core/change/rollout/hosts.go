@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -47,7 +48,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 
 	// Large writes are planned in the background, and CatchUp queues what this host is still due from them. Such a write
 	// may absorb this rollout's change and end the host's turn, so read the row again.
-	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil {
+	if err := delivery.CatchUp(tx, decided.HostID); err != nil {
 		return err
 	}
 
@@ -82,7 +83,7 @@ func (w World) releaseChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 	case row.State == model.RolloutFailed && len(row.Changes) > 0 && !isRetiring && !isStillObserved(tx, ro, row.HostID):
 		// This is a retry of failed changes. The retries that it queues are the ones to release.
 		err = tx.Atomic(func() error { return retryChanges(tx, row, agents.ChangesOf(tx, row)) })
-		held = orchestrate.OwnChanges(tx)
+		held = delivery.OwnChanges(tx)
 	case row.Destroys != "":
 		// This is a retry of destroying the machine whose id is in row.Destroys. The MachineWork row, which tells the driver
 		// to do that, is deleted once the machine is gone. Without it, there is nothing to retry.
@@ -155,7 +156,7 @@ func releaseHeldChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 	}
 
 	for _, change := range held {
-		if err := orchestrate.Enlist(tx, ro, change.ID); err != nil {
+		if err := delivery.Enlist(tx, ro, change.ID); err != nil {
 			return err
 		}
 	}
@@ -171,7 +172,7 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 		return err
 	}
 
-	for _, queued := range orchestrate.OwnChanges(tx) {
+	for _, queued := range delivery.OwnChanges(tx) {
 		c := *queued
 		c.Cause = ro.Cause
 		if err := state.Put(tx, &c); err != nil {
@@ -179,7 +180,7 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 		}
 	}
 
-	if err := orchestrate.EnlistOwn(tx, ro); err != nil {
+	if err := delivery.EnlistOwn(tx, ro); err != nil {
 		return err
 	}
 
@@ -195,7 +196,7 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 // failHost ends the turn of a host that could not begin. It withdraws the host's held changes, because nothing would
 // ever release them.
 func failHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
-	if err := orchestrate.DropChanges(tx, ro, row); err != nil {
+	if err := delivery.DropChanges(tx, ro, row); err != nil {
 		return err
 	}
 
@@ -236,7 +237,7 @@ func retryChanges(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Chan
 		}
 
 		// Passing false also repeats a task that was interrupted.
-		if _, err := orchestrate.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
+		if _, err := delivery.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
 			return err
 		}
 	}
@@ -269,7 +270,7 @@ func (w World) withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 func (w World) withdrawChanges(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	hasStarted := slices.ContainsFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
 	if row.Undo == nil || hasStarted || !actionOf(ro).reversible {
-		return orchestrate.DropChanges(tx, ro, row)
+		return delivery.DropChanges(tx, ro, row)
 	}
 
 	undo := *ro
@@ -278,12 +279,12 @@ func (w World) withdrawChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Ro
 
 	_, undoErr := w.runAction(tx, &undo, row.HostID)
 	if isSkip(undoErr) { // a later revision has edited the same thing, and decides what the host gets
-		return orchestrate.DropChanges(tx, ro, row)
+		return delivery.DropChanges(tx, ro, row)
 	}
 
 	// The change remains if it has other work too.
 	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
-	if err := orchestrate.DropChanges(tx, ro, row); err != nil {
+	if err := delivery.DropChanges(tx, ro, row); err != nil {
 		return err
 	}
 

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -50,7 +51,7 @@ func setBusy(w *coretest.World, isBusy bool) {
 
 // stalledStore holds each transaction until it receives from release. Like a slow template, it ignores the context.
 type stalledStore struct {
-	orchestrate.Store
+	delivery.Store
 	release  chan struct{}
 	begun    atomic.Int32
 	canceled atomic.Int32

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -295,7 +296,7 @@ func (f *fleet) noteTurns(host string) {
 	for _, c := range agents.ByNumber(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host]))) {
 		waits = waits || (c.Order == "" && agents.WithheldReason(view, c) != "")
 		if _, known := f.due[c.ID]; !known && !waits {
-			f.due[c.ID] = turn{valuesOf(f.description(host)), orchestrate.HasDeferredPlans(view)}
+			f.due[c.ID] = turn{valuesOf(f.description(host)), delivery.HasDeferredPlans(view)}
 		}
 
 		f.late[c.ID] = f.late[c.ID] || (waits && !c.Held)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -68,7 +69,7 @@ func (f *fleet) edit(m move, what, value string, write coretest.Write) error {
 
 	return f.request(what, value, m.waves, func(tx *state.Tx) (id string, err error) {
 		if m.deferred {
-			orchestrate.DeferChanges(tx)
+			delivery.DeferChanges(tx)
 		}
 
 		err = f.InWaves(m.waves, write, &id)(tx)
@@ -99,7 +100,7 @@ func (f *fleet) link(m move) error {
 	return f.edit(m, "link "+m.key+" on "+host, "", func(tx *state.Tx) error {
 		link := []model.Setting{{Key: m.key, Link: linkToTarget}}
 		return orchestrate.BulkSettings(tx, f.Owner(model.LevelHost, f.IDs[host]), link,
-			true, orchestrate.Trigger{Handlers: true})
+			true, delivery.Trigger{Handlers: true})
 	})
 }
 
@@ -208,7 +209,7 @@ func (f *fleet) runDuties() error {
 			f.noteTurns(host)
 		}
 
-		_, more, planErr := orchestrate.NewPlanner(f.DB).Step(f.T.Context())
+		_, more, planErr := delivery.NewPlanner(f.DB).Step(f.T.Context())
 		idle, err := f.Runner().Step(f.T.Context(), state.NewWatchSet())
 		if err := errors.Join(planErr, err, f.receiveTurns(), f.checkBeginnings()); err != nil {
 			return err
@@ -227,7 +228,7 @@ func (f *fleet) runDuties() error {
 
 // failingStore is the store of a leader that decides on an older state, and then loses its leadership.
 type failingStore struct {
-	orchestrate.Store
+	delivery.Store
 	view      *state.View
 	commits   bool   // its last write takes effect
 	committed func() // is called after that

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -34,7 +35,7 @@ type RunRequest struct {
 // permission for every operation on every host. It returns the rollout and, in a dry run, a preview of what each
 // operation would do on the first hosts. It can fail with an Invalid, Forbidden or Conflict error.
 func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, preview model.Plan, err error) {
-	ro = orchestrate.NewRollout(tx, req.Orchestration.OrgID)
+	ro = delivery.NewRollout(tx, req.Orchestration.OrgID)
 	hosts, err := w.planRun(tx.Untracked(), ro, req)
 	if err != nil {
 		return nil, preview, err
@@ -324,7 +325,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 	for _, host := range hosts {
 		for i, op := range run.Operations {
 			// A host without a machine is skipped later, so its missing values do not matter.
-			if _, err := interpolate(r, op.Argv, host); err != nil && orchestrate.HasMachine(r, host.ID) {
+			if _, err := interpolate(r, op.Argv, host); err != nil && delivery.HasMachine(r, host.ID) {
 				return model.Errorf(model.Invalid, "step %d of workflow %q, for host %q: %s",
 					i+1, run.Name, host.Name, err.Error())
 			}

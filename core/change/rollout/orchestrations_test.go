@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
@@ -305,7 +306,7 @@ func TestOperationsWithoutWorkAreSkipped(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
 	p.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, p.Org, p.IDs["h01"], "web", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, p.Org, p.IDs["h01"], "web", delivery.Trigger{})
 	})
 	p.Settle()
 	id := p.run(p.define("roll", rolling))
@@ -329,7 +330,7 @@ func TestRunThatSkipsAllHostsFails(t *testing.T) {
 	id := p.run(p.define("roll", `"applicationsOperations": [{"application": "web", "handler": "reload"}]`))
 	for _, host := range p.Names {
 		p.Do(func(tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, p.Org, p.IDs[host], "web", orchestrate.Trigger{})
+			return orchestrate.UninstallApplication(tx, p.Org, p.IDs[host], "web", delivery.Trigger{})
 		})
 	}
 

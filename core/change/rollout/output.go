@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -175,7 +175,7 @@ func (v Viewer) results(
 
 // deleteOldOutput deletes the output of executions that ended at least maxOutputAge ago. It returns the time at which
 // the next output expires.
-func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.View) (due time.Time, err error) {
+func deleteOldOutput(ctx context.Context, store delivery.Store, view *state.View) (due time.Time, err error) {
 	oldest := view.Now() // the earliest end of an execution whose output stays
 	var expired []string
 	for _, key := range state.Keys[model.ExecutionRow](view, model.ExecutionsWithOutput) {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -28,7 +29,7 @@ func setSize(s *coretest.Site, size string) coretest.Write {
 // deferred returns the write with changes that are planned later.
 func deferred(write coretest.Write) coretest.Write {
 	return func(tx *state.Tx) error {
-		orchestrate.DeferChanges(tx)
+		delivery.DeferChanges(tx)
 		return write(tx)
 	}
 }

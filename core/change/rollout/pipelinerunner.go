@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
@@ -25,7 +25,7 @@ const maxPipelineRuns = 1000
 // PipelineRunner is the leader's background task that starts the steps of pipelines one after the other. It calls
 // webhooks itself, and leaves orchestrations to the Runner.
 type PipelineRunner struct {
-	Store orchestrate.Store
+	Store delivery.Store
 	World World
 	Log   *slog.Logger
 	// Call sends one request to a webhook, signed with id. The record has an error unless the answer was 2xx.
@@ -201,7 +201,7 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 // newest maxPipelineRuns. It returns the time at which the oldest remaining run reaches that age, or the zero time if
 // none remains.
 func deleteOldPipelineRuns(
-	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
+	ctx context.Context, store delivery.Store, view *state.View, orgID string,
 ) (due time.Time, err error) {
 	var old []string
 	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {

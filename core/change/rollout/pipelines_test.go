@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -233,7 +234,7 @@ func TestFakeWebhookIsNotCalledAgainAfterTheLeaderIsLost(t *testing.T) {
 
 // deposedStore commits only its first write, and acknowledges it if acknowledged is 1.
 type deposedStore struct {
-	orchestrate.Store
+	delivery.Store
 	acknowledged, writes int
 }
 

@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -23,7 +23,7 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 	// The hosts of a large rollout are not known yet, so assume the worst.
 	mayChange := func(hostID string) bool { return isListed[hostID] || s.planning }
 	index := revision.NewIndex(state.Committed(r), env.OrgID)
-	for _, host := range orchestrate.NewRoster(r, env.OrgID).Predecessors(env, mayChange) {
+	for _, host := range delivery.NewRoster(r, env.OrgID).Predecessors(env, mayChange) {
 		if isListed[host.ID] {
 			continue
 		}
@@ -56,7 +56,7 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 // unsettledChanges returns a host's changes whose failure still counts, and its open changes if it is reachable.
 func unsettledChanges(r state.Reader, hostID string) []*model.Change {
 	changes := plan.UnresolvedChanges(r, hostID)
-	if orchestrate.IsUnreachable(r, hostID) {
+	if delivery.IsUnreachable(r, hostID) {
 		return changes
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
@@ -24,10 +25,10 @@ type PromotionRequest struct {
 // Promote delivers the released state of an environment's source to the environment. It returns the promotion's
 // rollout, which is stored only if begun is true, because a promotion may change no host.
 //
-// Besides the errors of orchestrate.Promote, it returns a Conflict error if the environment has no source, if there is
+// Besides the errors of delivery.Promote, it returns a Conflict error if the environment has no source, if there is
 // nothing to promote, or if a revision is failing or unfinished there or on a host of an earlier role.
 func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
-	track, err := orchestrate.OwnTrack(tx, env)
+	track, err := delivery.OwnTrack(tx, env)
 	if err != nil {
 		return nil, false, err
 	}
@@ -46,8 +47,8 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 		return nil, false, err
 	}
 
-	ro := orchestrate.NewRollout(tx, env.OrgID)
-	begun, err = orchestrate.Promote(tx, ro, track, p, req.Override, req.Waves)
+	ro := delivery.NewRollout(tx, env.OrgID)
+	begun, err = delivery.Promote(tx, ro, track, p, req.Override, req.Waves)
 	if err != nil || !begun {
 		return ro, begun, err
 	}
@@ -59,7 +60,7 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 func nothingToPromoteReason(r state.Reader, env *model.EnvironmentRow, p revision.Promotion) string {
 	track := revision.TrackOf(r, env.ID)
 	var ids []string
-	for _, u := range orchestrate.UnreleasedIn(r, env.OrgID, track) {
+	for _, u := range delivery.UnreleasedIn(r, env.OrgID, track) {
 		if u.Open {
 			ids = append(ids, u.Rollout)
 		}
@@ -123,7 +124,7 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 	}
 
 	rows := s.where(func(row *model.RolloutHostRow) bool {
-		return row.EnvID == env.ID && orchestrate.HasMachine(r, row.HostID)
+		return row.EnvID == env.ID && delivery.HasMachine(r, row.HostID)
 	})
 	isTried := slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutSucceeded
@@ -135,7 +136,7 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 			passed[row.HostID] = true
 		case row.State == model.RolloutFailed && (!passed[row.HostID] || hasFailures(r, row.HostID)):
 			problem = "has failed on " + host
-		case row.State.Open() && (!isTried || !orchestrate.IsUnreachable(r, row.HostID)):
+		case row.State.Open() && (!isTried || !delivery.IsUnreachable(r, row.HostID)):
 			problem = cmp.Or(problem, "has not finished on "+host)
 		}
 	}
@@ -148,8 +149,8 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 func ReturnTo(
 	tx *state.Tx, orgID string, track model.TrackID, at time.Time, waves model.Waves,
 ) (*model.RolloutRow, revision.Return, error) {
-	ro := orchestrate.NewRollout(tx, orgID)
-	for _, u := range orchestrate.UnreleasedIn(tx, orgID, track) {
+	ro := delivery.NewRollout(tx, orgID)
+	for _, u := range delivery.UnreleasedIn(tx, orgID, track) {
 		open, ok := state.Get[model.RolloutRow](tx, u.Key())
 		if !ok || !u.Open {
 			continue

@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -44,7 +45,7 @@ type Cleaner struct {
 
 // DeleteOld deletes old command output, and the finished rollouts and pipeline runs that are too old or too many, in
 // all organizations. It returns the number of deleted rollouts and how long to wait before the next call.
-func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next time.Duration, err error) {
+func (c *Cleaner) DeleteOld(ctx context.Context, store delivery.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
 	if err != nil {
 		return 0, 0, err
@@ -101,7 +102,7 @@ func (c *Cleaner) hasRoom(view *state.View, changed *state.Difference, orgID str
 		return true
 	}
 
-	quota := int64(orchestrate.QuotaOf(view, orgID).Bytes)
+	quota := int64(lookup.QuotaOf(view, orgID).Bytes)
 	return size <= quota-quota/10
 }
 
@@ -129,7 +130,7 @@ func (c *Cleaner) trimmedLimit(view *state.View, orgID string) int {
 // It returns the number of deleted rollouts, and the time at which something else will be due for deletion, or the zero
 // time.
 func deleteOldOf(
-	ctx context.Context, store orchestrate.Store, view *state.View, orgID string, maxRevisions int,
+	ctx context.Context, store delivery.Store, view *state.View, orgID string, maxRevisions int,
 ) (deleted int, due time.Time, err error) {
 	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
@@ -210,7 +211,7 @@ func openPipelineSteps(r state.Reader, orgID string) map[string]bool {
 }
 
 // deleteRollout deletes a rollout with its executions and hosts, in as many commits as it takes.
-func deleteRollout(ctx context.Context, store orchestrate.Store, key string) error {
+func deleteRollout(ctx context.Context, store delivery.Store, key string) error {
 	for more := true; more; {
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			more = deleteSome(tx, key)
@@ -255,7 +256,7 @@ func deleteSome(tx *state.Tx, key string) bool {
 
 // deleteOldRevisions deletes the revisions that are older than maxAge, or not among the newest keep. Unreleased
 // revisions stay, and so do the hotfixes that a promotion must not replace silently.
-func deleteOldRevisions(ctx context.Context, store orchestrate.Store, limits *retention, orgID string, keep int) error {
+func deleteOldRevisions(ctx context.Context, store delivery.Store, limits *retention, orgID string, keep int) error {
 	view := limits.view
 	var needed, expired []string
 	for _, u := range revision.ListUnreleased(view, orgID) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -144,7 +145,7 @@ func (s status) dueRetirements(r state.Reader) []*model.RolloutHostRow {
 		return nil
 	}
 
-	roster := orchestrate.NewRoster(r, s.OrgID)
+	roster := delivery.NewRoster(r, s.OrgID)
 	return s.where(func(row *model.RolloutHostRow) bool {
 		host, exists := state.Get[model.HostRow](r, row.HostID)
 		switch {
@@ -160,7 +161,7 @@ func (s status) dueRetirements(r state.Reader) []*model.RolloutHostRow {
 			return unreachableReason(r, host) != "" // which fails the host
 		}
 
-		return row.Retirement != model.RetirementLeaving || roster.UnlistingOfRetiring(*row) != orchestrate.UnlistingBusy
+		return row.Retirement != model.RetirementLeaving || roster.UnlistingOfRetiring(*row) != delivery.UnlistingBusy
 	})
 }
 
@@ -218,13 +219,13 @@ func (w World) retirementStep(tx *state.Tx, ro *model.RolloutRow, row *model.Rol
 
 	isLeaving := row.Retirement == model.RetirementLeaving
 	if isLeaving {
-		switch orchestrate.NewRoster(tx.Untracked(), ro.OrgID).UnlistingOfRetiring(*row) {
-		case orchestrate.UnlistingBusy:
+		switch delivery.NewRoster(tx.Untracked(), ro.OrgID).UnlistingOfRetiring(*row) {
+		case delivery.UnlistingBusy:
 			return nil // a reader has received a change since the step was decided
-		case orchestrate.UnlistingFailed:
+		case delivery.UnlistingFailed:
 			return model.Errorf(model.Conflict, "other hosts may still use it, because a host list is broken or a host "+
 				"has failed to apply it. Fix that and retire it again. %s", skipCleanupHint)
-		case orchestrate.Unlisted:
+		case delivery.Unlisted:
 		}
 	}
 
@@ -280,7 +281,7 @@ func deleteRetired(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 		row.Destroys = machine.ID
 		err = machines.Destroy(tx, row.OrgID, row.HostID)
 	case hasMachine:
-		err = orchestrate.DeleteMachine(tx, row.OrgID, row.HostID)
+		err = delivery.DeleteMachine(tx, row.OrgID, row.HostID)
 	}
 
 	if err != nil {
@@ -292,7 +293,7 @@ func deleteRetired(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 	}
 
 	// Hosts with links to the deleted one receive changes.
-	if err := orchestrate.DeliverTurn(tx, row.OrgID, row.HostID); err != nil {
+	if err := delivery.DeliverTurn(tx, row.OrgID, row.HostID); err != nil {
 		return err
 	}
 

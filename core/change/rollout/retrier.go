@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
@@ -27,7 +28,7 @@ const (
 // Retrier is the leader's background task that retries the changes that have failed in a command with retry. Its
 // schedule is stored in those changes.
 type Retrier struct {
-	Store orchestrate.Store
+	Store delivery.Store
 	Log   *slog.Logger
 }
 
@@ -93,22 +94,22 @@ func autoRetry(tx *state.Tx, old *model.Change) error {
 	}
 
 	// A large write that is still being planned may supersede the change.
-	if err := orchestrate.CatchUp(tx, old.HostID); err != nil {
+	if err := delivery.CatchUp(tx, old.HostID); err != nil {
 		return err
 	}
 
 	if !plan.AwaitsRetry(tx, old) {
-		return orchestrate.SetRetryTime(tx, old, time.Time{})
+		return delivery.SetRetryTime(tx, old, time.Time{})
 	}
 
 	host, _ := state.Get[model.HostRow](tx, old.HostID) // AwaitsRetry has read it
-	gates := orchestrate.GatesOf(tx, host.OrgID)[host.EnvID()]
+	gates := delivery.GatesOf(tx, host.OrgID)[host.EnvID()]
 	rollouts := rolloutsOf(tx, old)
 
 	// An emergency passes the gates once. Nobody has approved its tasks, so they must not be repeated.
 	isEmergency := func(ro *model.RolloutRow) bool { return ro.Clearance.Emergency }
 	if gates.ApprovalAbove != nil && slices.ContainsFunc(rollouts, isEmergency) {
-		return orchestrate.SetRetryTime(tx, old, time.Time{})
+		return delivery.SetRetryTime(tx, old, time.Time{})
 	}
 
 	isHeld := func(ro *model.RolloutRow) bool { return holdsRetry(tx.Untracked(), ro, host) }
@@ -116,11 +117,11 @@ func autoRetry(tx *state.Tx, old *model.Change) error {
 		return postponeRetry(tx, old)
 	}
 
-	if err := orchestrate.SetRetryTime(tx, old, time.Time{}); err != nil {
+	if err := delivery.SetRetryTime(tx, old, time.Time{}); err != nil {
 		return err
 	}
 
-	retry, err := orchestrate.QueueAutoRetry(tx, host, old)
+	retry, err := delivery.QueueAutoRetry(tx, host, old)
 	if err != nil || retry == nil {
 		return err
 	}
@@ -175,10 +176,10 @@ func holdsRetry(r state.Reader, ro *model.RolloutRow, host *model.HostRow) bool 
 func postponeRetry(tx *state.Tx, change *model.Change) error {
 	_, interval := lookup.WithTasks(tx, change).RetriedCommand()
 	if interval == 0 || tx.Now().Sub(change.Ended) > maxRetryWait {
-		return orchestrate.SetRetryTime(tx, change, time.Time{})
+		return delivery.SetRetryTime(tx, change, time.Time{})
 	}
 
-	return orchestrate.SetRetryTime(tx, change, tx.Now().Add(min(interval, maxRetryDelay)))
+	return delivery.SetRetryTime(tx, change, tx.Now().Add(min(interval, maxRetryDelay)))
 }
 
 // enlistRetry lets a retry take the place of the old change in the rollouts in which the host has failed, so that they
@@ -209,7 +210,7 @@ func enlistRetry(tx *state.Tx, rollouts []*model.RolloutRow, old, retry *model.C
 			return err
 		}
 
-		if err := orchestrate.Enlist(tx, &ro, retry.ID); err != nil {
+		if err := delivery.Enlist(tx, &ro, retry.ID); err != nil {
 			return err
 		}
 
@@ -220,8 +221,8 @@ func enlistRetry(tx *state.Tx, rollouts []*model.RolloutRow, old, retry *model.C
 		return nil
 	}
 
-	ro := orchestrate.NewRollout(tx, old.OrgID)
+	ro := delivery.NewRollout(tx, old.OrgID)
 	ro.Cause = old.Cause
-	_, err := orchestrate.BeginRollout(tx, ro, model.Waves{})
+	_, err := delivery.BeginRollout(tx, ro, model.Waves{})
 	return err
 }

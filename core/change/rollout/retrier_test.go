@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -77,7 +78,7 @@ func TestFailedCommandIsRetriedUntilItsRolloutSucceeds(t *testing.T) {
 	s := failingSite(t, 1)
 	id := s.Begin(model.Waves{}, s.SetPort("81"))
 	s.Expect(id, model.RolloutFailed, model.RolloutCounts{Failed: 1})
-	change, err := orchestrate.GetChange(s.DB.Local(), s.Org, s.IDs["h00"], newestChange(s).OrderNum, plan.SeeAll)
+	change, err := delivery.GetChange(s.DB.Local(), s.Org, s.IDs["h00"], newestChange(s).OrderNum, resolve.SeeAll)
 	s.Must(err)
 	if host := s.Viewer().Hosts(s.Rollout(id), "")[0]; host.RetryAt == "" || host.RetryAt != change.RetryAt {
 		t.Errorf("the rollout announces a retry at %q, and the change at %q", host.RetryAt, change.RetryAt)
@@ -116,7 +117,7 @@ func TestAutomaticRetryRevivesNothing(t *testing.T) {
 	t.Parallel()
 	cancelNewest := func(s *coretest.Site) {
 		num := newestChange(s).OrderNum
-		s.Do(func(tx *state.Tx) error { return coretest.Err(orchestrate.CancelChange(tx, s.Org, s.IDs["h00"], num)) })
+		s.Do(func(tx *state.Tx) error { return coretest.Err(delivery.CancelChange(tx, s.Org, s.IDs["h00"], num)) })
 	}
 
 	reapply := func(s *coretest.Site) {
@@ -150,7 +151,7 @@ func TestAutomaticRetryRevivesNothing(t *testing.T) {
 		"the change with a later value is deleted": {then: func(s *coretest.Site, _ string) {
 			s.Do(s.SetPort("82"))
 			num := newestChange(s).OrderNum
-			s.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, s.Org, s.IDs["h00"], num) })
+			s.Do(func(tx *state.Tx) error { return delivery.DeleteChange(tx, s.Org, s.IDs["h00"], num) })
 		}},
 		"it was an emergency that nobody approved": {then: func(s *coretest.Site, id string) {
 			putGates(s, `{"approvalAbove": 0}`)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
@@ -40,7 +41,7 @@ const (
 // Runner is the leader's background task that advances rollouts and ends expired pauses of hosts. All its progress is
 // stored in rows, so the next leader continues where it stopped.
 type Runner struct {
-	Store orchestrate.Store
+	Store delivery.Store
 	World World
 	Log   *slog.Logger
 
@@ -143,7 +144,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 // An error delays only the rollout itself and the rollouts that take turns with it because they run the same
 // orchestration.
 func (u Runner) stepOrganization(ctx context.Context, view *state.View, orgID string) (idle time.Duration, err error) {
-	ended, err := orchestrate.EndWaits(ctx, u.Store, view, orgID)
+	ended, err := delivery.EndWaits(ctx, u.Store, view, orgID)
 	if ended && err == nil {
 		// The hosts still look as if they were waiting in this view, and a rollout could be released without them.
 		return 0, nil
@@ -361,7 +362,7 @@ func (u Runner) finish(ctx context.Context, view *state.View, next step) (time.D
 	}
 
 	return 0, u.Store.Update(ctx, func(tx *state.Tx) error {
-		orchestrate.DeferChanges(tx)
+		delivery.DeferChanges(tx)
 		return commit(tx)
 	})
 }
@@ -388,7 +389,7 @@ func (s step) apply(tx *state.Tx, decided, current *state.View) (batchResult, er
 	}
 
 	// Only a step that adds changes or settings can exceed the organization's quota.
-	if len(orchestrate.PlannedChanges(tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
+	if len(delivery.PlannedChanges(tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
 		if err := orchestrate.CheckQuota(tx); err != nil {
 			return batchResult{}, err
 		}
@@ -459,9 +460,9 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		return fmt.Errorf("read the selected hosts: %w", err)
 	}
 
-	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
+	earlier := delivery.OpenActions(tx.Before(), ro.OrgID)
 	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
-	roster := orchestrate.NewRoster(tx.Untracked(), ro.OrgID)
+	roster := delivery.NewRoster(tx.Untracked(), ro.OrgID)
 	start := time.Now()
 	batchEnd := max(ro.Unlisted-commitRows, 0)
 	for ro.Unlisted > batchEnd && time.Since(start) < commitTime {
@@ -471,7 +472,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 			continue
 		}
 
-		if err := orchestrate.Supersede(tx, earlier, host.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
+		if err := delivery.Supersede(tx, earlier, host.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
 			return err
 		}
 
@@ -482,7 +483,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		}
 
 		// A batch that is a percentage counts only the hosts that have something to do.
-		row.Failing = orchestrate.FailingIn(tx.Before(), ro, host.ID)
+		row.Failing = delivery.FailingIn(tx.Before(), ro, host.ID)
 		row.Order = roster.OrderIn(ro, host.ID)
 		row.Idle = ro.Action != nil && ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
 		if err := state.Put(tx, row); err != nil {
@@ -503,5 +504,5 @@ func (w World) isIdle(view *state.View, ro model.RolloutRow, hostID string) bool
 	dryRun := state.DryRun(view, ro.Actor)
 	_, err := w.runAction(dryRun, &ro, hostID)
 	return isSkip(err) ||
-		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(dryRun) == 0)
+		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && delivery.ChangedHosts(dryRun) == 0)
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -17,7 +17,7 @@ import (
 
 // interruptedStore calls interrupt after each of its commits.
 type interruptedStore struct {
-	orchestrate.Store
+	delivery.Store
 	interrupt func()
 }
 
@@ -68,7 +68,7 @@ func TestLargeWaveStopsStartingHostsWhenItIsInterrupted(t *testing.T) {
 
 // slowStore counts its views, each of which takes a second.
 type slowStore struct {
-	orchestrate.Store
+	delivery.Store
 	views atomic.Int32
 }
 
@@ -119,7 +119,7 @@ func TestWaitingRolloutDecidesAgainOnlyAfterAChange(t *testing.T) {
 			}
 
 			host, _ := state.Get[model.HostRow](tx, otherID)
-			return state.Put(tx, orchestrate.NewRolloutHost(paused, host))
+			return state.Put(tx, delivery.NewRolloutHost(paused, host))
 		}
 
 		if steps := stepsAfter(func() { s.Do(start) }); steps != 2 {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
@@ -99,7 +99,7 @@ func (s status) failLostHosts(r state.Reader) (next step) {
 
 	failHost := func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 		reason := "the step did not start: " + s.waitReason(r, row)
-		if err := orchestrate.DropChanges(tx, ro, row); err != nil {
+		if err := delivery.DropChanges(tx, ro, row); err != nil {
 			return err
 		}
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -22,7 +22,7 @@ func findNewHosts(tx *state.Tx, ro *model.RolloutRow) ([]string, error) {
 		return nil, nil
 	}
 
-	return orchestrate.FindHosts(tx, unreleased)
+	return delivery.FindHosts(tx, unreleased)
 }
 
 // listFound is a step.finish that adds the hosts to the rollout, or waits if there are none.
@@ -31,7 +31,7 @@ func listFound(found []string) func(*state.Tx, *model.RolloutRow) error {
 		return nil
 	}
 
-	return func(tx *state.Tx, ro *model.RolloutRow) error { return orchestrate.ListHosts(tx, ro, found) }
+	return func(tx *state.Tx, ro *model.RolloutRow) error { return delivery.ListHosts(tx, ro, found) }
 }
 
 // searchWhileHalted adds the new hosts to a paused or stopped rollout. It returns how long to wait, like advance.

@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -19,7 +19,7 @@ import (
 type sequence struct {
 	status
 	r       state.Reader
-	roster  *orchestrate.Roster
+	roster  *delivery.Roster
 	groups  []*group
 	groupOf map[*model.RolloutHostRow]*group
 }
@@ -51,7 +51,7 @@ func (s status) sequence(r state.Reader, eligible []*model.RolloutHostRow) *sequ
 		return q
 	}
 
-	q.roster = orchestrate.NewRoster(r, s.OrgID)
+	q.roster = delivery.NewRoster(r, s.OrgID)
 	q.groupOf = map[*model.RolloutHostRow]*group{}
 	groups := map[string]*group{}
 	started := s.where(func(row *model.RolloutHostRow) bool { return s.stateOf(row) != model.RolloutPending })
@@ -60,7 +60,7 @@ func (s status) sequence(r state.Reader, eligible []*model.RolloutHostRow) *sequ
 			continue
 		}
 
-		key := orchestrate.OrderKey(row.EnvID, row.Order)
+		key := delivery.OrderKey(row.EnvID, row.Order)
 		if groups[key] == nil {
 			groups[key] = &group{envID: row.EnvID, order: row.Order}
 			q.groups = append(q.groups, groups[key])
@@ -112,7 +112,7 @@ func (q *sequence) followed(g *group) map[*group]bool {
 				continue
 			}
 
-			if roleID, _ := orchestrate.MustFollow(todo[0].order, other.order); roleID != "" {
+			if roleID, _ := delivery.MustFollow(todo[0].order, other.order); roleID != "" {
 				g.follows[other] = true
 				todo = append(todo, other)
 			}
@@ -153,7 +153,7 @@ func (q *sequence) isWaiting(row *model.RolloutHostRow) bool { return q.waitOf(r
 func (q *sequence) waitOfGroup(g *group) wait {
 	var waits []wait
 	for _, other := range q.groups {
-		roleID, isMove := orchestrate.MustFollow(g.order, other.order)
+		roleID, isMove := delivery.MustFollow(g.order, other.order)
 		isCycle := other == g || (other.isOpen && q.followed(other)[g])
 		if roleID != "" && other.envID == g.envID && !isCycle {
 			waits = append(waits, q.waitsFor(other, roleID, isMove)...)
@@ -212,7 +212,7 @@ func (q *sequence) waitsForNeeds(g *group) (waits []wait) {
 			return row.EnvID == g.envID && row.Order != nil && slices.Contains(row.Order.Roles, id)
 		})
 		if role := q.role(id); !isInRollout && role.ID != "" && q.roster.IsMissing(g.envID, role) {
-			waits = append(waits, wait{reason: orchestrate.NeedReason(role), role: role.Name, isStuck: true})
+			waits = append(waits, wait{reason: delivery.NeedReason(role), role: role.Name, isStuck: true})
 		}
 	}
 
@@ -261,11 +261,11 @@ func (q *sequence) failedRole() string {
 // isAbsent reports whether a rollout may be released without a host. The host is unreachable, waits for a person to
 // deal with another rollout, or is a new host that waits for a role.
 func (s status) isAbsent(r state.Reader, row *model.RolloutHostRow) bool {
-	if orchestrate.IsUnreachable(r, row.HostID) || s.isBehindHalted(r, row) {
+	if delivery.IsUnreachable(r, row.HostID) || s.isBehindHalted(r, row) {
 		return true
 	}
 
-	return orchestrate.RoleWaitReason(r, row.HostID) != "" && !s.endsRoleWait(row)
+	return delivery.RoleWaitReason(r, row.HostID) != "" && !s.endsRoleWait(row)
 }
 
 // isBehindHalted reports whether another rollout, which is paused or stopped, holds back a change of a host.
@@ -279,5 +279,5 @@ func (s status) isBehindHalted(r state.Reader, row *model.RolloutHostRow) bool {
 // endsRoleWait reports whether a host's turn changes its roles. The turn may then be what the host's queued
 // installation is waiting for, so the rollout decides when both can go.
 func (s status) endsRoleWait(row *model.RolloutHostRow) bool {
-	return s.Unreleased && row.State != model.RolloutRunning && orchestrate.ChangesRoles(row.Order)
+	return s.Unreleased && row.State != model.RolloutRunning && delivery.ChangesRoles(row.Order)
 }

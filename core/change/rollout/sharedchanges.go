@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -38,7 +38,7 @@ func (o otherBatches) admit(row *model.RolloutHostRow, gates pacer) bool {
 
 // of returns the batches of other rollouts in which a host's turn would take a place.
 func (o otherBatches) of(row *model.RolloutHostRow) (batches []*batch) {
-	if !orchestrate.KeepsOtherBatches(o.ro) {
+	if !delivery.KeepsOtherBatches(o.ro) {
 		return nil
 	}
 

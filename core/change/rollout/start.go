@@ -15,8 +15,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/access"
@@ -41,7 +42,7 @@ const (
 func (w World) Start(
 	tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves,
 ) (*model.RolloutRow, model.Plan, error) {
-	ro := orchestrate.NewRollout(tx, orgID)
+	ro := delivery.NewRollout(tx, orgID)
 	ro.Subjects = req.Subjects()
 	ro.Action = &req.HostAction
 	ro.Selector = strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
@@ -60,7 +61,7 @@ func (w World) Start(
 
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
 	if editsDesiredState(ro) {
-		plan.WearBlindfold(tx)
+		resolve.WearBlindfold(tx)
 	}
 
 	start := w.start
@@ -84,7 +85,7 @@ func (w World) mustStartAsEdit(tx *state.Tx, ro *model.RolloutRow, hosts []*mode
 		return false
 	}
 
-	if len(revision.ListUnreleased(tx.Before(), ro.OrgID)) == 0 && !orchestrate.HasLinks(tx.Before(), ro.OrgID) {
+	if len(revision.ListUnreleased(tx.Before(), ro.OrgID)) == 0 && !delivery.HasLinks(tx.Before(), ro.OrgID) {
 		return false
 	}
 
@@ -93,13 +94,13 @@ func (w World) mustStartAsEdit(tx *state.Tx, ro *model.RolloutRow, hosts []*mode
 		return false
 	}
 
-	if orchestrate.OverlapsUnreleased(dryRun, ro.OrgID) {
+	if delivery.OverlapsUnreleased(dryRun, ro.OrgID) {
 		return true
 	}
 
 	// An edit that changes no host has no rollout, which the caller of Start expects.
-	return orchestrate.WritesLinkTarget(dryRun, ro.OrgID) && orchestrate.Deliver(dryRun) == nil &&
-		orchestrate.ChangedHosts(dryRun) > 0
+	return delivery.WritesLinkTarget(dryRun, ro.OrgID) && delivery.Deliver(dryRun) == nil &&
+		delivery.ChangedHosts(dryRun) > 0
 }
 
 // startAsEdit writes the rows of an action for all its hosts now. ro becomes the rollout of an ordinary revision, which
@@ -116,7 +117,7 @@ func (w World) startAsEdit(
 	preview.Description = ro.Title
 	ro.Action = nil
 	ro.Subjects = nil
-	isStored, err := orchestrate.BeginRollout(tx, ro, waves)
+	isStored, err := delivery.BeginRollout(tx, ro, waves)
 	if err != nil || isStored {
 		return preview, err
 	}
@@ -216,11 +217,11 @@ func (w World) start(
 	if len(hosts) == 1 {
 		dryRun := state.DryRun(tx.Before(), tx.Actor())
 		_, err := w.runAction(dryRun, &scratch, ids[0])
-		several = err == nil && orchestrate.ChangedHosts(dryRun) > 1
+		several = err == nil && delivery.ChangedHosts(dryRun) > 1
 	}
 
 	// The default waves do not apply to an action that involves neither an agent nor a driver.
-	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!action.noAgent || action.driver))
+	delivery.SetWaves(tx.Untracked(), ro, waves, several && (!action.noAgent || action.driver))
 
 	// Each host's turn requires the permissions that the author has then.
 	ro.Author = waves.Author

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -84,7 +84,7 @@ func absorbWaitingRuns(
 			continue
 		}
 
-		ids, err := orchestrate.ListedHosts(tx.Before(), waiting)
+		ids, err := delivery.ListedHosts(tx.Before(), waiting)
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func (w World) triggeredHosts(
 
 	hosts, err := w.HostsOf(r, o, actor)
 	return slices.DeleteFunc(hosts, func(h *model.HostRow) bool {
-		return !orchestrate.HasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
+		return !delivery.HasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
 	}), err
 }
 
@@ -199,7 +199,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 
 // trackTriggers returns a trigger for each setting that a promotion, a hotfix or a revert changes in its track.
 func trackTriggers(tx *state.Tx) (all []trigger) {
-	track, diff, ok := orchestrate.TrackDiff(tx)
+	track, diff, ok := delivery.TrackDiff(tx)
 	if !ok {
 		return nil
 	}
@@ -258,7 +258,7 @@ func (t *target) needsNothing() bool {
 		return true
 	}
 
-	isGuess := t.Action == "set" && plan.HiddenSecrecy(t.tx, t.owner(), t.Key, nil) != nil
+	isGuess := t.Action == "set" && resolve.HiddenSecrecy(t.tx, t.owner(), t.Key, nil) != nil
 	return !isGuess && t.stillHas(&t.HostAction)
 }
 

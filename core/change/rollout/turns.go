@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -19,7 +19,7 @@ import (
 
 // selectedHost returns the row of the host at a position in the selection of an action.
 func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.RolloutHostRow {
-	row := orchestrate.NewRolloutHost(ro, h)
+	row := delivery.NewRolloutHost(ro, h)
 	if ro.Orchestration != nil {
 		row.Turn = &model.Turn{Position: position, Left: len(ro.Orchestration.Operations)}
 	}
@@ -235,7 +235,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 			row.Changes = nil
 			return state.Put(tx, row)
 		default:
-			for _, c := range orchestrate.OwnChanges(tx) {
+			for _, c := range delivery.OwnChanges(tx) {
 				last.Changes = append(last.Changes, c.OrderNum)
 			}
 
@@ -291,7 +291,7 @@ func enrolledHost(r state.Reader, orgID, hostID string) (*model.HostRow, error) 
 		return nil, skip("the host was deleted")
 	case instances.IsAgentless(r, h):
 		return nil, skip(model.NoAgent)
-	case !orchestrate.HasMachine(r, hostID):
+	case !delivery.HasMachine(r, hostID):
 		return nil, errNoMachine
 	case h.Observed:
 		return nil, errObserved

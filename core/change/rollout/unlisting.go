@@ -3,7 +3,7 @@ package rollout
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -27,7 +27,7 @@ func (s status) mustLeaveLists(r state.Reader, row *model.RolloutHostRow) bool {
 }
 
 // unlisting returns how far each leaving host is, by host ID.
-func (s status) unlisting(r state.Reader) map[string]orchestrate.Unlisting {
+func (s status) unlisting(r state.Reader) map[string]delivery.Unlisting {
 	if !s.Ordered {
 		return nil
 	}
@@ -37,10 +37,10 @@ func (s status) unlisting(r state.Reader) map[string]orchestrate.Unlisting {
 		return nil
 	}
 
-	progress := orchestrate.NewRoster(r, s.OrgID).UnlistingOf(leaving)
+	progress := delivery.NewRoster(r, s.OrgID).UnlistingOf(leaving)
 	for id := range progress {
-		if progress[id] == orchestrate.UnlistingFailed && s.SkipsStuck {
-			progress[id] = orchestrate.Unlisted
+		if progress[id] == delivery.UnlistingFailed && s.SkipsStuck {
+			progress[id] = delivery.Unlisted
 		}
 	}
 
@@ -49,7 +49,7 @@ func (s status) unlisting(r state.Reader) map[string]orchestrate.Unlisting {
 
 func (s status) hasFailedUnlisting(r state.Reader) bool {
 	for _, progress := range s.unlisting(r) {
-		if progress == orchestrate.UnlistingFailed {
+		if progress == delivery.UnlistingFailed {
 			return true
 		}
 	}
@@ -70,7 +70,7 @@ func (w World) startHosts(r state.Reader, s status, ro *model.RolloutRow, rows [
 
 	progress := s.unlisting(r)
 	rows = slices.DeleteFunc(rows, func(row *model.RolloutHostRow) bool {
-		return progress[row.HostID] != orchestrate.Unlisted
+		return progress[row.HostID] != delivery.Unlisted
 	})
 	if len(rows) == 0 {
 		return step{}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -27,7 +27,7 @@ func (w World) nextUnreleased(r state.Reader, s status) step {
 	}
 
 	ro.Windows = slices.DeleteFunc(slices.Clone(ro.Windows), func(id string) bool {
-		return ro.Clearance.Emergency || !orchestrate.IsWindowClosed(r, id)
+		return ro.Clearance.Emergency || !delivery.IsWindowClosed(r, id)
 	})
 	if len(ro.Windows) < len(s.Windows) {
 		return step{rollout: &ro}
@@ -86,14 +86,14 @@ func (s status) finish(found []string) func(*state.Tx, *model.RolloutRow) error 
 	case len(s.Windows) > 0:
 		return nil
 	case s.has(model.RolloutSucceeded):
-		return orchestrate.Release
+		return delivery.Release
 	case (s.has(model.RolloutFailed) || s.has(model.RolloutCanceled)) && !isUntried:
 		return stopWithoutSuccess
 	case isUntried:
 		return nil
 	}
 
-	return orchestrate.Release
+	return delivery.Release
 }
 
 func stopWithoutSuccess(tx *state.Tx, ro *model.RolloutRow) error {
@@ -121,11 +121,11 @@ func (w World) giveTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHo
 		return nil
 	}
 
-	if !orchestrate.HasMachine(tx, row.HostID) {
+	if !delivery.HasMachine(tx, row.HostID) {
 		return skipHost(tx, row, needless(errNoMachine)) // a new machine starts from the released state
 	}
 
-	if row.Failing != model.FailingThis && orchestrate.FailingIn(tx, ro, row.HostID) == model.FailingOther {
+	if row.Failing != model.FailingThis && delivery.FailingIn(tx, ro, row.HostID) == model.FailingOther {
 		row.Failing = model.FailingOther
 	}
 
@@ -150,7 +150,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	// A host that is failing these revisions must also finish its failed tasks, unless the rollout takes them back.
 	isFailing := row.Failing == model.FailingThis
 	retry := isFailing && !ro.Reverts
-	if err := orchestrate.TakeTurn(tx, ro, row.HostID, retry); err != nil {
+	if err := delivery.TakeTurn(tx, ro, row.HostID, retry); err != nil {
 		return err
 	}
 
@@ -169,7 +169,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 			return err
 		}
 
-		return orchestrate.EnlistOwn(tx, ro) // the hosts that link to this one may have changes
+		return delivery.EnlistOwn(tx, ro) // the hosts that link to this one may have changes
 	}
 
 	markRunning(&row, ro)
@@ -184,7 +184,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 // changesOfTurn returns the unsent changes that were waiting for a host's turn, and those that the turn has planned.
 func changesOfTurn(tx *state.Tx, row *model.RolloutHostRow) []*model.Change {
 	waiting := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
-	planned := slices.DeleteFunc(orchestrate.OwnChanges(tx), func(c *model.Change) bool { return c.HostID != row.HostID })
+	planned := slices.DeleteFunc(delivery.OwnChanges(tx), func(c *model.Change) bool { return c.HostID != row.HostID })
 	return append(waiting, planned...)
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/fsm/model"
@@ -410,7 +410,7 @@ func (s status) recovering() []*model.RolloutHostRow {
 // healthy, so it waits for the hosts that have really failed.
 func (s status) nextToRecover(r state.Reader) []*model.RolloutHostRow {
 	failed := slices.DeleteFunc(s.recovering(), func(row *model.RolloutHostRow) bool {
-		return !orchestrate.HasFailedReplaced(r, s.RolloutRow, row.HostID)
+		return !delivery.HasFailedReplaced(r, s.RolloutRow, row.HostID)
 	})
 	if len(failed) > 0 {
 		return failed
@@ -540,7 +540,7 @@ func (s status) recoveryQueue(r state.Reader, pending, first []*model.RolloutHos
 
 		// The correction for a web server may be on its database. That host can go first if it already has the
 		// revisions that failed.
-		return !order.precedes(row, first...) || !orchestrate.HasReplaced(r, s.RolloutRow, row.HostID)
+		return !order.precedes(row, first...) || !delivery.HasReplaced(r, s.RolloutRow, row.HostID)
 	})
 }
 
@@ -568,7 +568,7 @@ func (s status) waitReason(r state.Reader, row *model.RolloutHostRow) string {
 	}
 
 	// There is no agent to wait for, or it is expected to be offline.
-	if !orchestrate.HasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
+	if !delivery.HasMachine(r, host.ID) || instances.IsAgentless(r, host) || isRebooting(r, row) {
 		return ""
 	}
 
@@ -604,7 +604,7 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 		case waitsForRole(change):
 			// This turn may end the wait, and no other rollout can send the change until then.
 			return ""
-		case isHeld && row.State != model.RolloutRunning && orchestrate.IsHeldByOther(r, change, s.RolloutRow):
+		case isHeld && row.State != model.RolloutRunning && delivery.IsHeldByOther(r, change, s.RolloutRow):
 			// The turn would send the other rollout's values too, beyond that rollout's batch size.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		case takesTurn && isHeld && change.IsUnsentConfiguration():

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -169,7 +170,7 @@ func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
 	s.Expect(id, "running", counts{Pending: 2, Running: 1})
 	s.ExpectJSON(s.Viewer().Describe(s.Rollout(id)), "resume without them")
 	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Running: 1})
-	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, s.Org, s.IDs["h00"]) })
+	s.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, s.Org, s.IDs["h00"]) })
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, s.Org, s.IDs["h00"]) })
 	s.Expect(id, "failed", counts{Succeeded: 2, Failed: 1}) // nobody knows whether its order took effect
 }

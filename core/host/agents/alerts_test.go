@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -38,7 +39,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 	at := time.Now()
 	errors := func() int {
 		t.Helper()
-		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +65,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 	}
 
 	w.WritesNothing("an alert of an agent that is not", func() { w.Alert("a9", 9, at, false, `{}`) })
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n != 0 {
 		t.Errorf("%d marks of a forgotten agent", n)
 	}
@@ -100,14 +101,14 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 		t.Errorf("the host is %s", doc.State)
 	}
 
-	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 	if err != nil || len(list) != 1 ||
 		!slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
 		t.Fatalf("compliance errors: %+v %v", list, err)
 	}
 
 	w.Alert("a1", 6, at.Add(time.Second), true, "")
-	if list, err = agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	if list, err = agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("after the check works again: %+v %v", list, err)
 	}
 }
@@ -138,7 +139,7 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 		})
 	}
 
-	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) ||
 		strings.Contains(shown, "tr0ub4dor") {
 		t.Errorf("compliance errors: %s %v", shown, err)
@@ -162,7 +163,7 @@ func TestAlertsAreBounded(t *testing.T) {
 
 	huge, _ := json.Marshal(attrs)
 	w.Alert("a1", 1, time.Now(), false, string(huge))
-	got, err := agents.GetDrift(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
+	got, err := agents.GetDrift(w.DB.Local(), w.Org, h, "web", "files", "conf", resolve.SeeAll)
 	if err != nil || len(got.CurrentState) > 10<<10 {
 		t.Fatalf("%d bytes, %v", len(got.CurrentState), err)
 	}
@@ -211,7 +212,7 @@ func TestInventedDriftIsBounded(t *testing.T) {
 		}
 	}
 
-	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 	if err != nil || len(list) != few.Errors {
 		t.Fatalf("%d errors, %v", len(list), err)
 	}
@@ -306,7 +307,7 @@ func TestComplianceAfterARestore(t *testing.T) {
 		})
 
 		return r, func() int {
-			list, err := agents.ListDrift(r.DB.Local(), r.Org, r.hostID, plan.SeeAll)
+			list, err := agents.ListDrift(r.DB.Local(), r.Org, r.hostID, resolve.SeeAll)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -383,7 +384,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app,
-			[]byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
+			[]byte(`{"packages":[{"name":"kept"}],"services":[]}`), delivery.Trigger{})
 		return err
 	})
 
@@ -405,7 +406,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	o := w.Order(h, "O1")
 	for i, left := range []int{2, 1} { // the service had none
 		w.Reply("a1", o.ID, agents.StepOutcome{Step: i, OK: true})
-		if errs, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(errs) != left {
+		if errs, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll); err != nil || len(errs) != left {
 			t.Errorf("after step %d: %+v, %v", i, errs, err)
 		}
 	}
@@ -436,7 +437,7 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 		}
 
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, coretest.AlertLimits) })
-		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -279,13 +280,13 @@ func clearDrift(tx *state.Tx, hostID string, o Observation, by *model.AlertMark)
 // ListDrift lists the drifted resources of a host by application, type and name. A file's digest is masked if the file
 // may contain secrets that the caller may not see, according to the parameter see. It returns a NotFound error if the
 // host does not exist.
-func ListDrift(r state.Reader, orgID, hostID string, see plan.See) ([]model.Drift, error) {
+func ListDrift(r state.Reader, orgID, hostID string, see resolve.See) ([]model.Drift, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
 
 	out := []model.Drift{}
-	showSecrets := see.Secrets(plan.HostSecrets(r, hostID))
+	showSecrets := see.Secrets(resolve.HostSecrets(r, hostID))
 	for _, c := range state.List[model.DriftRow](r, model.DriftOf(hostID)) {
 		out = append(out, driftDoc(r, c, showSecrets))
 	}
@@ -380,14 +381,14 @@ func driftAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.D
 // GetDrift returns one drift record like ListDrift; typ is the resource type, such as services. It returns a NotFound
 // error if the host or the drift record does not exist.
 func GetDrift(
-	r state.Reader, orgID, hostID, appName, typ, name string, see plan.See,
+	r state.Reader, orgID, hostID, appName, typ, name string, see resolve.See,
 ) (model.Drift, error) {
 	c, err := driftAt(r, orgID, hostID, appName, typ, name)
 	if err != nil {
 		return model.Drift{}, err
 	}
 
-	return driftDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
+	return driftDoc(r, c, see.Secrets(resolve.HostSecrets(r, hostID))), nil
 }
 
 // DeleteDrift deletes one drift record. The agent reports it again when the drift changes. It can return a NotFound

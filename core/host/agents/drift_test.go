@@ -5,8 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -64,7 +65,7 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 		w.Do(func(tx *state.Tx) error {
 			return agents.PutDrift(tx, h, origin, coretest.Value(c.expected), coretest.Value(c.observed))
 		})
-		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+		list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 		if err != nil || len(list) != 1 {
 			t.Fatalf("%s %s: %+v %v", c.typ, c.name, list, err)
 		}
@@ -75,7 +76,7 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 		}
 
 		shown := strings.TrimSuffix(got.Type, "Resource") + "s" // as the published client makes the identifier
-		if one, err := agents.GetDrift(w.DB.Local(), w.Org, h, "all", shown, c.name, plan.SeeAll); err != nil ||
+		if one, err := agents.GetDrift(w.DB.Local(), w.Org, h, "all", shown, c.name, resolve.SeeAll); err != nil ||
 			string(one.CurrentState) != c.wantCurrent {
 			t.Errorf("applications/all/%s/%s: %+v %v", shown, c.name, one, err)
 		}
@@ -97,7 +98,7 @@ func TestComplianceOfFileAndDirectoryOfOneName(t *testing.T) {
 	}
 
 	for _, path := range []string{"/etc/conf", "/etc/conf.d"} {
-		one, err := agents.GetDrift(w.DB.Local(), w.Org, h, "all", "files", "conf", plan.SeeAll)
+		one, err := agents.GetDrift(w.DB.Local(), w.Org, h, "all", "files", "conf", resolve.SeeAll)
 		var current struct{ Path string }
 		if err != nil || json.Unmarshal(one.CurrentState, &current) != nil || current.Path != path {
 			t.Errorf("got %+v %v, want the compliance error of %s", one, err, path)
@@ -122,7 +123,7 @@ func TestComplianceErrors(t *testing.T) {
 	}
 
 	put(`{"mode":"644"}`, `null`)
-	got, err := agents.GetDrift(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
+	got, err := agents.GetDrift(w.DB.Local(), w.Org, h, "web", "files", "conf", resolve.SeeAll)
 	if err != nil || got.Type != "fileResource" || string(got.CurrentState) != `{"path":"/etc/conf","present":true}` ||
 		string(got.ExpectedState) != `{"mode":"644","path":"/etc/conf","present":true}` {
 		t.Errorf("got %+v %v", got, err)
@@ -135,13 +136,13 @@ func TestComplianceErrors(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), delivery.Trigger{})
 		return err
 	})
 
 	w.Finish(h)
 	put(`{"mode":"600"}`, `{"mode":"1"}`) // the agent still says web
-	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll)
+	list, err := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll)
 	if err != nil || len(list) != 1 || list[0].Application != "www" ||
 		string(list[0].ExpectedState) != `{"mode":"600","path":"/etc/conf","present":true}` {
 		t.Errorf("after a rename: %+v %v", list, err)
@@ -155,14 +156,14 @@ func TestComplianceErrors(t *testing.T) {
 	})
 	put(`{}`, `{}`)
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, h, "www", orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, h, "www", delivery.Trigger{})
 	})
-	if list, _ := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
+	if list, _ := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll); len(list) != 0 {
 		t.Errorf("after uninstalling: %+v", list)
 	}
 
 	put(`{}`, `{"mode":"2"}`) // was on its way
-	if list, _ := agents.ListDrift(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
+	if list, _ := agents.ListDrift(w.DB.Local(), w.Org, h, resolve.SeeAll); len(list) != 0 {
 		t.Errorf("of an application that is gone: %+v", list)
 	}
 }

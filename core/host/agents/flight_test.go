@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -86,10 +86,10 @@ func (f *flight) step() {
 			return err
 		})
 	case 4:
-		f.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, f.Org, h, f.rnd.IntN(2) == 0) })
+		f.Do(func(tx *state.Tx) error { return delivery.DeleteChanges(tx, f.Org, h, f.rnd.IntN(2) == 0) })
 	case 5:
 		if f.rnd.IntN(4) == 0 {
-			_ = f.Try(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, f.Org, h) })
+			_ = f.Try(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, f.Org, h) })
 		}
 	case 6:
 		if len(f.sent) > 0 {
@@ -123,7 +123,7 @@ func (f *flight) draftOn(h string) {
 			})
 		}
 
-		_, err := orchestrate.QueueChange(tx, h, d)
+		_, err := delivery.QueueChange(tx, h, d)
 		return err
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -148,7 +149,7 @@ func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
 	for range 2 {
 		w.update(func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org},
-				docs, true, orchestrate.Trigger{})
+				docs, true, delivery.Trigger{})
 		})
 
 		w.db.Restore(t, snapshot)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -22,7 +23,7 @@ func installApp(w *coretest.Synced, name string) {
 func uninstallApp(w *coretest.Synced, name string) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, w.Org, w.HostID, name, orchestrate.Trigger{})
+		return orchestrate.UninstallApplication(tx, w.Org, w.HostID, name, delivery.Trigger{})
 	})
 }
 

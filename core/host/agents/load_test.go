@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -25,7 +25,7 @@ func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 	installApp(w, "large")
 	answer(w, false)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
+		_, err := delivery.RetryChange(tx, w.Org, w.HostID, 1, false)
 		return err
 	})
 
@@ -45,7 +45,7 @@ func TestAgentThatFloodsWithDriftCanBeRevoked(t *testing.T) {
 		report(w, fmt.Sprint("t/", strings.Repeat("n", 300), i), false, coretest.AlertLimits.Errors)
 	}
 
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, w.HostID) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, w.HostID) })
 	if left := state.Keys[model.UnlistedDrift](w.DB.Local(), model.UnlistedDriftOf(w.HostID)); len(left) > 0 {
 		t.Errorf("rows are left: %v", left)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
@@ -170,7 +170,7 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 			})
 		}
 
-		c, err = orchestrate.QueueChange(tx, h, d)
+		c, err = delivery.QueueChange(tx, h, d)
 		return err
 	})
 
@@ -287,7 +287,7 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	waiting := w.Draft(h, 1)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, h) })
 	row := w.Row(out)
 	if !row.Done || row.Tasks[0].Status != model.TaskOK || !row.Tasks[1].Interrupted ||
 		!strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {
@@ -324,13 +324,13 @@ func TestDeletedChangesTakeTheirOrders(t *testing.T) {
 	w := coretest.New(t)
 	h := w.Enroll("a1", "h1")
 	for i, del := range []func(tx *state.Tx) error{
-		func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 0) },
-		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, true) },
+		func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, h, 0) },
+		func(tx *state.Tx) error { return delivery.DeleteChanges(tx, w.Org, h, true) },
 	} {
 		id := fmt.Sprint("O", i)
 		w.Draft(h, 1)
 		w.Order(h, id)
-		w.Refused(model.Conflict, "on its way", func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, i) })
+		w.Refused(model.Conflict, "on its way", func(tx *state.Tx) error { return delivery.DeleteChange(tx, w.Org, h, i) })
 		w.Reply("a1", id, agents.StepOutcome{OK: true})
 		w.Do(del)
 		if _, ok := state.Get[model.Order](w.DB.Local(), id); ok {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -23,7 +24,7 @@ const (
 // host's files have read, output from the machine is hidden, and so is whether a task changed something. If a file that
 // reads secrets could not be rendered, all tasks are made to look alike, because the position of the failure could
 // reveal something about a secret.
-func VisibleTasks(c *model.Change, see plan.See) []model.Task {
+func VisibleTasks(c *model.Change, see resolve.See) []model.Task {
 	if see.Secrets(c.Secrets) {
 		return c.Tasks
 	}
@@ -116,7 +117,7 @@ func hideOutput(tx *state.Tx, row *model.DriftRow) {
 	var found checkError
 	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&
 		json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
-	if (!failed && row.Correction.Error == "") || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
+	if (!failed && row.Correction.Error == "") || len(resolve.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
 		return
 	}
 

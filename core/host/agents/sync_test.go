@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
@@ -46,7 +46,7 @@ func (r *restoredWorld) queue() *model.Change {
 	var c *model.Change
 	r.Do(func(tx *state.Tx) error {
 		var err error
-		c, err = orchestrate.QueueChange(tx, r.hostID,
+		c, err = delivery.QueueChange(tx, r.hostID,
 			plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
 		return err
 	})
@@ -204,7 +204,7 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 		r.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a1", "o1", []agents.StepOutcome{{OK: true}})
 		})
-		r.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, r.Org, r.hostID, gone.OrderNum) })
+		r.Do(func(tx *state.Tx) error { return delivery.DeleteChange(tx, r.Org, r.hostID, gone.OrderNum) })
 		open = r.queue()
 		slow = r.queue()
 	})

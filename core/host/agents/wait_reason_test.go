@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,7 +16,7 @@ import (
 // waits checks the reason of a change.
 func waits(w *coretest.World, c *model.Change, want string) {
 	w.T.Helper()
-	got, err := orchestrate.GetChange(w.DB.Local(), w.Org, c.HostID, c.OrderNum, plan.SeeAll)
+	got, err := delivery.GetChange(w.DB.Local(), w.Org, c.HostID, c.OrderNum, resolve.SeeAll)
 	if err != nil || !strings.Contains(got.Waiting, want) || (want == "" && got.Waiting != "") {
 		w.T.Errorf("change %d waits for %q %v, want %q", c.OrderNum, got.Waiting, err, want)
 	}
@@ -36,7 +36,7 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	waits(w, first, "agent at work since "+o.Issued.UTC().Format(time.DateTime))
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum)
+		_, err := delivery.CancelChange(tx, w.Org, h, first.OrderNum)
 		return err
 	})
 
@@ -54,7 +54,7 @@ func TestTasksSayWhatTheyWaitFor(t *testing.T) {
 	c := w.Draft(h, 3)
 	w.Order(h, "o1")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
-	got, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, plan.SeeAll)
+	got, err := delivery.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, resolve.SeeAll)
 	if err != nil || got.Tasks[0].Waiting != "" || !strings.HasPrefix(got.Tasks[1].Waiting, "agent at work") ||
 		got.Tasks[2].Waiting != "behind task 1" {
 		t.Errorf("tasks %+v %v", got.Tasks, err)

@@ -12,8 +12,10 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
@@ -30,7 +32,7 @@ type AdoptRequest struct {
 	// Content is the file as it is on the machine. It is required if NeedsContent reports true.
 	Content []byte
 	// See reports which settings the caller may read.
-	See plan.See
+	See resolve.See
 }
 
 // Proposal is an edit that would make the desired state match a drifted resource. Nothing changes until Apply is
@@ -319,7 +321,7 @@ func (p *Proposal) Apply() error {
 func (p *Proposal) write() error {
 	if len(p.settings) > 0 {
 		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true,
-			orchestrate.Trigger{Handlers: true}); err != nil {
+			delivery.Trigger{Handlers: true}); err != nil {
 			return err
 		}
 	}

@@ -4,8 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -28,7 +29,7 @@ func (s *site) adopt(resource string, doc *model.Adoption) coretest.Write {
 			return err
 		}
 
-		p, err := drift.Propose(tx, drift.AdoptRequest{Host: s.host(), Drift: found, Content: s.content, See: plan.SeeAll})
+		p, err := drift.Propose(tx, drift.AdoptRequest{Host: s.host(), Drift: found, Content: s.content, See: resolve.SeeAll})
 		if err != nil {
 			return err
 		}
@@ -97,7 +98,7 @@ func newSiteWithAllKinds(t *testing.T) *site {
 	s := newSite(t)
 	s.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
-			[]byte(resources), orchestrate.Trigger{Handlers: true}))
+			[]byte(resources), delivery.Trigger{Handlers: true}))
 	})
 
 	s.Settle()

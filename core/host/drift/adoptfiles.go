@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -122,7 +123,7 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 	return p.Content, plan.CheckTemplate(p.tx, p.app.OrgID, f, p.Content)
 }
 
-func (p *Proposal) templateOf(text string, o freemarker.Options, see plan.See) unrender.Template {
+func (p *Proposal) templateOf(text string, o freemarker.Options, see resolve.See) unrender.Template {
 	trial := plan.NewTrial(revision.ViewOf(p.tx, p.Host.ID), p.Host, p.ctx, o, see)
 	return unrender.Template{Text: text, Options: o, Budget: trial.Budget, Settings: trial.Public, Render: trial.Render}
 }

@@ -4,8 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -124,7 +125,7 @@ func TestWaivedDriftIsNotDismissed(t *testing.T) {
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "an audit"}))
 	s.Do(func(tx *state.Tx) error { return agents.DeleteAllDrift(tx, s.Org, s.IDs["h00"]) })
-	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll), ": an audit; likely cause: a login of root")
+	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), resolve.SeeAll), ": an audit; likely cause: a login of root")
 }
 
 func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
@@ -136,7 +137,7 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s.Do(s.waive(model.HostAction{Resource: "packages/nginx", For: "1h", Reason: "r"}))
 	s.Report("h00", "proxy", "packages/nginx", `{"installed": false}`, model.Correction{})
 	s.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", orchestrate.Trigger{Handlers: true})
+		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", delivery.Trigger{Handlers: true})
 	})
 	s.Settle()
 	s.expectHost(model.HostReady, 1, 1)

@@ -261,7 +261,7 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 // It returns a NotFound error if the candidate is not pending, a Conflict error if the name is taken or the host's
 // machine is online, and an Invalid error if the name is invalid.
 func AcceptMachine(tx *state.Tx, c Candidate, host string, observe bool) (*model.Agent, error) {
-	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx), observe)
+	a, err := enrollCandidate(tx, c, host, notify.AskedBy(tx), observe)
 	if err != nil {
 		return nil, err
 	}

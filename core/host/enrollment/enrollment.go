@@ -11,8 +11,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -194,7 +195,7 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, request Enrollment) (*mo
 	}
 
 	_, existed := state.Get[model.HostRow](before, host.ID)
-	if err := orchestrate.CheckFirstReport(tx, before, host.ID, !existed && !request.isNamedByPerson); err != nil {
+	if err := delivery.CheckFirstReport(tx, before, host.ID, !existed && !request.isNamedByPerson); err != nil {
 		return nil, err
 	}
 
@@ -314,7 +315,7 @@ func claimHostByName(tx *state.Tx, token *model.EnrollToken, request Enrollment)
 // roles and host lists trust them. A label counts even if no selector reads it yet.
 func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	h, _ := state.Get[model.HostRow](tx, hostID)
-	if plan.HasSecrets(tx, h) {
+	if resolve.HasSecrets(tx, h) {
 		return "secrets"
 	}
 
@@ -328,7 +329,7 @@ func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) stri
 		}
 
 		name := lookup.ApplicationName(tx, ctx.AppID)
-		for _, row := range orchestrate.HostListSettings(tx.Untracked(), h.OrgID) {
+		for _, row := range delivery.HostListSettings(tx.Untracked(), h.OrgID) {
 			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
 				return "an application by which a list of hosts selects"
 			}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/enrollment"
@@ -54,7 +55,7 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 	w.Set(w.Context(describeHost(w, "context", "web"), "web"), own)
 	forgotten := w.Enroll("former", "forgotten")
 	w.Do(w.Install(forgotten, "db"))
-	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteMachine(tx, w.Org, forgotten) })
+	w.Do(func(tx *state.Tx) error { return delivery.DeleteMachine(tx, w.Org, forgotten) })
 	for _, name := range []string{"file", "attribute", "setting", "context", "forgotten"} {
 		w.Refused(model.Forbidden, "muster token create --host "+name, enrollAs("old", name))
 		w.Do(enrollAs("allowed", name))

@@ -1,7 +1,6 @@
 package enrollment
 
 import (
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -111,5 +110,5 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	}
 
 	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID,
-		why+": its agent has to enroll again"+orchestrate.AskedBy(tx))
+		why+": its agent has to enroll again"+notify.AskedBy(tx))
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -130,11 +131,11 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	site := &coretest.Site{World: f.World}
 	first := f.DB.Local()
 	snapshot := f.DB.Save(t)
-	planner := orchestrate.NewPlanner(f.DB)
+	planner := delivery.NewPlanner(f.DB)
 	deferred := 0
 	write := func(what string, waves model.Waves, fn coretest.Write) (rolloutID string) {
 		rolloutID = site.Begin(waves, fn)
-		for f.checkCache(what, f.DB.Local()); orchestrate.HasDeferredPlans(f.DB.Local()); deferred++ {
+		for f.checkCache(what, f.DB.Local()); delivery.HasDeferredPlans(f.DB.Local()); deferred++ {
 			_, _, err := planner.Step(t.Context())
 			f.Must(err)
 			f.checkCache("planning", f.DB.Local())
@@ -163,7 +164,7 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	f.Must(err)
 	write("renaming an application", atOnce, func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.UpdateApplication(tx, f.Org, db.ID,
-			[]byte(`{"name": "sql"}`), orchestrate.Trigger{Handlers: true}))
+			[]byte(`{"name": "sql"}`), delivery.Trigger{Handlers: true}))
 	})
 
 	write("renaming an environment", atOnce, f.renameEnvironment("staging", "test"))

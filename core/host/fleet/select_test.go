@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/fleet"
@@ -258,7 +259,7 @@ func TestFleetSelectsByRoles(t *testing.T) {
 	staging := f.environment("staging")
 	f.Do(func(tx *state.Tx) error {
 		return coretest.Err(orchestrate.CreateSetting(tx, staging,
-			coretest.PlainSetting("port", "1"), orchestrate.Trigger{}))
+			coretest.PlainSetting("port", "1"), delivery.Trigger{}))
 	})
 
 	f.expect(map[string]string{"role:a": "4589"})

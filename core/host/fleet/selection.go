@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/selector"
 )
@@ -14,15 +14,15 @@ import (
 type Access struct {
 	Read     func(envID, hostID string) bool
 	Secrets  func(envID, hostID string) bool
-	Settings plan.See
-	Output   plan.See // for the output of machines, whose known secrets are already masked; nil hides all secrets
-	Complete bool     // nothing in the organization is hidden, except perhaps secrets
+	Settings resolve.See
+	Output   resolve.See // for the output of machines, whose known secrets are already masked; nil hides all secrets
+	Complete bool        // nothing in the organization is hidden, except perhaps secrets
 }
 
 // FullAccess returns an Access that hides nothing, for the server's own use.
 func FullAccess() Access {
 	all := func(string, string) bool { return true }
-	return Access{Read: all, Secrets: all, Settings: plan.SeeAll, Complete: true}
+	return Access{Read: all, Secrets: all, Settings: resolve.SeeAll, Complete: true}
 }
 
 // Selection holds the hosts that a selector matches. It is not safe for concurrent use.

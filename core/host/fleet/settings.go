@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -138,11 +139,11 @@ func (m *matcher) newResolver(key, path string) *resolver {
 	// A placement is an application on hosts that inherit from the same owners (host groups, roles, environment and
 	// organization).
 	r.inherited = memoize(func(p placement) *model.SettingRow {
-		return plan.ActiveSetting(m.shared, plan.SharedChain(m.shared, p.names.owners, application(p.appID)), key)
+		return resolve.ActiveSetting(m.shared, resolve.SharedChain(m.shared, p.names.owners, application(p.appID)), key)
 	})
 
 	// A usage is a setting as it applies to one application. A final setting cannot be overridden by a more specific one.
-	r.final = memoize(func(u usage) bool { return plan.IsFinal(m.shared, u.row, application(u.appID)) })
+	r.final = memoize(func(u usage) bool { return resolve.IsFinal(m.shared, u.row, application(u.appID)) })
 	r.values = memoize(func(u usage) []string { return scalars(string(r.value(u.row, application(u.appID)))) })
 	return r
 }
@@ -198,7 +199,7 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 		r.q.warn("on some hosts the setting contains a reference, and counts as not set: select by the key that it refers to")
 	case row.Kind() != model.SettingLink:
 		return row.Value
-	case r.q.spend(plan.MaxLinks * workPerValue):
+	case r.q.spend(resolve.MaxLinks * workPerValue):
 		e, err := plan.Explain(r.q.shared, row.Owner, r.key, r.q.access.Settings)
 		if err == nil && !e.Secret && string(e.Value) != lookup.Mask {
 			return e.Value

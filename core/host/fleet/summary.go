@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unique"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
@@ -97,7 +97,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 
 // SummaryFor returns the host's summary with the details of its failure that a caller may see. With a nil see, it
 // returns what every reader may see.
-func (h *Host) SummaryFor(see plan.See) model.HostSummary {
+func (h *Host) SummaryFor(see resolve.See) model.HostSummary {
 	summary := h.Summary
 	if summary.Failure != nil && see != nil {
 		summary.Failure = h.failure.For(see.Secrets)

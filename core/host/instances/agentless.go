@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,7 +19,7 @@ func DistributionSetting(r state.Reader, h *model.HostRow, key string) json.RawM
 		return nil
 	}
 
-	if e, ok := plan.ResolveKey(r, lookup.OwnerOf(c), key); ok && string(e.Value) != "null" {
+	if e, ok := resolve.KeyForDriver(r, lookup.OwnerOf(c), key); ok && string(e.Value) != "null" {
 		return e.Value
 	}
 

@@ -45,7 +45,7 @@ func LockMachine(tx *state.Tx, orgID, hostID string, locked bool) error {
 }
 
 // DeleteRows deletes the row of a host's machine together with its agent, pending driver work, drift records and
-// inventory. It checks no lock and runs no handlers: orchestrate.DeleteMachine does that.
+// inventory. It checks no lock and runs no handlers: delivery.DeleteMachine does that.
 func DeleteRows(tx *state.Tx, hostID string) {
 	DeleteAgent(tx, hostID)
 	deleteMachineWork(tx, hostID)

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -17,7 +17,7 @@ func powerAddress(r state.Reader, orgID, hostID string) string {
 		return ""
 	}
 
-	address, _ := plan.ResolveKey(r, lookup.OwnerOf(attachment), model.PowerAddress)
+	address, _ := resolve.KeyForDriver(r, lookup.OwnerOf(attachment), model.PowerAddress)
 	if isEmpty(address.Value) {
 		return ""
 	}

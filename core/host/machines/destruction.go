@@ -3,6 +3,7 @@ package machines
 import (
 	"errors"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
@@ -44,7 +45,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 			return err
 		}
 
-		return orchestrate.DeleteMachine(tx, orgID, hostID)
+		return delivery.DeleteMachine(tx, orgID, hostID)
 	}
 
 	if err := instances.CheckManaged(host); err != nil {
@@ -62,7 +63,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		// The platform has never confirmed this machine, so the host is free immediately. The driver is still asked,
 		// because a call to create the machine may be in progress.
 		work.Properties = machine.Properties
-		err = orchestrate.DeleteMachine(tx, orgID, hostID)
+		err = delivery.DeleteMachine(tx, orgID, hostID)
 	} else {
 		machine.Error = ""
 		err = putMachine(tx, machine)
@@ -130,14 +131,14 @@ func finishDestruction(tx *state.Tx, work *model.MachineWork, machine *model.Mac
 	}
 
 	if !work.DeletesHost {
-		return orchestrate.DeleteMachine(tx, work.OrgID, work.HostID)
+		return delivery.DeleteMachine(tx, work.OrgID, work.HostID)
 	}
 
 	if err := leaveRollouts(tx, work); err != nil {
 		return err
 	}
 
-	if err := orchestrate.DeleteMachine(tx, work.OrgID, work.HostID); err != nil {
+	if err := delivery.DeleteMachine(tx, work.OrgID, work.HostID); err != nil {
 		return err
 	}
 
@@ -205,5 +206,5 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	}
 
 	return errors.Join(err,
-		endStage(tx, work, model.StepCanceled, "the machine was left on its platform"+orchestrate.AskedBy(tx)))
+		endStage(tx, work, model.StepCanceled, "the machine was left on its platform"+notify.AskedBy(tx)))
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -129,7 +130,7 @@ func RecordDriverResult(tx *state.Tx, machineID, mark string, result DriverResul
 
 	// Store the properties even after a failed call.
 	if machineOfWork(tx, work) != nil {
-		if err := orchestrate.SetProperties(tx, work.HostID, instances.PropertiesFromFacts(result.Properties)); err != nil {
+		if err := delivery.SetProperties(tx, work.HostID, instances.PropertiesFromFacts(result.Properties)); err != nil {
 			return err
 		}
 	}

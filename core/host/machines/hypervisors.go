@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -220,7 +221,7 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 	settings := []model.Setting{{Key: model.AgentHostKey, Value: model.ToJSON(lookup.HostPath(tx, host))}}
 	for _, platform := range stale {
 		// Passing true keeps the platform's other settings. The empty Trigger runs no handlers.
-		if err := orchestrate.BulkSettings(tx, lookup.OwnerOf(platform), settings, true, orchestrate.Trigger{}); err != nil {
+		if err := orchestrate.BulkSettings(tx, lookup.OwnerOf(platform), settings, true, delivery.Trigger{}); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/document"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
@@ -58,7 +58,7 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 			return err
 		}
 
-		if err := orchestrate.DeleteMachine(tx, orgID, hostID); err != nil {
+		if err := delivery.DeleteMachine(tx, orgID, hostID); err != nil {
 			return err
 		}
 
@@ -204,12 +204,12 @@ func beginProvisioning(
 		PlatformID:   platform.ID,
 	}
 
-	if err := orchestrate.ResetPosition(tx, host); err != nil {
+	if err := delivery.ResetPosition(tx, host); err != nil {
 		return err
 	}
 
 	// Settings can read the new properties, so their handlers have to run.
-	if err := orchestrate.PutProperties(tx, machine); err != nil {
+	if err := delivery.PutProperties(tx, machine); err != nil {
 		return err
 	}
 
@@ -257,7 +257,7 @@ func beginWork(
 	if work.Do == model.ActionCleanUp {
 		work.Actor = ""
 	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, host.ID,
-		"machine: "+string(work.Do)+" begins"+orchestrate.AskedBy(tx)); err != nil {
+		"machine: "+string(work.Do)+" begins"+notify.AskedBy(tx)); err != nil {
 		return err
 	}
 
@@ -458,11 +458,11 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 
 	// Set the properties and roles while the machine is still provisioning. The installation needs them, and they must
 	// not queue changes of their own.
-	if err := orchestrate.SetProperties(tx, host.ID, instances.InitialProperties(host, machine, facts)); err != nil {
+	if err := delivery.SetProperties(tx, host.ID, instances.InitialProperties(host, machine, facts)); err != nil {
 		return nil, err
 	}
 
-	if err := orchestrate.PrepareInstallation(tx, host); err != nil {
+	if err := delivery.PrepareInstallation(tx, host); err != nil {
 		return nil, err
 	}
 
@@ -475,7 +475,7 @@ func CompleteEnrollment(tx *state.Tx, token *model.EnrollToken, facts map[string
 		return nil, err
 	}
 
-	if err := orchestrate.InstallAll(tx, host.ID); err != nil {
+	if err := delivery.InstallAll(tx, host.ID); err != nil {
 		return nil, err
 	}
 

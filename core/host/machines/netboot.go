@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/core/lookup"
@@ -180,7 +180,7 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 	}
 
 	owner := lookup.OwnerOf(attachment)
-	all, err := plan.ResolveAt(r, owner)
+	all, err := resolve.ForDriver(r, owner)
 	if err != nil {
 		return nil, err
 	}
@@ -193,9 +193,9 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 	}
 
 	view := revision.ViewOf(r, hostID)
-	chain := plan.ChainOf(view, owner)
-	address := plan.ActiveSetting(view, chain, model.PowerAddress)
-	password := plan.ActiveSetting(view, chain, model.PowerPassword)
+	chain := resolve.ChainOf(view, owner)
+	address := resolve.ActiveSetting(view, chain, model.PowerAddress)
+	password := resolve.ActiveSetting(view, chain, model.PowerPassword)
 
 	// A nil password with a value comes from the default of the platform's parameter, which breadth ranks as broadest.
 	if address != nil && (password != nil || !isEmpty(out[model.PowerPassword])) && breadth(password) > breadth(address) {

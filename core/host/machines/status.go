@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -44,7 +44,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.MachineRow, status MachineSta
 	case hasWork && work.Do == model.ActionStart && status.State == model.MachineStopped:
 		return nil // the row keeps saying why it did not start
 	case machine.State == status.State && machine.Gone == status.Gone:
-		return orchestrate.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties))
+		return delivery.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties))
 	}
 
 	machine.State = status.State
@@ -65,7 +65,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.MachineRow, status MachineSta
 	}
 
 	return errors.Join(putMachine(tx, machine),
-		orchestrate.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties)),
+		delivery.SetProperties(tx, machine.HostID, instances.PropertiesFromFacts(status.Properties)),
 		notify.MachineNote(tx, machine, "platform", text), notify.Host(tx, log, notice, machine.HostID, text))
 }
 
@@ -115,5 +115,5 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.MachineRow) e
 		}
 	}
 
-	return notify.MachineNote(tx, machine, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
+	return notify.MachineNote(tx, machine, "adopt", "the machine was adopted"+notify.AskedBy(tx))
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -67,7 +67,7 @@ func retryStage(tx *state.Tx, w *model.MachineWork) error {
 // DeleteOldTimelines deletes the timelines (logs of provisioning and power actions) of hosts that have had no machine
 // for timelineAge, and the oldest ones beyond maxEndedTimelines per organization. It returns how many were due, and how
 // long to wait before the next call.
-func DeleteOldTimelines(ctx context.Context, s orchestrate.Store) (deleted int, next time.Duration, err error) {
+func DeleteOldTimelines(ctx context.Context, s delivery.Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
 		return 0, 0, err

@@ -121,3 +121,12 @@ func Log(tx *state.Tx, log, envID, hostID, message string) error {
 
 	return state.AppendLog(tx, log, b)
 }
+
+// AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.
+func AskedBy(tx *state.Tx) string {
+	if tx.Actor() == "" {
+		return ""
+	}
+
+	return ", asked by " + tx.Actor()
+}

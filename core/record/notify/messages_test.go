@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/record/notify"
@@ -80,7 +81,7 @@ func (s *site) settings(org string, n int) {
 			for i := from; i < min(from+500, n); i++ {
 				o := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
 				if _, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: fmt.Sprint("k", i), Value: []byte("1")},
-					orchestrate.Trigger{}); err != nil {
+					delivery.Trigger{}); err != nil {
 					return err
 				}
 			}

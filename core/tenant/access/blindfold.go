@@ -1,7 +1,7 @@
 package access
 
 import (
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -9,16 +9,16 @@ import (
 // Blindfold keeps the edit that a transaction may go on to propose from revealing secrets. author has written the edit,
 // and viewer receives its result. Call it before the first write.
 //
-// The commit then fails with plan.ErrBlindfolded if planning has needed a secret that viewer must not learn. The edit
-// has passed Check by that time, so it reaches only hosts where its author or approver has root. Run it again with a
-// viewer who has all permissions.
+// The commit then fails with resolve.ErrBlindfolded if planning has needed a secret that viewer must not learn. The
+// edit has passed Check by that time, so it reaches only hosts where its author or approver has root. Run it again with
+// a viewer who has all permissions.
 func Blindfold(tx *state.Tx, orgID string, author, viewer Grants) {
 	if author.mayKnowAllSecrets() && viewer.mayKnowAllSecrets() {
-		plan.RemoveBlindfold(tx)
+		resolve.RemoveBlindfold(tx)
 		return
 	}
 
-	plan.PrepareBlindfold(tx, orgID, author.MayKnowSecrets, viewer.MayKnowSecrets)
+	resolve.PrepareBlindfold(tx, orgID, author.MayKnowSecrets, viewer.MayKnowSecrets)
 }
 
 func (g Grants) mayKnowAllSecrets() bool {

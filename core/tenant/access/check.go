@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/gate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -40,7 +40,7 @@ type proposal struct{ hostIDs []string }
 // From here on, the transaction plans without the secrets that Blindfold has excluded.
 func Propose(tx *state.Tx, hostIDs ...string) {
 	tx.Note(proposal{hostIDs})
-	plan.WearBlindfold(tx)
+	resolve.WearBlindfold(tx)
 }
 
 // Check compares the effects of a transaction with the actor's permissions, and then with the gates. Call it after the

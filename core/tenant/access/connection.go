@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -146,7 +146,7 @@ func (s *handoverSearch) limitTo(tx *state.Tx) bool {
 			continue
 		}
 
-		if hostID := plan.DestinationOf(r, place.Owner).HostID; hostID != "" {
+		if hostID := resolve.DestinationOf(r, place.Owner).HostID; hostID != "" {
 			s.hostIDs = append(s.hostIDs, hostID)
 		} else {
 			s.isForAll = true
@@ -166,7 +166,7 @@ func (s *handoverSearch) handovers(latest state.Reader) map[handover]bool {
 
 	all := map[handover]bool{}
 	for _, r := range slices.Concat(revision.Versions(latest, s.orgID), revision.WithoutEachRollout(latest, s.orgID)) {
-		locator := plan.NewLocator(r, s.orgID)
+		locator := resolve.NewLocator(r, s.orgID)
 		for _, chain := range slices.Concat(s.sharedChains(r), s.hostChains(r, hostIDs)) {
 			platform, _ := chain.Templated.(*model.PlatformRow)
 			keys := locator.Keys(chain)
@@ -180,16 +180,16 @@ func (s *handoverSearch) handovers(latest state.Reader) map[handover]bool {
 }
 
 // driverChain returns the chain of a driver's settings. The platform may be nil.
-func driverChain(platform *model.PlatformRow, owners ...model.Owner) plan.Chain {
+func driverChain(platform *model.PlatformRow, owners ...model.Owner) resolve.Chain {
 	if platform == nil {
-		return plan.Chain{Owners: owners}
+		return resolve.Chain{Owners: owners}
 	}
 
-	return plan.Chain{Owners: append(owners, lookup.OwnerOf(platform)), Templated: platform}
+	return resolve.Chain{Owners: append(owners, lookup.OwnerOf(platform)), Templated: platform}
 }
 
 // sharedChains returns the chains of the hosts without connection settings of their own, including future hosts.
-func (s *handoverSearch) sharedChains(r state.Reader) (chains []plan.Chain) {
+func (s *handoverSearch) sharedChains(r state.Reader) (chains []resolve.Chain) {
 	org := lookup.OwnerOfOrganizationID(s.orgID)
 	environments := lookup.All[model.EnvironmentRow](r, s.orgID)
 	for _, platform := range append([]*model.PlatformRow{nil}, lookup.All[model.PlatformRow](r, s.orgID)...) {
@@ -203,7 +203,7 @@ func (s *handoverSearch) sharedChains(r state.Reader) (chains []plan.Chain) {
 }
 
 // hostChains returns the chains of the listed hosts that have settings of their own.
-func (s *handoverSearch) hostChains(r state.Reader, hostIDs []string) (chains []plan.Chain) {
+func (s *handoverSearch) hostChains(r state.Reader, hostIDs []string) (chains []resolve.Chain) {
 	for _, id := range hostIDs {
 		host, ok := state.Get[model.HostRow](r, id)
 		if !ok {
@@ -229,7 +229,7 @@ func (s *handoverSearch) hostChains(r state.Reader, hostIDs []string) (chains []
 }
 
 // handovers returns what a driver with the settings of a chain sends through the connection. keys are the chain's keys.
-func (c connection) handovers(locator plan.Locator, chain plan.Chain, keys []string) map[handover]bool {
+func (c connection) handovers(locator resolve.Locator, chain resolve.Chain, keys []string) map[handover]bool {
 	credentials := map[string]model.SecretRef{}
 	address := []any{c.name}
 	for _, key := range keys {

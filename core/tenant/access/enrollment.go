@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
-	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -75,7 +75,7 @@ func targetsOfNewMachine(tx *state.Tx, orgID, envID string) targets {
 
 // bypassedGate returns the ID of an affected environment whose approval gate the actor does not administer, or "".
 func bypassedGate(tx *state.Tx, orgID string, affected targets, grants Grants) string {
-	gates := orchestrate.GatesOf(tx, orgID)
+	gates := delivery.GatesOf(tx, orgID)
 	for _, id := range affected.environmentIDs() {
 		if gates[id].ApprovalAbove != nil && !grants.At(id, "").Has(model.PermAdmin) {
 			return id

@@ -6,8 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/core/tenant/account"
@@ -226,7 +227,7 @@ func deliveredSecrets(r state.Reader, env *model.EnvironmentRow) (secrets []mode
 	// Skipping the secrets that are known means that most hosts are not rendered at all.
 	isDecided := map[model.SecretRef]bool{}
 	skip := func(secret model.SecretRef) bool {
-		return isDecided[secret] || !plan.Reaches(r, secret, plan.Destination{})
+		return isDecided[secret] || !resolve.Reaches(r, secret, resolve.Destination{})
 	}
 
 	for _, hostID := range state.Keys[model.HostRow](r, model.ObjectsOf(env.ID)) {
@@ -235,8 +236,8 @@ func deliveredSecrets(r state.Reader, env *model.EnvironmentRow) (secrets []mode
 		}
 
 		// An application has yet to reach a machine that is being provisioned, but its installer runs.
-		isEnrolled := orchestrate.HasMachine(r, hostID)
-		for _, use := range plan.SecretUses(revision.ViewOf(r, hostID), plan.SeeAll, skip) {
+		isEnrolled := delivery.HasMachine(r, hostID)
+		for _, use := range plan.SecretUses(revision.ViewOf(r, hostID), resolve.SeeAll, skip) {
 			_, isApplication := use.Reader.(*model.ApplicationRow)
 			isDelivered := use.IsRead && !use.IsWithheld && (isEnrolled || !isApplication)
 			if isDelivered && !isDecided[use.SecretRef] {

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,7 +19,7 @@ import (
 // loss is a public value that a transaction makes secret, with hosts that it then no longer reaches.
 type loss struct {
 	secret model.SecretRef
-	to     plan.Destination // never the organization
+	to     resolve.Destination // never the organization
 }
 
 // markingReach returns the hosts and environments that read a value which a transaction marks as secret.
@@ -30,7 +30,7 @@ func markingReach(tx *state.Tx, orgID string) revision.Reach {
 		return revision.Reach{}
 	}
 
-	values := markedValues{orgID: orgID, alreadySecret: plan.NewLocator(tx.Before(), orgID).SecretKeys()}
+	values := markedValues{orgID: orgID, alreadySecret: resolve.NewLocator(tx.Before(), orgID).SecretKeys()}
 	for _, r := range revision.Versions(tx.Before(), orgID) {
 		for setting := range settings {
 			values.addSetting(r, setting.Owner.ID, setting.Key)
@@ -84,7 +84,7 @@ func (m *markedValues) addSetting(r state.Reader, ownerID, key string) {
 func (m *markedValues) add(r state.Reader, owner model.Owner, key string) {
 	switch owner.Level {
 	case model.LevelPlatform, model.LevelDistribution, model.LevelPlatformContext, model.LevelDistributionContext:
-		owner = plan.DestinationOf(r, owner).Recipient(m.orgID)
+		owner = resolve.DestinationOf(r, owner).Recipient(m.orgID)
 	case model.Level((*model.ApplicationRow)(nil).Table()):
 		m.appIDs = append(m.appIDs, owner.ID)
 	}
@@ -98,8 +98,8 @@ func markingWarnings(tx *state.Tx, orgID string, grants Grants) (messages []stri
 	for lost := range lossesOf(tx, orgID) {
 		recipient := lost.to.Recipient(orgID)
 		if grants.AtOwner(r, recipient).Has(model.PermVisit) && grants.AtOwner(r, lost.secret.Owner).Has(model.PermView) {
-			messages = append(messages, plan.SecretName(r, lost.secret)+" is now secret, and no longer reaches "+
-				plan.RecipientName(r, recipient)+". If hosts there read it, run muster secret share")
+			messages = append(messages, resolve.SecretName(r, lost.secret)+" is now secret, and no longer reaches "+
+				resolve.RecipientName(r, recipient)+". If hosts there read it, run muster secret share")
 		}
 	}
 
@@ -118,13 +118,13 @@ func lossesOf(tx *state.Tx, orgID string) map[loss]bool {
 
 	environments := lookup.All[model.EnvironmentRow](tx.Before(), orgID)
 	losses := map[loss]bool{}
-	add := func(value plan.StoredValue, inheritedBy plan.Destination) {
+	add := func(value resolve.StoredValue, inheritedBy resolve.Destination) {
 		if value.IsSecret || isEmpty(value.Value) || (!keys[value.Key] && !settings[value.SecretRef]) {
 			return
 		}
 
 		for _, to := range destinationsIn(inheritedBy, environments) {
-			if !plan.Reaches(tx.Untracked(), value.SecretRef, to) {
+			if !resolve.Reaches(tx.Untracked(), value.SecretRef, to) {
 				losses[loss{value.SecretRef, to}] = true
 			}
 		}
@@ -136,17 +136,17 @@ func lossesOf(tx *state.Tx, orgID string) map[loss]bool {
 	}
 
 	for _, r := range revision.Versions(tx.Before(), orgID) {
-		locator := plan.NewLocator(r, orgID)
+		locator := resolve.NewLocator(r, orgID)
 		for _, chain := range organizationChains(r, orgID) {
 			for _, key := range names {
 				value, _ := locator.Locate(chain, key)
-				add(value, plan.Destination{})
+				add(value, resolve.Destination{})
 			}
 		}
 
 		for _, link := range state.List[model.SettingRow](r, model.LinksOf(orgID)) {
 			value, _ := locator.LocateLink(link)
-			add(value, plan.DestinationOf(r, link.Owner))
+			add(value, resolve.DestinationOf(r, link.Owner))
 		}
 	}
 
@@ -165,8 +165,8 @@ func markedKeys(tx *state.Tx, orgID string) map[string]bool {
 		return keys
 	}
 
-	before := plan.NewLocator(tx.Before(), orgID).SecretKeys()
-	for key, secrecy := range plan.NewLocator(tx.Untracked(), orgID).SecretKeys() {
+	before := resolve.NewLocator(tx.Before(), orgID).SecretKeys()
+	for key, secrecy := range resolve.NewLocator(tx.Untracked(), orgID).SecretKeys() {
 		if !before[key].Covers(secrecy) {
 			keys[key] = true
 		}
@@ -199,32 +199,32 @@ func markedSettings(tx *state.Tx) map[model.SecretRef]bool {
 
 // organizationChains returns one chain for each place that holds values of the organization: its own settings, the
 // settings of its roles, host groups, platforms and distributions, and the defaults of all parameters.
-func organizationChains(r state.Reader, orgID string) []plan.Chain {
+func organizationChains(r state.Reader, orgID string) []resolve.Chain {
 	org := lookup.OwnerOfOrganizationID(orgID)
-	chains := []plan.Chain{{Owners: []model.Owner{org}}}
+	chains := []resolve.Chain{{Owners: []model.Owner{org}}}
 	for _, role := range lookup.All[model.RoleRow](r, orgID) {
-		chains = append(chains, plan.Chain{Owners: []model.Owner{lookup.OwnerOf(role)}})
+		chains = append(chains, resolve.Chain{Owners: []model.Owner{lookup.OwnerOf(role)}})
 	}
 
 	for _, group := range lookup.All[model.HostgroupRow](r, orgID) {
-		chains = append(chains, plan.Chain{Owners: []model.Owner{lookup.OwnerOf(group)}})
+		chains = append(chains, resolve.Chain{Owners: []model.Owner{lookup.OwnerOf(group)}})
 	}
 
 	for _, object := range lookup.TemplatedFor(r, org) {
-		chains = append(chains, plan.Chain{Owners: []model.Owner{lookup.OwnerOf(object)}, Templated: object})
+		chains = append(chains, resolve.Chain{Owners: []model.Owner{lookup.OwnerOf(object)}, Templated: object})
 	}
 
 	return chains
 }
 
 // destinationsIn replaces the organization by its environments, and returns any other destination unchanged.
-func destinationsIn(to plan.Destination, environments []*model.EnvironmentRow) (all []plan.Destination) {
-	if to != (plan.Destination{}) {
-		return []plan.Destination{to}
+func destinationsIn(to resolve.Destination, environments []*model.EnvironmentRow) (all []resolve.Destination) {
+	if to != (resolve.Destination{}) {
+		return []resolve.Destination{to}
 	}
 
 	for _, env := range environments {
-		all = append(all, plan.Destination{EnvID: env.ID})
+		all = append(all, resolve.Destination{EnvID: env.ID})
 	}
 
 	return all

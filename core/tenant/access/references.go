@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -41,7 +41,7 @@ func checkLinks(tx *state.Tx, orgID string, grants Grants) error {
 	}
 
 	r := tx.Untracked()
-	locator := plan.NewLocator(r, orgID)
+	locator := resolve.NewLocator(r, orgID)
 	for _, link := range orchestrate.AuthoredLinks(tx) {
 		target := linkLevel(r, orgID, link.Link)
 		if !grants.At(target.EnvID, target.HostID).Has(model.PermView) {
@@ -55,8 +55,8 @@ func checkLinks(tx *state.Tx, orgID string, grants Grants) error {
 			continue
 		}
 
-		if to := plan.DestinationOf(r, link.Owner); value.IsSecret && !plan.Reaches(r, value.SecretRef, to) {
-			return plan.WithheldError(r, "the link "+link.Name, value.SecretRef, to)
+		if to := resolve.DestinationOf(r, link.Owner); value.IsSecret && !resolve.Reaches(r, value.SecretRef, to) {
+			return resolve.WithheldError(r, "the link "+link.Name, value.SecretRef, to)
 		}
 	}
 
@@ -68,15 +68,15 @@ func checkLinks(tx *state.Tx, orgID string, grants Grants) error {
 func checkSettingReferences(tx *state.Tx, orgID string, grants Grants) error {
 	r := tx.Untracked()
 	for _, row := range orchestrate.AddedReferences(tx) {
-		to := plan.DestinationOf(r, row.Owner)
-		for _, value := range plan.NewLocator(r, orgID).LocateReferences(row) {
+		to := resolve.DestinationOf(r, row.Owner)
+		for _, value := range resolve.NewLocator(r, orgID).LocateReferences(row) {
 			if value.IsDirect && !grants.AtOwner(r, value.Owner).Has(model.PermView) {
 				return model.Errorf(model.Forbidden,
 					"setting %q: you may not read %q where it is set: refer to a setting that you may read", row.Name, value.Key)
 			}
 
-			if value.IsSecret && !plan.Reaches(r, value.SecretRef, to) {
-				return plan.WithheldError(r, "the setting "+row.Name, value.SecretRef, to)
+			if value.IsSecret && !resolve.Reaches(r, value.SecretRef, to) {
+				return resolve.WithheldError(r, "the setting "+row.Name, value.SecretRef, to)
 			}
 		}
 	}

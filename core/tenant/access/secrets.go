@@ -5,8 +5,10 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -53,7 +55,7 @@ func KeepSecrets(tx *state.Tx, orgID string, grants Grants) (messages []string, 
 			"delete it, or to make it public, set it again with another schema"}
 	}
 
-	return messages, orchestrate.KeepSecret(tx, exposed)
+	return messages, revision.KeepSecret(tx, exposed)
 }
 
 // trialNote holds a dry run whose effects count as the noting transaction's own.
@@ -111,7 +113,7 @@ const maxCheckedHosts = 16
 func checkWithheld(tx *state.Tx, orgID string, grants Grants) error {
 	r := tx.Untracked()
 	hostIDs := reconfiguredHosts(tx)
-	hasLinks := len(hostIDs) > 0 && orchestrate.HasLinks(r, orgID)
+	hasLinks := len(hostIDs) > 0 && delivery.HasLinks(r, orgID)
 
 	// Nothing can be shared with an environment before it exists.
 	hostIDs = slices.DeleteFunc(hostIDs, func(id string) bool {
@@ -153,7 +155,7 @@ func reconfiguredHosts(tx *state.Tx) (ids []string) {
 }
 
 func checkWithheldOn(tx *state.Tx, hostID string) error {
-	uses, err := orchestrate.UpcomingSecrets(tx, hostID)
+	uses, err := delivery.UpcomingSecrets(tx, hostID)
 	if err != nil {
 		return err
 	}
@@ -167,7 +169,7 @@ func checkWithheldOn(tx *state.Tx, hostID string) error {
 	}
 
 	// A host that already fails for this reason must remain editable.
-	before, err := orchestrate.UpcomingSecrets(state.DryRun(tx.Before(), tx.Actor()), hostID)
+	before, err := delivery.UpcomingSecrets(state.DryRun(tx.Before(), tx.Actor()), hostID)
 	if err != nil {
 		return err
 	}
@@ -176,8 +178,8 @@ func checkWithheldOn(tx *state.Tx, hostID string) error {
 	for _, use := range uses {
 		isSame := func(old plan.SecretUse) bool { return old.SecretRef == use.SecretRef && old.IsRead && old.IsWithheld }
 		if !slices.ContainsFunc(before, isSame) {
-			to := plan.DestinationOf(r, model.Owner{Level: model.LevelHost, ID: hostID})
-			return plan.WithheldError(r, use.Reader.Base().Name, use.SecretRef, to)
+			to := resolve.DestinationOf(r, model.Owner{Level: model.LevelHost, ID: hostID})
+			return resolve.WithheldError(r, use.Reader.Base().Name, use.SecretRef, to)
 		}
 	}
 
@@ -217,21 +219,21 @@ func compareLevels(a, b Level) int {
 // gainsSecret reports whether a transaction gives a host a secret, now or in the turns that the host is waiting for.
 func gainsSecret(tx *state.Tx, hostID string) (bool, error) {
 	// This compares values, so it also notices another element of a secret that the host already reads.
-	if delivers, err := orchestrate.DeliversNewSecret(tx, hostID); delivers || err != nil {
+	if delivers, err := delivery.DeliversNewSecret(tx, hostID); delivers || err != nil {
 		return delivers, err
 	}
 
-	before, err := orchestrate.UpcomingSecrets(state.DryRun(tx.Before(), tx.Actor()), hostID)
+	before, err := delivery.UpcomingSecrets(state.DryRun(tx.Before(), tx.Actor()), hostID)
 	if err != nil {
 		return false, err
 	}
 
-	after, err := orchestrate.UpcomingSecrets(tx, hostID)
+	after, err := delivery.UpcomingSecrets(tx, hostID)
 	return len(plan.NewSecrets(before, after)) > 0, err
 }
 
 // mayRead reports whether the actor has the secrets permission where a secret is set.
 func (g Grants) mayRead(r state.Reader, secret model.SecretRef) bool {
-	to := plan.DestinationOf(r, secret.Owner)
+	to := resolve.DestinationOf(r, secret.Owner)
 	return g.At(to.EnvID, to.HostID).Has(model.PermSecrets)
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -29,7 +29,7 @@ const (
 // reference is a name whose meaning in selectors a transaction changes.
 type reference struct {
 	key, name string
-	at        plan.Destination // the hosts for which it changes
+	at        resolve.Destination // the hosts for which it changes
 }
 
 // storedSelector is the selector of a workflow, one of its stages, or a role.
@@ -122,7 +122,7 @@ func isUsedByProcedure(r state.Reader, group *model.HostgroupRow) bool {
 }
 
 // addMatches adds the part of a destination in which the selector can match to a reach.
-func (s storedSelector) addMatches(reach revision.Reach, at plan.Destination, environments []*model.EnvironmentRow) {
+func (s storedSelector) addMatches(reach revision.Reach, at resolve.Destination, environments []*model.EnvironmentRow) {
 	for _, env := range environments {
 		switch {
 		case at.EnvID != "" && at.EnvID != env.ID, !revision.CanMatchIn(s.text, env.Name):
@@ -179,7 +179,7 @@ func editedRoles(tx *state.Tx, environments []*model.EnvironmentRow) (refs []ref
 
 		for _, env := range environments {
 			if revision.CanMatchIn(old.Selector, env.Name) || revision.CanMatchIn(current.Selector, env.Name) {
-				refs = append(refs, reference{keyRole, old.Name, plan.Destination{EnvID: env.ID}})
+				refs = append(refs, reference{keyRole, old.Name, resolve.Destination{EnvID: env.ID}})
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func editedHostgroups(tx *state.Tx) (refs []reference) {
 		for id, count := range occurrences {
 			if count == 1 {
 				host := model.Owner{Level: model.LevelHost, ID: id}
-				refs = append(refs, reference{keyHostgroup, old.Name, plan.DestinationOf(tx.Before(), host)})
+				refs = append(refs, reference{keyHostgroup, old.Name, resolve.DestinationOf(tx.Before(), host)})
 			}
 		}
 	}
@@ -256,7 +256,7 @@ func editedSettings(tx *state.Tx, orgID string) (refs []reference) {
 	}
 
 	for _, place := range places {
-		refs = append(refs, reference{keySetting, place.Key, plan.DestinationOf(r, place.Owner)})
+		refs = append(refs, reference{keySetting, place.Key, resolve.DestinationOf(r, place.Owner)})
 	}
 
 	return refs

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -17,7 +17,7 @@ import (
 // FindSetting returns the place of the setting at a path within an organization. The setting itself need not exist. It
 // returns the same NotFound error for an owner that doesn't exist and for one that is hidden from the actor.
 func FindSetting(r state.Reader, org *model.OrganizationRow, path string, grants Grants) (model.SecretRef, error) {
-	secret, ok := plan.SecretAt(r, org, path)
+	secret, ok := resolve.SecretAt(r, org, path)
 
 	// Someone who may only visit the organization doesn't know the names of its roles and applications.
 	needed := model.PermView
@@ -51,7 +51,7 @@ func Share(tx *state.Tx, org *model.OrganizationRow, doc model.Share, grants Gra
 		return model.Errorf(model.NotFound, "setting %q not found: name the level at which it is set", doc.Setting)
 	}
 
-	if plan.DestinationOf(tx, row.Secret.Owner).Recipient(org.ID) == row.With {
+	if resolve.DestinationOf(tx, row.Secret.Owner).Recipient(org.ID) == row.With {
 		return model.Errorf(model.Invalid, "%s already belongs there: share it with another environment or host",
 			doc.Setting)
 	}
@@ -103,27 +103,27 @@ func shareRowOf(r state.Reader, org *model.OrganizationRow, doc model.Share, gra
 }
 
 // findRecipient resolves the value of model.Share.With.
-func findRecipient(r state.Reader, orgID, name string) (plan.Destination, bool) {
+func findRecipient(r state.Reader, orgID, name string) (resolve.Destination, bool) {
 	if name == model.EveryEnvironment {
-		return plan.Destination{}, true
+		return resolve.Destination{}, true
 	}
 
 	envName, hostName, isHost := strings.Cut(name, "/")
 	env, err := lookup.ByName[model.EnvironmentRow](r, orgID, envName)
 	if err != nil {
-		return plan.Destination{}, false
+		return resolve.Destination{}, false
 	}
 
 	if !isHost {
-		return plan.Destination{EnvID: env.ID}, true
+		return resolve.Destination{EnvID: env.ID}, true
 	}
 
 	host, err := lookup.HostByName(r, orgID, env.ID, hostName)
 	if err != nil {
-		return plan.Destination{}, false
+		return resolve.Destination{}, false
 	}
 
-	return plan.Destination{EnvID: env.ID, HostID: host.ID}, true
+	return resolve.Destination{EnvID: env.ID, HostID: host.ID}, true
 }
 
 // isStored reports whether a setting, a parameter or an application's passwords exist in the place of a secret.
@@ -145,7 +145,7 @@ func isStored(r state.Reader, secret model.SecretRef) bool {
 // cannot see both its ends.
 func ListShares(r state.Reader, org *model.OrganizationRow, grants Grants) (shares []model.Share) {
 	for _, row := range state.List[model.ShareRow](r, model.SharesOf(org.ID)) {
-		doc := model.Share{Setting: plan.SecretPath(r, row.Secret), With: plan.RecipientName(r, row.With)}
+		doc := model.Share{Setting: resolve.SecretPath(r, row.Secret), With: resolve.RecipientName(r, row.With)}
 		_, err := FindSetting(r, org, doc.Setting, grants)
 		_, hasRecipient := findRecipient(r, org.ID, doc.With)
 		if err != nil || !hasRecipient {
@@ -172,8 +172,8 @@ const maxMessages = 5
 func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []string, err error) {
 	r := tx.Untracked()
 	for _, use := range writtenUses(tx, orgID) {
-		to := plan.DestinationOf(r, use.owner)
-		if !use.IsSecret || plan.Reaches(r, use.SecretRef, to) || !grants.mayRead(r, use.SecretRef) {
+		to := resolve.DestinationOf(r, use.owner)
+		if !use.IsSecret || resolve.Reaches(r, use.SecretRef, to) || !grants.mayRead(r, use.SecretRef) {
 			continue
 		}
 
@@ -182,12 +182,12 @@ func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []s
 			return nil, err
 		}
 
-		recipient := plan.RecipientName(r, row.With)
+		recipient := resolve.RecipientName(r, row.With)
 		if recipient == model.EveryEnvironment {
 			recipient = "every environment that is not isolated"
 		}
 
-		messages = append(messages, use.title+" shares the secret "+plan.SecretName(r, row.Secret)+" with "+
+		messages = append(messages, use.title+" shares the secret "+resolve.SecretName(r, row.Secret)+" with "+
 			recipient+": see muster secret list --shared")
 	}
 
@@ -196,7 +196,7 @@ func shareLinkedSecrets(tx *state.Tx, orgID string, grants Grants) (messages []s
 
 // valueUse is a value that a setting of an owner takes from elsewhere.
 type valueUse struct {
-	plan.StoredValue
+	resolve.StoredValue
 	owner model.Owner
 	title string // of the setting, for messages
 }
@@ -204,7 +204,7 @@ type valueUse struct {
 // writtenUses returns the values that the links and references of a request lead to. Someone else may have chosen where
 // a referenced setting leads, so only the keys that the actor has named count.
 func writtenUses(tx *state.Tx, orgID string) (uses []valueUse) {
-	locator := plan.NewLocator(tx.Untracked(), orgID)
+	locator := resolve.NewLocator(tx.Untracked(), orgID)
 	for _, link := range orchestrate.WrittenLinks(tx) {
 		value, _ := locator.LocateLink(link)
 		uses = append(uses, valueUse{value, link.Owner, "the link " + link.Name})
@@ -253,7 +253,7 @@ func checkSharedDefaults(tx *state.Tx, orgID string, grants Grants) error {
 			value := defaultOf(edit.New, share.Secret.Key)
 			if len(value) > 0 && !bytes.Equal(value, defaultOf(edit.Old, share.Secret.Key)) {
 				return model.Errorf(model.Forbidden, "the default of %s is a shared secret, so changing it requires the "+
-					"secrets permission in %s", plan.SecretName(r, share.Secret), lookup.OrganizationName(r, orgID))
+					"secrets permission in %s", resolve.SecretName(r, share.Secret), lookup.OrganizationName(r, orgID))
 			}
 		}
 	}

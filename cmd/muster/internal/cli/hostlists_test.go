@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -47,7 +47,7 @@ func balancedShop(t *testing.T, isPromoted bool) (e exported, hosts *coretest.Si
 		})
 	}
 
-	lister := orchestrate.NewHostLister(e.db)
+	lister := delivery.NewHostLister(e.db)
 	settle = func() {
 		for range 2 {
 			hosts.Settle()

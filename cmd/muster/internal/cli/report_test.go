@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/machines"
@@ -149,7 +149,7 @@ func TestDestructionSucceedsOnlyIfThePlatformConfirmsIt(t *testing.T) {
 			return err
 		}
 
-		return orchestrate.DeleteMachine(tx, work.OrgID, work.HostID)
+		return delivery.DeleteMachine(tx, work.OrgID, work.HostID)
 	})
 
 	e.expectWhile(confirm, "machine destroy h00 --yes", exitDone, "h00: its machine was destroyed")

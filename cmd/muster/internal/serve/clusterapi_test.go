@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -31,7 +32,7 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 
 		owner = lookup.OwnerOfOrganizationID(org.ID)
 		_, err = orchestrate.CreateSetting(tx, owner,
-			model.Setting{Key: "encrypted", Value: []byte("7")}, orchestrate.Trigger{})
+			model.Setting{Key: "encrypted", Value: []byte("7")}, delivery.Trigger{})
 		return err
 	})
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/host/inventory"
 	"github.com/muster-hq/muster/drivers"
 )
@@ -60,7 +60,7 @@ type config struct {
 
 	RemoveDead   bool
 	Autopilot    cluster.Autopilot
-	Changes      orchestrate.ChangeRetention
+	Changes      delivery.ChangeRetention
 	AuditAge     time.Duration
 	Documents    inventory.Retention
 	AuditMiB     int

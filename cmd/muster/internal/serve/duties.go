@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/host/drift"
@@ -117,7 +118,7 @@ func (d *duties) list() []cluster.NamedDuty {
 // repeat returns a duty that calls deleteDue in a loop. deleteDue returns how many items it deleted and how long to
 // wait before the next call. done is the message to log when it has deleted any.
 func (d *duties) repeat(
-	deleteDue func(context.Context, orchestrate.Store) (int, time.Duration, error), done string,
+	deleteDue func(context.Context, delivery.Store) (int, time.Duration, error), done string,
 ) cluster.Duty {
 	return func(ctx context.Context, lead *cluster.Lead) error {
 		for {
@@ -159,17 +160,17 @@ func (d *duties) onNode(run func(ctx context.Context, lead *cluster.Lead, n *clu
 // planDeferred is the duty that computes, host by host, the changes of requests that affect too many hosts to plan in
 // one transaction.
 func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
-	return orchestrate.NewPlanner(lead).Work(ctx, waitPending(n, orchestrate.HasDeferredPlans))
+	return delivery.NewPlanner(lead).Work(ctx, waitPending(n, delivery.HasDeferredPlans))
 }
 
 // planFacts is the duty that replans applications after a host's facts have changed.
 func planFacts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
-	return orchestrate.WorkOnFacts(ctx, lead, waitPending(n, orchestrate.HasPendingFacts))
+	return delivery.WorkOnFacts(ctx, lead, waitPending(n, delivery.HasPendingFacts))
 }
 
 // listHosts is the duty that updates the settings whose values are lists of hosts.
 func listHosts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
-	return orchestrate.NewHostLister(lead).Work(ctx, waitPending(n, orchestrate.HasHostLists))
+	return delivery.NewHostLister(lead).Work(ctx, waitPending(n, delivery.HasHostLists))
 }
 
 // reportHostStates turns changes of the summaries of hosts into events.

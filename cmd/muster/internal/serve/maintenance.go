@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/record/notify"
 	"github.com/muster-hq/muster/dispatch/webhook"
@@ -23,7 +23,7 @@ const (
 // been offline for too long, and occasionally deletes finished changes that are past their retention. It runs until ctx
 // ends or an error occurs.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
-	cleaner := orchestrate.NewChangeCleaner(lead, d.cfg.Changes, nil)
+	cleaner := delivery.NewChangeCleaner(lead, d.cfg.Changes, nil)
 	for round := 0; ; round++ {
 		expired, err := cleaner.Expire(ctx)
 		if err != nil {

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/delivery"
 )
 
 func TestChangesConfig(t *testing.T) {
 	c, err := loaded(t, "name: n1\nchange-age: 48h\nchange-most: 50\n", "--change-expiry", "2h")
-	if err != nil || c.Changes != (orchestrate.ChangeRetention{Expiry: 2 * time.Hour, Age: 48 * time.Hour, Max: 50}) {
+	if err != nil || c.Changes != (delivery.ChangeRetention{Expiry: 2 * time.Hour, Age: 48 * time.Hour, Max: 50}) {
 		t.Errorf("%+v, %v", c.Changes, err)
 	}
 

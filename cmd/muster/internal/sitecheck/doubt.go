@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -39,14 +40,14 @@ func (in *installation) resolve() {
 	}
 
 	// The parameters come first and in order, because a default may read the earlier ones.
-	chain := plan.ChainOf(in.rows, lookup.OwnerOf(in.context))
+	chain := resolve.ChainOf(in.rows, lookup.OwnerOf(in.context))
 	for _, key := range keys {
 		if _, done := in.doubts[key]; done || isBuiltIn(key) || key == itemVariable {
 			continue
 		}
 
 		param := doc.Parameter(key)
-		row := plan.ActiveSetting(in.rows, chain, key)
+		row := resolve.ActiveSetting(in.rows, chain, key)
 		in.doubts[key] = certain
 		switch {
 		case row != nil:

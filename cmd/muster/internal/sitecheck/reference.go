@@ -3,7 +3,7 @@ package sitecheck
 import (
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -74,7 +74,7 @@ func (c *checker) checkSettingReferences() {
 			continue
 		}
 
-		isMissing, problem := plan.ReferenceProblem(c.rows, plan.ChainOf(c.rows, s.row.Owner), s.Key)
+		isMissing, problem := resolve.ReferenceProblem(c.rows, resolve.ChainOf(c.rows, s.row.Owner), s.Key)
 		if problem != nil && !isMissing {
 			c.fail(s.node, "%v", problem)
 		}

@@ -1,0 +1,114 @@
+package delivery
+
+import (
+	"bytes"
+	"maps"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/agents"
+	"github.com/muster-hq/muster/core/host/fleet"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// A host enters its lists after its turn has succeeded, and each list then reaches its readers in a rollout of its own.
+// The end of the first rollout therefore does not mean that the machines have all its effects.
+
+// ListDelivery is a host list whose current members some of its readers may lack.
+type ListDelivery struct {
+	Settings []model.OwnerKeys // the settings that have the list as their value
+	Members  []string          // sorted IDs of the hosts that are in the list, or are about to be
+	Readers  []ListReader      // never empty
+}
+
+// ListReader is a host that reads a host list, and may lack its current members.
+type ListReader struct {
+	HostID string
+	// State is RolloutRunning if the list is on its way, RolloutPending if it cannot advance for now, or RolloutFailed.
+	State  model.RolloutState
+	Reason string
+}
+
+// Undelivered returns the host lists that have yet to be stored, or applied by a machine that reads them.
+func (o *Roster) Undelivered() (deliveries []ListDelivery) {
+	for _, list := range o.hostLists() {
+		matching, err := fleet.ListHosts(o.r, o.orgID, list.selector)
+		current := o.members(list, matching)
+		isStored := err == nil && bytes.Equal(model.ToJSON(current), list.value)
+		isBroken := err != nil || (!isStored && list.problem != "")
+
+		delivery := ListDelivery{Settings: list.settings}
+		hostIDs, appIDs := o.findReaders(list)
+		for _, id := range hostIDs {
+			reader := ListReader{HostID: id}
+			switch {
+			case !HasMachine(o.r, id):
+			case isBroken:
+				reader.State = model.RolloutFailed
+				reader.Reason = "the list cannot be updated, and its setting says why"
+			case !isStored:
+				reader.State = model.RolloutRunning
+				reader.Reason = "the list is about to be updated"
+			default:
+				reader.State, reader.Reason = o.progressOfReader(id, appIDs)
+			}
+
+			if reader.State != "" {
+				delivery.Readers = append(delivery.Readers, reader)
+			}
+		}
+
+		if len(delivery.Readers) > 0 {
+			delivery.Members = o.memberIDs(list, current)
+			deliveries = append(deliveries, delivery)
+		}
+	}
+
+	return deliveries
+}
+
+// findReaders returns the IDs of the hosts and the applications that may read a list.
+func (o *Roster) findReaders(list *hostList) (hostIDs, appIDs []string) {
+	delta := &model.Delta{Settings: list.settings}
+	scope := plan.NewScope(o.r, o.orgID, delta)
+	delta.Readers = scope.Readers()
+	return scope.Hosts(), delta.Readers
+}
+
+// progressOfReader returns how far a host is from having the stored value of a list that some applications read. The
+// state is "" if it has the value. A change that was sent no longer says what has caused it, so any open change counts.
+func (o *Roster) progressOfReader(hostID string, appIDs []string) (_ model.RolloutState, reason string) {
+	first := agents.FirstOpen(o.r, hostID)
+	switch {
+	case len(document.UpcomingChanges(o.r, o.orgID, hostID)) > 0:
+		return model.RolloutRunning, "its change is being planned"
+	case first == nil && hasFailedIn(o.r, hostID, appIDs):
+		return model.RolloutFailed, "an application that reads the list has failed tasks"
+	case first == nil:
+		return "", ""
+	}
+
+	reason = agents.ChangeWaitReason(o.r, nil, first)
+	if IsUnreachable(o.r, hostID) || first.Waits != "" || agents.HaltedHolder(o.r, first, nil) != nil {
+		return model.RolloutPending, reason
+	}
+
+	return model.RolloutRunning, reason
+}
+
+// memberIDs returns the sorted IDs of the hosts that are in a list's stored value or in its current one.
+func (o *Roster) memberIDs(list *hostList, current []model.ListedHost) (ids []string) {
+	names := maps.Clone(list.members)
+	for _, listed := range current {
+		names[hostName{listed.Environment, listed.Name}] = true
+	}
+
+	for name := range names {
+		if env, ok := state.Find[model.EnvironmentRow](o.r, model.ObjectNamed(o.orgID, name.environment)); ok {
+			ids = append(ids, state.Keys[model.HostRow](o.r, model.ObjectNamed(env.ID, name.name))...)
+		}
+	}
+
+	return model.Union(ids)
+}

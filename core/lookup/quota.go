@@ -1,0 +1,20 @@
+package lookup
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// QuotaOf returns the quota of an organization.
+func QuotaOf(r state.Reader, orgID string) model.Quota {
+	if row, ok := state.Get[model.QuotaRow](r, orgID); ok {
+		q := row.Quota
+		if q.Bytes == 0 { // not set
+			q.Bytes = model.DefaultQuota().Bytes
+		}
+
+		return q
+	}
+
+	return model.DefaultQuota()
+}
