@@ -266,33 +266,26 @@ func (rec *record) readStatus(r state.Reader) {
 	agentSince := rec.readAgent(r)
 	canceled := revision.CanceledRolloutOf(r, rec.Row)
 	var since time.Time
+	isHalted := false
+	isUpdating := host.State == model.HostUpdating || host.State == model.HostProvisioning
+	if isUpdating {
+		since, isHalted = rec.readProgress(r)
+	}
+
+	// Nothing will run until a user resumes the rollout, so "updating" would mislead, and hide failures and drift.
+	isHalted = isHalted && host.State == model.HostUpdating
+	if isHalted || len(host.Failed) > 0 {
+		rec.failure = document.Failure(r, summary.UUID)
+	}
+
 	switch {
 	// The host has no machine. All later cases can rely on rec.machine.
 	case host.State == model.HostDefined:
 		summary.Status = model.StatusNotProvisioned
-	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
+	case isUpdating && !isHalted:
 		summary.Status = model.StatusUpdating
-		halted := false
-		if c := agents.FirstOpen(r, summary.UUID); c != nil {
-			summary.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
-			since = c.Created
-			rec.rollout = c.Rollout
-			halted = isHalted(r, c)
-		} else if ro := document.AwaitedRollout(r, summary.UUID); ro != nil {
-			since = ro.Created
-			rec.rollout = ro.Key()
-			halted = ro.HaltIn(r.Epoch()) != ""
-		}
-
-		// Nothing will run until a user resumes the rollout, so "updating" would be misleading.
-		if halted && host.State == model.HostUpdating {
-			summary.Status = model.StatusNotApplied
-		}
-
-	// host.Failed holds the numbers of the failed changes. Report the latest.
-	case len(host.Failed) > 0:
+	case rec.failure != nil:
 		summary.Status = model.StatusFailed
-		rec.failure = document.Failure(r, summary.UUID)
 		summary.Failure = &rec.failure.Public
 
 		// The reason omits the error, which often differs between hosts in details such as a time or an address.
@@ -311,6 +304,8 @@ func (rec *record) readStatus(r state.Reader) {
 		summary.Reason, since = driftReason(rec.drift)
 	case host.Sync == model.SyncDrifted: // The individual reports were deleted or were too many to store.
 		summary.Status = model.StatusDrifted
+	case isHalted:
+		summary.Status = model.StatusNotApplied
 	case rec.isJustAccepted:
 		summary.Status = model.StatusOffline
 		summary.Reason = "accepted; its agent may take a minute to connect"
@@ -341,9 +336,22 @@ func (rec *record) readStatus(r state.Reader) {
 	summary.Since = model.FormatTime(since)
 }
 
-// isHalted reports whether a change waits for a user to resume its rollout.
-func isHalted(r state.Reader, c *model.Change) bool {
-	return c.Order == "" && agents.HaltedHolder(r, c, nil) != nil
+// readProgress records what a host that is being updated waits for. It returns since when, and whether a user has to
+// resume a rollout first.
+func (rec *record) readProgress(r state.Reader) (since time.Time, isHalted bool) {
+	if c := agents.FirstOpen(r, rec.base.UUID); c != nil {
+		rec.base.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaitReason(r, nil, c))
+		rec.rollout = c.Rollout
+		return c.Created, c.Order == "" && agents.HaltedHolder(r, c, nil) != nil
+	}
+
+	ro := document.AwaitedRollout(r, rec.base.UUID)
+	if ro == nil {
+		return time.Time{}, false
+	}
+
+	rec.rollout = ro.Key()
+	return ro.Created, ro.HaltIn(r.Epoch()) != ""
 }
 
 // currentStep describes the step that an open change is running, or returns "" if the change waits.
