@@ -5,12 +5,19 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // maxConcurrentSteps is how many organizations can take a step at the same time. Each step may render templates, which
 // takes memory.
 const maxConcurrentSteps = 8
+
+// The pause after an idle step while a deferred plan runs is a multiple of that step's duration, up to a limit.
+const (
+	planningPauseFactor = 10
+	maxPlanningPause    = 3 * time.Second
+)
 
 // organizationLoops are the goroutines that advance rollouts, one for each organization with work. Its methods must not
 // be called concurrently.
@@ -65,19 +72,16 @@ func (l organizationLoops) start(ctx context.Context, orgID string, previous *or
 	step := func(untilStopped context.Context, ws *state.WatchSet) (time.Duration, error) {
 		select {
 		case l.slots <- struct{}{}:
-			defer func() { <-l.slots }()
 		case <-untilStopped.Done():
 			return 0, untilStopped.Err()
 		}
 
 		// Stopping doesn't cancel a step. The organization may have new work by now, and the next loop must know the
 		// outcome of every commit for it.
-		view, err := l.runner.Store.View(ctx)
-		if err != nil {
-			return errorDelay, err
-		}
-
-		return l.runner.stepOrganization(ctx, view.Watched(ws), orgID)
+		idle, pause, err := l.step(ctx, orgID, ws)
+		<-l.slots
+		sleep(untilStopped, pause)
+		return idle, err
 	}
 
 	untilStopped, stop := context.WithCancel(ctx)
@@ -94,6 +98,25 @@ func (l organizationLoops) start(ctx context.Context, orgID string, previous *or
 	}()
 
 	return &organizationLoop{stop: stop, done: done}
+}
+
+// step is like Runner.stepOrganization, and also returns how long to ignore changes afterward. Each commit of a
+// deferred plan wakes the loop, which would otherwise keep reading all hosts of a large rollout that has nothing to do.
+func (l organizationLoops) step(
+	ctx context.Context, orgID string, ws *state.WatchSet,
+) (idle, pause time.Duration, err error) {
+	view, err := l.runner.Store.View(ctx)
+	if err != nil {
+		return errorDelay, 0, err
+	}
+
+	start := time.Now()
+	idle, err = l.runner.stepOrganization(ctx, view.Watched(ws), orgID)
+	if state.Any[model.DeferredPlan](view, model.DeferredPlansOf(orgID)) {
+		pause = min(planningPauseFactor*time.Since(start), idle, maxPlanningPause)
+	}
+
+	return idle, pause, err
 }
 
 // wait returns when all goroutines have ended, which they do once the context of runOnly has.

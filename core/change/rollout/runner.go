@@ -107,14 +107,18 @@ func repeatSteps(
 			pause *= idlePauseFactor
 		}
 
-		select {
-		case <-time.After(min(pause, maxPause)):
-		case <-ctx.Done():
-		}
-
+		sleep(ctx, min(pause, maxPause))
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
+	}
+}
+
+// sleep returns after a duration, or when ctx ends.
+func sleep(ctx context.Context, duration time.Duration) {
+	select {
+	case <-time.After(duration):
+	case <-ctx.Done():
 	}
 }
 
