@@ -59,6 +59,8 @@ type Task struct {
 	Secret bool   `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
 	Place  Place  `json:"place,omitempty"`  // place of the entry that the task applies
 	Placed Place  `json:"placed,omitempty"` // the place that its file or directory declares
+	// Triggers has, for an action of a handler, the entries of the handler's on list that have caused it.
+	Triggers []string `json:"triggers,omitempty"`
 	// Once marks the tasks of a command with once. Only the task that applies the command is planned. The task that runs
 	// it is added when the change is sent to the chosen host.
 	Once bool `json:"once,omitempty"`

@@ -64,6 +64,8 @@ type AppliedRow struct {
 	// Unfinished has the IDs of the applications whose installation was planned and has not succeeded yet. Their _install
 	// handlers are still due, and their _uninstall handlers don't run.
 	Unfinished []string `json:"unfinished,omitempty"`
+	// Due has the triggers whose handlers were part of a change, and have not finished.
+	Due []DueTrigger `json:"due,omitempty"`
 	// Exhausted has the failures of applications whose expansion has exhausted its budget, by the id of the application.
 	Exhausted map[string]Exhaustion `json:"exhausted,omitempty"`
 	// Teardowns has the numbers of the latest teardowns that have run since the machine last had its desired state.
@@ -72,6 +74,17 @@ type AppliedRow struct {
 	Installed []string `json:"installed,omitempty"`
 	// BeforeObserving is, while the host is observed, what Catalogs was before that. Only these tasks were really applied.
 	BeforeObserving []Catalog `json:"beforeObserving,omitempty"`
+}
+
+// DueTrigger is an event on a host that an application has yet to handle. It names the cause rather than the failed
+// action, so that it still applies after the handler has been corrected.
+type DueTrigger struct {
+	AppID  string   `json:"appId"`
+	Name   string   `json:"name"`           // a setting's key, a resource's address, or "_install"
+	Done   []string `json:"done,omitempty"` // identifies the actions that must not run again
+	Change int      `json:"change"`         // number of the newest change that was to handle it
+	// Canceled says that a user has canceled or deleted that change, so the machine may lack the setting's value.
+	Canceled bool `json:"canceled,omitempty"`
 }
 
 // Exhaustion records that expanding an application for a host takes more than the template budget.

@@ -180,3 +180,16 @@ func TestReapplyDoesNotHideAHandlerThatNeverRan(t *testing.T) {
 	s.expectRuns(s.p1, "on-x-motd", 1)
 	s.expectStatus(s.p1, model.InSync)
 }
+
+func TestWithheldSecretDoesNotBlockAnUninstallation(t *testing.T) {
+	s := newShop(t)
+	motd := application("motd")
+	update := object{"on": []string{"_uninstall"}, "do": []object{{"action": "update", "resource": "file://conf"}}}
+	motd["handlers"] = append(motd["handlers"].([]object), update)
+	s.do(site(replaceApplication(motd), setSecret(org, "x", "hunter2"), setTemplate("motd", "M ${x}")))
+	s.addDana()
+	s.expectIsolated(staging, true)
+	s.do(updateRole("base", "*"))
+	s.expectFile("motd", "", s.s1)
+	s.expectStatus(s.s1, model.InSync)
+}

@@ -375,7 +375,7 @@ func (m *machine) runHandler(s step) error {
 
 	name, _, _ := strings.Cut(s.Resource, "#")
 	m.events = append(m.events, "run "+name)
-	if strings.Contains(m.commands[s.Resource], bad) {
+	if strings.Contains(name+m.commands[s.Resource], bad) {
 		return fmt.Errorf("%s failed", name)
 	}
 

@@ -342,6 +342,10 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 
 // deleteUnsent deletes a change that has not been sent to the agent.
 func deleteUnsent(tx *state.Tx, c *model.Change) error {
+	if err := agents.KeepHandlersDue(tx, c); err != nil {
+		return err
+	}
+
 	return agents.DeleteUnsent(tx, c, model.RolloutCanceled, "its change was deleted")
 }
 

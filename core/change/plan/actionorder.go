@@ -128,6 +128,8 @@ func (p *planner) needsLateResources(handler *model.Handler, do model.Action, ta
 // handlerTarget is an action of a handler and the address of its target.
 type handlerTarget struct{ action, address string }
 
+func (t handlerTarget) String() string { return t.action + " " + t.address }
+
 // targetOf returns the action with which a handler would cause a task. It is zero if there is none.
 func targetOf(t *model.Task) handlerTarget {
 	action := strings.TrimPrefix(t.Action, ifRunning)

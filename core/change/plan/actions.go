@@ -99,7 +99,11 @@ func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, 
 // RunHandler plans to run one handler of an application on a host.
 func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
 	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) {
-		p.handler(h)
+		due := p.dueTriggers()
+		for _, do := range h.Do {
+			p.action(h, do, func(task *model.Task) { task.Triggers = causesOf(h, do, due) })
+		}
+
 		if isOnlyInstallHandler(p.app, h) && isInstallationDue(r, ctx.HostID, ctx.AppID) {
 			p.draft.Installs = []string{ctx.AppID}
 		}
@@ -136,7 +140,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		Retries:     old.ID,
 	}
 
-	for _, appID := range unfinishedInstallations(r, host.ID) {
+	for _, appID := range appliedRow(r, host.ID).Unfinished {
 		if slices.Contains(old.Installs, appID) {
 			draft.Installs = append(draft.Installs, appID)
 		}
@@ -169,6 +173,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 
 		retry := resetTask(task, len(draft.Tasks))
 		renumbered[i] = retry.OrderNum
+		retry.Triggers = retriedTriggers(r, old, &task)
 		retarget(r, &retry)
 		content, secrets, hasContent := replan(r, host, &retry, renderers)
 		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
@@ -183,12 +188,20 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 
 		// Files that the first attempt wrote will not change again, so their service needs an explicit restart. For a
 		// released service, the agent decides whether it keeps running.
-		if filesChanged && task.Verb != VerbRelease {
-			draft.Tasks = append(draft.Tasks, restartOf(retry, len(draft.Tasks)))
+		restart := restartOf(retry, len(draft.Tasks))
+		if filesChanged && task.Verb != VerbRelease && !hasUnconditional(old.Tasks[i:], &restart) {
+			draft.Tasks = append(draft.Tasks, restart)
 		}
 	}
 
 	return draft
+}
+
+// hasUnconditional reports whether one of the tasks does the same as action, without waiting for a notification.
+func hasUnconditional(tasks []model.Task, action *model.Task) bool {
+	return slices.ContainsFunc(tasks, func(task model.Task) bool {
+		return !task.IfNotified && doneKey(&task) == doneKey(action)
+	})
 }
 
 // retryFilter decides which tasks of a change a retry omits.
@@ -196,6 +209,7 @@ type retryFilter struct {
 	declared        map[resourceKey]int  // resources that the host's applications declare now
 	obsolete        map[resourceKey]bool // see listObsolete
 	retained        map[resourceKey]bool // resources of applications that cannot be expanded
+	resolved        map[string]bool      // see resolvedScripts
 	skipInterrupted bool
 }
 
@@ -205,8 +219,26 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 		declared:        declared,
 		obsolete:        listObsolete(old, declared),
 		retained:        resourcesOfFailedApps(r, hostID, ""),
+		resolved:        resolvedScripts(r, old),
 		skipInterrupted: skipInterrupted,
 	}
+}
+
+// resolvedScripts returns the doneKey of each command of a handler whose failure a later change has resolved. Running
+// it again could do harm.
+func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
+	machine, ok := state.Get[model.MachineRow](r, old.HostID)
+	if !ok || !old.Failed() {
+		return nil
+	}
+
+	failures := Failures(r, machine)
+	return doneKeys(slices.DeleteFunc(slices.Clone(old.Tasks), func(task model.Task) bool {
+		resource, action := Subject(&task)
+		_, isFailing := failures[[2]string{resource, action}]
+		isScript := len(task.Triggers) > 0 && task.Action == actionRun && !task.IfNotified
+		return !isScript || isFailing || task.Interrupted
+	}))
 }
 
 // skips reports whether the retry omits a task. isUnfinished is set if it must be repeated even if it succeeded.
@@ -221,7 +253,7 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 		return !declared
 	}
 
-	if t.Status == model.TaskOK || (f.skipInterrupted && t.Interrupted) {
+	if t.Status == model.TaskOK || f.resolved[doneKey(t)] || (f.skipInterrupted && t.Interrupted) {
 		return true
 	}
 

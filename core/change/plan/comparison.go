@@ -134,13 +134,20 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 			unfinished = append(unfinished, unappliedApplication(p.app.Name, "its _install handlers have not succeeded"))
 		}
 
+		for _, due := range applied.Due {
+			if due.AppID == p.app.ID && due.Name != "_install" {
+				why := "its handlers for " + due.Name + " have not succeeded"
+				unfinished = append(unfinished, unappliedApplication(p.app.Name, why))
+			}
+		}
+
 		// Plan the whole application, and compare its tasks with the ones that were applied.
 		draft := p.applyExcept(nil)
 		out = addConflicts(out, r, installed, draft)
 		cmpState.addDraft(&draft)
 	}
 
-	// Missing resources say more about an unfinished installation than its handlers do.
+	// Missing resources say more about an unfinished change than its handlers do.
 	if out = append(out, cmpState.differences()...); len(out) > 0 {
 		return out
 	}

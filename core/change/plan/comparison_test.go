@@ -118,7 +118,8 @@ func TestFailedRestartIsNotApplied(t *testing.T) {
 	w := coretest.NewSynced(t)
 	w.Set(w.At, coretest.PlainSetting("port", "81"))
 	w.Finish(w.HostID, 1)
-	w.Expect("ERROR NOT_APPLIED; service httpd: not applied: its restart in change 1 did not succeed")
+	w.Expect("ERROR NOT_APPLIED; application site: not applied: its handlers for port have not succeeded; " +
+		"service httpd: not applied: its restart in change 1 did not succeed")
 	w.Do(func(tx *state.Tx) error {
 		_, err := delivery.RetryChange(tx, w.Org, w.HostID, 1, false)
 		return err

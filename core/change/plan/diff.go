@@ -41,7 +41,11 @@ func (t *Transition) Diff() (draft Draft) {
 
 	parts = slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
 	if !t.ByMachine {
-		parts = t.withDueInstallations(t.withFailedWork(parts))
+		parts = t.withFailedWork(parts)
+	}
+
+	if t.Retry {
+		parts = t.withDueHandlers(parts)
 	}
 
 	draft.join(parts)
@@ -187,6 +191,12 @@ func (s step) draft() Draft {
 		byMachine: s.ByMachine,
 	}
 	e.after.arriving = s.arriving()
+
+	// If the installation was canceled or deleted, no failure lists the resources that its handlers need.
+	isDue := !s.ByMachine && !s.from.hasFailed() && isInstallationDue(s.View, s.Host.ID, s.to.AppID)
+	if isDue && !e.after.reachedMachine() && len(e.after.failedTasks()) == 0 {
+		return Install(s.View, e.after.ctx)
+	}
 
 	// In format 1, only handlers restart services after a setting changes. A new default acts like a setting.
 	app := s.current.app

@@ -93,9 +93,18 @@ func (e edit) draft() Draft {
 		p.draft.Installs = []string{p.app.ID}
 	}
 
-	p.handlers(handled...)
+	e.addHandlers(handled)
 	p.addReactions()
 	return p.draft
+}
+
+// addHandlers adds the handlers for some keys. An edit by a user also runs the handlers that are still due.
+func (e edit) addHandlers(keys []string) {
+	if e.byMachine {
+		e.after.handlers(keys...)
+	} else {
+		e.after.catchUp(keys, e.all)
+	}
 }
 
 // changes reports whether the value of a key differs after the edit. The key is either one of e.keys or a default that

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
@@ -17,11 +18,11 @@ import (
 type failure struct {
 	Num         int // number of its change
 	Change      string
-	AppID       string // id of the application that its task belongs to
-	exec        string // path of the file that the task runs, or ""
-	isExpansion bool   // the application could not be expanded
-	mustRun     bool   // it is a handler's run of a command, which applying the command doesn't make up for
-	handles     string // the notification that stays due, or ""
+	AppID       string      // id of the application that its task belongs to
+	runs        resourceKey // the file or command that a handler runs in the task, if any
+	isExpansion bool        // the application could not be expanded
+	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
+	handles     string      // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
 	Action *Unapplied
@@ -40,7 +41,7 @@ func Subject(t *model.Task) (thing, part string) {
 // Failures returns the unresolved task failures of a machine, keyed by the two results of Subject.
 //
 // A failure is resolved by a later successful task that does the same thing or applies the resource, and by a retry of
-// its change. It also stops counting if it concerns running a file that is no longer declared, or an expansion that now
+// its change. It also stops counting if it concerns running a file or command that is gone, or an expansion that now
 // succeeds. Applying a command doesn't run it, so that doesn't resolve a handler's unconditional run.
 func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	left, oldest := recordedFailures(r, i)
@@ -107,9 +108,12 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 	f := failure{Num: c.OrderNum, Change: c.ID, AppID: t.AppID, handles: t.Handles}
 	switch t.Type {
 	case typeExecutables:
-		f.exec = t.Resource
+		f.runs = resourceKey{model.TypeFiles, t.Resource}
 	case resourcetype.Commands:
 		f.mustRun = action != "" && !t.IfNotified && !t.Once
+		if action != "" && !t.Once {
+			f.runs = keyOfTask(t)
+		}
 	case typeApplications:
 		f.isExpansion = true
 	}
@@ -143,20 +147,23 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 	})
 }
 
-// deleteUndeclared removes failed executions of files that no application of the host declares.
+// deleteUndeclared removes the failed runs of files and commands that no application of the host declares, because
+// nothing could resolve them. The failure of a command counts until the machine has released it.
 func deleteUndeclared(r revision.View, hostID string, left map[[2]string]failure) {
-	if !slices.ContainsFunc(slices.Collect(maps.Values(left)), func(f failure) bool { return f.exec != "" }) {
-		return
-	}
-
-	declared := map[string]bool{}
-	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
-		if app, ok := ApplicationOn(r, ctx); ok {
-			for _, f := range app.Document.AllFiles() {
-				declared[f.Path] = true
+	applied := sync.OnceValue(func() map[resourceKey]*model.Task { return appliedTo(r, hostID) })
+	declared := sync.OnceValue(func() map[resourceKey]bool {
+		var docs []*model.Application
+		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
+			if app, ok := ApplicationOn(r, ctx); ok {
+				docs = append(docs, &app.Document)
 			}
 		}
-	}
 
-	maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.exec != "" && !declared[f.exec] })
+		return declaredKeys(docs...)
+	})
+
+	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
+		isOnMachine := f.runs.resourceType == resourcetype.Commands && applied()[f.runs] != nil
+		return f.runs != resourceKey{} && !isOnMachine && !declared()[f.runs]
+	})
 }

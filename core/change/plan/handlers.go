@@ -10,19 +10,37 @@ import (
 
 // handlers adds the actions of the handlers for any of the keys, in order. Repeated tasks are added once; a restart or
 // reload moves behind a later update.
-func (p *planner) handlers(keys ...string) {
+func (p *planner) handlers(keys ...string) { p.handle(newTriggers(keys)...) }
+
+func newTriggers(names []string) (triggers []model.DueTrigger) {
+	for _, name := range names {
+		triggers = append(triggers, model.DueTrigger{Name: name})
+	}
+
+	return triggers
+}
+
+// handle is like handlers, but omits the actions that are done for all of their triggers.
+func (p *planner) handle(triggers ...model.DueTrigger) {
 	for i := range p.app.Document.Handlers {
-		h := &p.app.Document.Handlers[i]
-		if slices.ContainsFunc(keys, h.Triggers) {
-			p.handler(h)
+		handler := &p.app.Document.Handlers[i]
+		for _, do := range handler.Do {
+			if causes := causesOf(handler, do, triggers); len(causes) > 0 {
+				p.action(handler, do, func(task *model.Task) { task.Triggers = causes })
+			}
 		}
 	}
 }
 
-func (p *planner) handler(h *model.Handler) {
-	for _, do := range h.Do {
-		p.action(h, do, func(*model.Task) {})
+// causesOf returns the sorted names of the triggers that need an action of a handler.
+func causesOf(handler *model.Handler, do model.Action, triggers []model.DueTrigger) (names []string) {
+	for _, trigger := range triggers {
+		if handler.Triggers(trigger.Name) && !slices.Contains(trigger.Done, handlerTarget{do.Action, do.Resource}.String()) {
+			names = append(names, trigger.Name)
+		}
 	}
+
+	return model.Union(names)
 }
 
 // action adds the tasks for one action of a handler, such as updating a file, running a command or restarting a
@@ -119,6 +137,8 @@ func (p *planner) act(t model.Task) {
 		t.Description = old.Description
 	}
 
+	t.Triggers = model.Union(t.Triggers, old.Triggers)
+	old.Triggers = t.Triggers
 	old.Handles = t.Handles
 	old.IfNotified = t.IfNotified
 	old.Description = t.Description

@@ -145,6 +145,7 @@ func Install(r revision.View, ctx *model.ContextRow) Draft {
 	p.applyAll()
 	removal.finishEdit()
 	p.handlers("_install")
+	p.handle(p.dueTriggers()...)
 	p.draft.Warnings = p.warnings()
 	p.addReactions()
 	return p.draft
@@ -191,8 +192,8 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 
 // Rebuild plans to apply every resource of every application of a host, in order of installation. It also releases
 // (removes or restores) resources that are no longer declared but whose removal never reached the machine. An
-// application whose templates cannot be expanded becomes a failing task at the end, and one whose installation is due
-// also runs its _install handlers. The draft is empty if the host does not exist.
+// application whose templates cannot be expanded becomes a failing task at the end. Handlers that are still due run
+// too. The draft is empty if the host does not exist.
 func Rebuild(r revision.View, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -214,8 +215,8 @@ func Rebuild(r revision.View, hostID string) Draft {
 			p.files = restartTriggers[installed.AppID]
 			p.applyAll()
 			p.restartShared(services)
-			if p.failed == nil && isInstallationDue(r, hostID, installed.AppID) {
-				p.finishInstallation()
+			if p.failed == nil {
+				p.catchUp(nil, true)
 			}
 		}
 	}

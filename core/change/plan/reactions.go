@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -281,11 +282,8 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	}
 
 	due := p.overdueNotifications()
-	for i := range p.draft.Tasks {
-		for _, key := range p.draft.Tasks[i].Notifies {
-			due[key] = true
-		}
-	}
+	maps.Copy(due, notificationsOf(p.draft.Tasks))
+	triggers := p.notifyingAddresses()
 
 	for _, reaction := range own.All {
 		// An action that runs a file counts as reapplied if that file is.
@@ -297,11 +295,33 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 		if wanted(reaction) && (due[reaction.Handles] || own.reapplied[subject]) {
 			p.action(reaction.handler, reaction.do, func(t *model.Task) {
 				t.Handles = reaction.Handles
+				t.Triggers = triggers[reaction.Handles]
 				t.IfNotified = true
 				t.Description += ", if a resource that notifies it has changed"
 			})
 		}
 	}
+}
+
+// notifyingAddresses returns, by notification, the sorted addresses under which the current application's handlers
+// follow the resources in the draft.
+func (p *planner) notifyingAddresses() map[string][]string {
+	own := p.reactions()
+	addresses := map[string][]string{}
+	for i := range p.draft.Tasks {
+		task := &p.draft.Tasks[i]
+		if task.AppID != p.app.ID || len(task.Notifies) == 0 {
+			continue
+		}
+
+		for _, address := range own.doc.Addresses(model.ResourceRef{Type: task.Origin.Type, Name: task.Origin.Name}) {
+			for _, notification := range own.notifies[address] {
+				addresses[notification] = model.Union(addresses[notification], []string{address})
+			}
+		}
+	}
+
+	return addresses
 }
 
 // overdueNotifications returns the notifications whose actions have failed or were skipped.

@@ -126,7 +126,7 @@ func (e edit) settingsDraft() Draft {
 	}
 
 	removal.finishEdit()
-	p.handlers(handled...)
+	e.addHandlers(handled)
 	what := "Update files"
 	if len(handled) > 0 {
 		what = "Run handlers"

@@ -195,21 +195,13 @@ func (c Chain) IsComputed(r state.Reader, key string) bool {
 		return false
 	}
 
-	type cacheKey struct {
-		app     *model.ApplicationRow
-		version int
+	param := model.ParameterFor(app, key)
+	if param == nil {
+		return false
 	}
 
-	isTemplate := state.Cached(r, cacheKey{app, app.Version}, func() map[string]bool {
-		keys := map[string]bool{}
-		for _, param := range app.Document.Parameters {
-			keys[param.Key] = len(model.TemplatesIn(param.Value)) > 0
-		}
-
-		return keys
-	})
-
-	return isTemplate[key] && ActiveSetting(r, c, key) == nil
+	isTemplate := state.Cached(r, param, func() bool { return len(model.TemplatesIn(param.Value)) > 0 })
+	return isTemplate && ActiveSetting(r, c, key) == nil
 }
 
 // AssumeGenerated adds a masked placeholder for each secret that installing the chain's application would generate. The

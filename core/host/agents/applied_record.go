@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -76,6 +77,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			return finishesInstallation(c, appID) && !isBeingInstalled(tx, c.HostID, appID)
 		})
 
+		applied.Due = plan.DueAfter(applied.Due, c)
 		if err := endRepairedDrift(tx, applied, c); err != nil {
 			return err
 		}
@@ -87,7 +89,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 
 		// The comparison runs now if it was requested and the host has no other open change. Otherwise the request stays in
 		// the row.
-		applied.Compare = applied.Compare || c.Teardown
+		applied.Compare = applied.Compare || c.Teardown || len(applied.Due) > 0
 		if err := compareIfIdle(tx, applied); err != nil {
 			return err
 		}
@@ -105,6 +107,14 @@ func BeginInstallations(tx *state.Tx, hostID string, appIDs []string) error {
 
 	return editApplied(tx, hostID, func(applied *model.AppliedRow) error {
 		applied.Unfinished = model.Union(applied.Unfinished, appIDs)
+		return nil
+	})
+}
+
+// KeepHandlersDue records that the handlers of an unsent change have yet to run, although a user deletes it.
+func KeepHandlersDue(tx *state.Tx, c *model.Change) error {
+	return editApplied(tx, c.HostID, func(applied *model.AppliedRow) error {
+		applied.Due = plan.DueAfter(applied.Due, lookup.WithTasks(tx, c))
 		return nil
 	})
 }
@@ -230,8 +240,8 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	}
 
 	applied.Compare = false
+	applied.Due = plan.StillDue(tx, applied)
 	differences := plan.NotApplied(tx, applied)
-
 	if len(differences) == 0 {
 		applied.Unfinished = nil
 		applied.Exhausted = nil
