@@ -1,9 +1,9 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -71,20 +71,21 @@ func TestOfflineAgentCatchesUpFromWhatItWasLastSent(t *testing.T) {
 	r.expectContent("web00/log", "v2\n")
 }
 
-// The script of the application that the host already has fails unless the new role's file is there.
+// The migration of the application that the host already has fails unless the new role's file is there.
 func TestNewRoleGoesBeforeTheRoleThatComesAfterIt(t *testing.T) {
 	t.Parallel()
 	r := rolloutRig{startSite(t, site.Config{Nodes: 1})}
 	r.startHosts(1)
 	files := map[string]string{
-		"muster.yaml":           "site: shop\nsettings: {v: v1}\nroles: {app: {hosts: '*', applications: [web]}}",
-		"applications/web.yaml": strings.Replace(loggingApplication, "echo ${v}", "cat database", 1),
+		"muster.yaml":           "site: shop\nroles: {app: {hosts: '*', applications: [web]}}",
+		"applications/web.yaml": "files: [{path: /web, content: site}]",
 		"applications/db.yaml":  "files: [{path: /database, content: tables}]",
 	}
 	r.applyFiles(0, "", files)
 
+	files["applications/web.yaml"] += fmt.Sprintf("\ncommands: [{name: migrate, once: true, run: cat %s >> %s}]",
+		r.shared("web00/database"), r.shared("web00/log"))
 	files["muster.yaml"] = `site: shop
-settings: {v: v2}
 roles: {app: {hosts: '*', applications: [web], after: [db]}, db: {hosts: '*', applications: [db]}}`
 	r.applyFiles(0, "", files)
 	r.expectContent("web00/log", "tables")

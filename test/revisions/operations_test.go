@@ -93,7 +93,11 @@ func generate(seed uint64, length int) (sequence []operation) {
 		sequence = append(sequence, webAfterEdge, g.once(), settle, enroll, settle, g.relabel(), settle)
 	}
 
-	for range length {
+	for i := range length {
+		if seed%8 == 2 && i == int(seed%5) {
+			sequence = append(sequence, g.lateFailure()...)
+		}
+
 		sequence = append(sequence, pick(g, weighted...)())
 		sequence = append(sequence, g.progress()...)
 	}
@@ -257,6 +261,26 @@ func (g *generator) lateHost() operation {
 		o.observe()
 		o.setOffline(m, false)
 	})
+}
+
+// lateFailure releases a bad value while Prod is offline, so that its rollout stops afterward. It then makes an unrelated
+// edit and a correction.
+func (g *generator) lateFailure() []operation {
+	written := row{settingRow, "Prod", "v"}
+	rows := desired{written: g.token(bad), {appRow, "", "motd"}: g.token("T")}
+	release := operation{fmt.Sprintf("Prod misses %v ?batch=1", rows), func(o *oracle) {
+		for _, m := range o.machines {
+			o.setOffline(m, m.env == "Prod")
+		}
+
+		o.edit(rows, waves{batch: 1})
+		o.observe()
+		o.settle()
+		o.connectAll()
+	}}
+
+	settle := operation{"settle", (*oracle).settleAndCheck}
+	return []operation{release, settle, g.edit(), settle, g.write(desired{written: g.token("v")}), settle}
 }
 
 // edit writes the rows that differ from the latest state. The server may refuse the request.
@@ -441,8 +465,8 @@ func (o *oracle) control(id, verb string, w waves) string {
 	return id
 }
 
-// releaseRevertedHolds notes that the hosts of a resumed rollout no longer wait for a reverted one. The rollout reference
-// permits that: "If you cancel a revert, the hosts that were still waiting for the original release move to a new paused
+// releaseRevertedHolds notes that the hosts of a resumed rollout no longer wait for a reverted one.
+// Docs: "If you cancel a revert, the hosts that were still waiting for the original release move to a new paused
 // rollout."
 func (o *oracle) releaseRevertedHolds(resumed string) {
 	for _, t := range o.rollouts {

@@ -31,6 +31,8 @@ import (
 // It keeps its own list of revisions, and renders them with its own code (desired_test.go). From the API it learns only
 // when a host has its turn and when a rollout is released, and it checks that each of these events is allowed. Every
 // order must then bring the machine to a view that follows from those events.
+//
+// Each exemption quotes the user documentation that permits it. TestExemptionsQuoteTheDocumentation checks the quotes.
 
 // revision is an accepted request that changed the desired state.
 type revision struct {
@@ -43,7 +45,8 @@ type revision struct {
 	isReleased bool
 	releasedAt int // the number of the newest revision at its release
 	isCanceled bool
-	isRevert   bool
+	reverts    *trackedRollout // nil unless it is a revert
+	isMove     bool            // it has the rows that a host has taken along to the other track
 	isUndone   bool            // Prod has returned to a time before it, or it is a reverted hotfix
 	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
 
@@ -158,7 +161,14 @@ func (t *trackedRollout) cancel() {
 func (o *oracle) recordRevert(t *trackedRollout, id string, w waves) {
 	t.cancel()
 	t.hasEnded = true
-	defer func() { o.revisions[len(o.revisions)-1].isRevert = true }()
+	defer func() { o.revisions[len(o.revisions)-1].reverts = t }()
+
+	// Docs: "Reverting a revert delivers the original values again, also to the hosts that were waiting for them."
+	for _, r := range t.revisions {
+		if r.reverts != nil {
+			r.reverts.holds = nil
+		}
+	}
 
 	first := t.revisions[0]
 	if first.isCanceled {
@@ -390,7 +400,7 @@ func (o *oracle) recordFailures(t *trackedRollout) {
 }
 
 // areFailuresCorrected reports whether each machine that has failed a rollout has since applied other files without an
-// error. The rollout reference permits it to continue then: "Once they have all succeeded with it, the stopped rollout
+// error. Docs: "Once they have all succeeded with it, the stopped rollout
 // continues in its own waves."
 func (t *trackedRollout) areFailuresCorrected() bool {
 	for m, files := range t.failed {
@@ -493,7 +503,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
 	awaitsRecovery := slices.ContainsFunc(t.failedBefore, func(host string) bool {
-		// A host that has moved to another track cannot recover in this rollout.
+		// Docs: "A failed host that has moved to an environment which the rollout doesn't reach is not awaited."
 		hasLeft := t.hosts[host] == "" && o.moved[host]
 		return t.hosts[host] != model.RolloutSucceeded && !hasLeft
 	})
@@ -507,7 +517,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	case t.waves.batch > 0 && running > t.waves.batch:
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
 	case t.isResumed:
-		// The rollout reference: "To continue without the host, run `muster rollout resume`."
+		// Docs: "To continue without the host, run `muster rollout resume`."
 	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
@@ -520,7 +530,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 }
 
 // mayBeRecovering reports whether a host has revisions that a rollout replaces. If it is failing them, it goes first.
-// The rollout reference: "A new rollout then delivers both revisions, starting with the hosts that failed."
+// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
 func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
 	return slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		return r.turns[m.name] && (r.isCanceled || r.rollout == t)
@@ -528,6 +538,8 @@ func (o *oracle) mayBeRecovering(t *trackedRollout, m *machine) bool {
 }
 
 // mayPrecedeRecovery reports whether a host that already has the failed revisions may go before the hosts that failed.
+//
+// Docs: "Order takes precedence over `--canary` and over the hosts that failed."
 func (o *oracle) mayPrecedeRecovery(t *trackedRollout, m *machine) bool {
 	hasFailedRevisions := slices.ContainsFunc(o.revisions, func(r *revision) bool {
 		_, hadTurn := r.turns[m.name]
@@ -572,7 +584,7 @@ func (o *oracle) release(t *trackedRollout) {
 }
 
 // isOutOfReach reports whether a host is offline or paused, or waits for another rollout that is paused or stopped.
-// The rollout reference: "Offline and paused hosts join a later wave", and "While one of those rollouts is paused or
+// Docs: "Offline and paused hosts join a later wave". Docs: "While one of those rollouts is paused or
 // stopped, the host receives no other change."
 func (o *oracle) isOutOfReach(m *machine) bool {
 	view := o.db.Local()
@@ -595,7 +607,7 @@ func (o *oracle) changesHost(t *trackedRollout, m *machine) bool {
 			return includes(r) || (r.rollout == t && r.reaches(m.env))
 		})
 
-		// A revision may undo a change that was never sent.
+		// A revision may undo a change that was never sent. Docs: "It skips the values in between"
 		if files := after.render(m); maps.Equal(files, before.render(m)) || maps.Equal(files, o.sent[m.name]) {
 			return false
 		}
@@ -664,11 +676,13 @@ func (o *oracle) isFailing(token string, hosts map[string]bool) bool {
 func (o *oracle) checkUnsent(m *machine) {
 	view := o.db.Local()
 	open := state.List[model.Change](view, model.OpenChangesOf(m.hostID))
+
+	// Docs: "Actions such as a drift repair are separate changes."
 	if len(open) == 0 && len(o.selections) == 0 {
 		delete(o.actions, m.name)
 	}
 
-	// A new machine gets one change for each application.
+	// Docs: "A new host installs each application in a separate change."
 	if len(open) == 0 {
 		delete(o.installing, m.name)
 	}

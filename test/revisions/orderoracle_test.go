@@ -18,6 +18,8 @@ import (
 //   - A command with once runs on one host of a role and environment, and no other host goes past it before that.
 //
 // The server fixes a host's place when it lists the host, so the first two are checked only while a rollout is alone.
+// Docs: "Separate changes don't wait for each other."
+//
 // The third is not checked once Prod has its own track.
 
 func (o *oracle) violatedOrder(format string, args ...any) {
@@ -130,21 +132,23 @@ func (all places) mustWait(m, other *machine) bool {
 	return m != other && m.env == other.env && all[m].follows(all[other]) && !all.reaches(other, m)
 }
 
-// mayPrecede reports whether the order may make a host go before the one with a name. The rollout reference permits
-// that: "Order takes precedence over `--canary` and over the hosts that failed."
+// mayPrecede reports whether the order may make a host go before the one with a name.
+// Docs: "Order takes precedence over `--canary` and over the hosts that failed."
 func (o *oracle) mayPrecede(t *trackedRollout, m *machine, name string) bool {
 	if all := o.placesOfListed(t); all != nil {
 		return all.reaches(o.machine(name), m)
 	}
 
-	changesOrder := func(r *revision) bool {
+	// Otherwise there must at least be a reason for an order: a role with after, or a role that this rollout moves.
+	causesOrder := func(r *revision) bool {
 		return slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
-			return afterOf(r.rows[written]) != "" || (r.number > 0 && written.kind == roleRow) ||
-				(r.rollout != nil && written.kind == labelRow)
+			mayMoveRole := written.kind == roleRow || written.kind == labelRow
+			return afterOf(r.rows[written]) != "" || (mayMoveRole && (r.rollout == t || r.isCanceled))
 		})
 	}
 
-	return o.isStaged || (m.env == o.machine(name).env && slices.ContainsFunc(o.revisions, changesOrder))
+	hasSharedEnvironment := m.env == o.machine(name).env || o.moved[m.name] || o.moved[name]
+	return hasSharedEnvironment && slices.ContainsFunc(o.revisions, causesOrder)
 }
 
 // isAvailable reports whether a host could work before the last commit.
@@ -153,6 +157,8 @@ func (o *oracle) isAvailable(m *machine) bool {
 }
 
 // checkPlace checks that a host that starts its first turn has waited for everything that goes before it.
+//
+// Docs: "To continue without the host, run `muster rollout resume`."
 func (o *oracle) checkPlace(t *trackedRollout, m *machine) {
 	all := o.placesOfListed(t)
 	if all == nil || t.isResumed {
@@ -174,6 +180,8 @@ func (o *oracle) checkPlace(t *trackedRollout, m *machine) {
 }
 
 // checkUnlisted checks that no working balancer still lists a host whose turn takes it out of the listed tier.
+//
+// Docs: "A load balancer that is offline or paused may keep sending requests to hosts that have lost their role."
 func (o *oracle) checkUnlisted(t *trackedRollout, m *machine, p place) {
 	tier := p.before[hostList()]
 	label := row{labelRow, m.name, ""}
@@ -234,7 +242,8 @@ func (o *oracle) checkListed(member *machine) {
 		}
 	}
 
-	if len(apps) > 0 && !slices.Contains(apps, "lb") { // a host that reads the list does not wait to enter it
+	// Docs: "A host that reads the list itself enters it without waiting."
+	if len(apps) > 0 && !slices.Contains(apps, "lb") {
 		o.violatedOrder("%s is listed before it has installed %v", member.name, apps)
 	}
 }
@@ -307,15 +316,20 @@ func (o *oracle) checkMigration(m *machine, steps []step) {
 }
 
 // isCanceledMigration reports whether a step refuses to migrate a host that has a canceled revision.
+//
+// Docs: "A command with `once` fails on a host that has it from a canceled revision."
 func (o *oracle) isCanceledMigration(m *machine, s step) bool {
 	return s.isMigration() && strings.Contains(s.Fail, "comes from the canceled rollout") &&
 		slices.ContainsFunc(o.revisions, func(r *revision) bool { return r.isCanceled && r.mayHave(m) })
 }
 
 // mayHaveGoneBack reports whether a revert may have taken a host back from a migration that has succeeded.
+//
+// Docs: "A revert doesn't undo the effects of commands or scripts, and doesn't run the earlier version of a command
+// with `once`."
 func (o *oracle) mayHaveGoneBack(m *machine) bool {
 	revertsText := func(r *revision) bool {
-		return (r.isRevert || r.route == returned) && slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
+		return (r.reverts != nil || r.route == returned) && slices.ContainsFunc(r.rows.sortedRows(), func(written row) bool {
 			return written.kind == settingRow || written.kind == appRow
 		})
 	}

@@ -4,6 +4,9 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -69,12 +72,41 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	for _, event := range []string{
 		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
 		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
-		"late host held", "in sync", "reference",
+		"late host held", "continuation", "in sync", "reference",
 		"ordered turn", "unlisting", "ordered installation", "migration", "skipped migration",
 		"promotion", "partial promotion", "hotfix", "protected hotfix", "direct write", "return", "move",
 	} {
 		if ran >= fixedSeeds && seen[event] < 10 {
 			t.Errorf("the event %q happened only %d times", event, seen[event])
+		}
+	}
+}
+
+func TestExemptionsQuoteTheDocumentation(t *testing.T) {
+	words := func(pattern string) string {
+		var all []string
+		paths, _ := filepath.Glob(pattern) // the patterns are valid
+		for _, path := range paths {
+			content, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			all = append(all, strings.Fields(string(content))...)
+		}
+
+		return strings.ReplaceAll(strings.Join(all, " "), " // ", " ")
+	}
+
+	docs := words("../../docs/reference/*.md")
+	quotes := regexp.MustCompile(`Docs:\s"(.*?)"`).FindAllStringSubmatch(words("*_test.go"), -1)
+	if len(quotes) == 0 {
+		t.Fatal("found no quotes")
+	}
+
+	for _, quote := range quotes {
+		if !strings.Contains(docs, quote[1]) {
+			t.Errorf("the documentation doesn't say %q", quote[1])
 		}
 	}
 }

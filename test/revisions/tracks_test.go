@@ -155,7 +155,7 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 	}
 
 	req := promote(prod).with(w.query())
-	var later []*revision
+	var earlier, later []*revision
 	if omitted > 0 {
 		tracks := list[model.Track](o.cluster, org+"/tracks/")
 		listed := tracks[len(tracks)-1].Waiting
@@ -164,15 +164,16 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 		}
 
 		req = req.with(fmt.Sprint("to=", listed[len(listed)-1-omitted].Number))
+		for _, doc := range listed[:len(listed)-omitted] {
+			earlier = append(earlier, o.numbered[doc.Number])
+		}
+
 		for _, doc := range listed[len(listed)-omitted:] {
 			later = append(later, o.numbered[doc.Number])
 		}
 	}
 
-	target := o.latestOf(func(r *revision) bool {
-		return (r.isReleased && !slices.Contains(later, r)) || r.route.changesProd()
-	})
-	rows := o.changesTo(target)
+	rows := o.changesTo(o.promotedState(earlier, later))
 	result, overridden := o.attemptWithOverrides(req, overrides)
 	if !result.isSuccess() {
 		return ""
@@ -195,8 +196,31 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 	return result.rollout()
 }
 
+// promotedState returns the state that a promotion delivers if it omits the later of the waiting revisions.
+//
+// Docs: "A host's own labels, settings and applications stay as they are if only omitted revisions change them and the
+// host already has their values."
+func (o *oracle) promotedState(earlier, later []*revision) desired {
+	includes := func(r *revision) bool { return (r.isReleased && !slices.Contains(later, r)) || r.route.changesProd() }
+	target := o.latestOf(includes)
+	withoutMoves := o.latestOf(func(r *revision) bool { return includes(r) && !r.isMove })
+	for _, r := range later {
+		for written := range r.rows {
+			writesSame := func(other *revision) bool { return other != nil && other.rows.overlaps(desired{written: ""}) }
+			if slices.ContainsFunc(earlier, writesSame) || o.prodHead()[written] != o.latest()[written] {
+				target[written] = withoutMoves[written]
+			}
+		}
+	}
+
+	return target
+}
+
 // omitKeptHotfixes deletes the hosts' own rows from a promotion that only an omitted revision has made the same as a
 // hotfix. Unless it is overridden, Prod keeps such a row.
+//
+// Docs: "A host's own labels, settings and applications stay as they are if only omitted revisions change them and the
+// host already has their values."
 func (o *oracle) omitKeptHotfixes(rows desired, omitted, overridden []*revision) {
 	head := o.prodHead()
 	for _, r := range omitted {
@@ -430,7 +454,9 @@ func (g *generator) move() operation {
 		o.seen["move"]++
 		m.env = env
 		o.moved[m.name] = true
-		o.addRevision(own).isReleased = true
+		move := o.addRevision(own)
+		move.isReleased = true
+		move.isMove = true
 		for _, r := range o.revisions {
 			if r.route.changesProd() && r.turns[m.name] {
 				r.turns[m.name] = false

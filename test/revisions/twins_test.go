@@ -283,7 +283,7 @@ func (w *twins) checkResources(m *machine, want snapshot) {
 	}
 }
 
-// withoutUnsent removes the values that may not have been sent from a file. The API contract permits that: "With
+// withoutUnsent removes the values that may not have been sent from a file. Docs: "With
 // `trigger_application_handler=false` the setting is stored, no file is written and no handler runs."
 func (w *twins) withoutUnsent(content string) string {
 	return strings.Join(slices.DeleteFunc(strings.Fields(content), func(word string) bool { return w.unsent[word[:1]] }), " ")

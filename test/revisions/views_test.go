@@ -21,6 +21,8 @@ func (r *revision) mayHave(m *machine) bool {
 
 // mustHave reports whether a host's view must contain a revision. A host keeps a canceled revision only until
 // someone edits one of the objects of its rollout, or a role that is ordered with one of them.
+//
+// Docs: "It also loses the canceled revision when it receives a later edit of the same objects."
 func (o *oracle) mustHave(r *revision, m *machine) bool {
 	if !r.reaches(m.env) {
 		return false
@@ -88,6 +90,8 @@ func filesOf(m *machine) map[string]string {
 func (o *oracle) checkOrder(m *machine, steps []step) {
 	o.seen["order"]++
 	o.checkMigration(m, steps)
+
+	// Docs: "A host skips the tasks after a failed one, so it can have a part of a change"
 	uncertain := o.uncertain[m.name]
 	for _, s := range m.failed {
 		uncertain[s.Origin.Application] = true
@@ -97,6 +101,7 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 	sent := o.sent[m.name]
 	sentBefore := maps.Clone(sent)
 	hasFiles := false
+	var written []string
 	for _, s := range steps {
 		if s.Fail != "" && !o.isCanceledMigration(m, s) {
 			o.fatalf("planning error: %s on %s: %s", s.Resource, m.name, s.Fail)
@@ -118,11 +123,12 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 		if s.Verb == "apply" {
 			files[app] = s.content
 			sent[app], _, _ = strings.Cut(s.content, " |")
-			o.checkTokens(m, s.content)
+			written = append(written, s.content)
 			o.checkHolds(m, sent[app], sentBefore)
 		}
 	}
 
+	// Docs: "A new host installs each application in a separate change."
 	ignored := maps.Clone(uncertain)
 	for _, app := range appNames() {
 		if _, exists := files[app]; !exists && o.installing[m.name] {
@@ -130,16 +136,24 @@ func (o *oracle) checkOrder(m *machine, steps []step) {
 		}
 	}
 
-	// An action that was queued before the view moved runs first, and repeats what the host was last sent.
+	// An action may repeat what the host was last sent.
+	// Docs: "One that was queued before an edit runs first, with the earlier values."
 	isRepetition := o.actions[m.name] && maps.Equal(sent, sentBefore)
+	for _, content := range written {
+		values, members, _ := strings.Cut(content, " |")
+		o.checkMembers(m, members)
+		if !isRepetition {
+			o.checkTokens(m, values)
+		}
+	}
+
 	if hasFiles && !isRepetition {
 		o.checkFiles(m, files, ignored)
 	}
 }
 
 // checkTokens checks that a host may receive each value in a file.
-func (o *oracle) checkTokens(m *machine, content string) {
-	values, members, _ := strings.Cut(content, " |")
+func (o *oracle) checkTokens(m *machine, values string) {
 	for token := range strings.FieldsSeq(values) {
 		o.checkQuarantine(m, token)
 		first := slices.IndexFunc(o.revisions, func(r *revision) bool { return r.contains(token) })
@@ -158,8 +172,12 @@ func (o *oracle) checkTokens(m *machine, content string) {
 
 		o.violated(1, "%s receives %s of the unreleased revision %d without a turn", m.name, token, first)
 	}
+}
 
-	// A list follows its members with a delay, so it is enough that each member has matched at some time.
+// checkMembers checks that each member of a host list has matched at some time.
+//
+// Docs: "A list follows its members with a short delay"
+func (o *oracle) checkMembers(m *machine, members string) {
 	for member := range strings.FieldsSeq(members) {
 		o.checkListed(o.machine(member))
 		memberTiers := o.valuesSeen(o.machine(member), row{labelRow, member, ""})
@@ -202,7 +220,7 @@ func (o *oracle) valuesSeen(m *machine, of row) (values []string) {
 // the hosts that were failing no longer have the value.
 //
 // If two stopped rollouts join, the failed hosts of both go first. One of them then receives the other rollout's value,
-// because no view may contain only part of a rollout's revisions. The rollout reference: "A new rollout then delivers
+// because no view may contain only part of a rollout's revisions. Docs: "A new rollout then delivers
 // both revisions, starting with the hosts that failed."
 func (o *oracle) checkQuarantine(m *machine, token string) {
 	isJoined := slices.ContainsFunc(o.revisions, func(r *revision) bool {
