@@ -81,10 +81,11 @@ type AppliedRow struct {
 type DueTrigger struct {
 	AppID  string   `json:"appId"`
 	Name   string   `json:"name"`           // a setting's key, a resource's address, or "_install"
-	Done   []string `json:"done,omitempty"` // identifies the actions that must not run again
+	Done   []string `json:"done,omitempty"` // the actions that must not run again, sorted
 	Change int      `json:"change"`         // number of the newest change that was to handle it
-	// Canceled says that a user has canceled or deleted that change, so the machine may lack the setting's value.
-	Canceled bool `json:"canceled,omitempty"`
+	// Undelivered says that the machine may lack the setting's value, because that change was canceled or has not applied
+	// all resources of the application.
+	Undelivered bool `json:"undelivered,omitempty"`
 }
 
 // Exhaustion records that expanding an application for a host takes more than the template budget.

@@ -88,6 +88,16 @@ func TestDismissedCanaryStillHasToRunItsHandler(t *testing.T) {
 	s.expectUntouched(s.p2)
 }
 
+func TestDismissedCanaryStillHasToRunItsMigration(t *testing.T) {
+	s := newShop(t)
+	s.do(replaceApplication(withMigration(application("motd"), "x")))
+	s.forget()
+	s.do(site(set(org, "x", bad), set(org, "unread", "1")).with("canary=p1"))
+	s.do(deleteChanges(s.p1))
+	s.do(set(org, "unread", "2"))
+	s.expectUntouched(s.p2, s.p3, s.s1)
+}
+
 func TestHandlerOfADeletedChangeRunsOnceItsValueIsDelivered(t *testing.T) {
 	for name, delivers := range map[string]request{
 		"reapply": action("name:p1", "reapply", nil),
@@ -160,7 +170,9 @@ func TestRandomFailuresLoseNoHandler(t *testing.T) {
 			return withHandler(app, "file://conf", g.token("file-"+pick(g, kinds...)))
 		}
 
-		c.start(site(createApplication(version("good")), setTemplate("motd", "M ${x}"), createRole("base", "*", "motd")))
+		// If web fails, the tasks of motd are skipped.
+		c.start(site(createApplication(version("good")), setTemplate("motd", "M ${x}"),
+			createApplication(application("web")), setTemplate("web", "${v}"), createRole("base", "*", "web", "motd")))
 		m := c.enroll("Prod", "p1", nil)
 		c.settle()
 
@@ -178,11 +190,12 @@ func TestRandomFailuresLoseNoHandler(t *testing.T) {
 		for i := range 12 {
 			change := fmt.Sprintf("%s/changes/%d/", m.path(), g.IntN(i+1))
 			edit := replaceApplication(version("good", bad))
-			send(pick(g, edit, edit, set(org, "x", g.token("x")), setTemplate("motd", g.token("M")+" ${x}"), deleteChanges(m),
+			values := site(set(org, "x", g.token("x")), set(org, "v", pick(g, "v0", "v0", bad)))
+			send(pick(g, edit, edit, values, values, setTemplate("motd", g.token("M")+" ${x}"), deleteChanges(m),
 				reapply, request{"PUT", change + pick(g, "_retry", "_cancel"), nil}))
 		}
 
-		for _, repair := range []request{replaceApplication(version("good")), reapply} {
+		for _, repair := range []request{site(replaceApplication(version("good")), set(org, "v", "v0")), reapply} {
 			send(repair)
 			c.settle()
 		}
@@ -200,7 +213,7 @@ func missingHandler(m *machine) string {
 	value := "x0"
 	for _, event := range m.events {
 		switch words := strings.Fields(event); {
-		case words[0] == "write":
+		case strings.HasPrefix(event, "write "+fileOf("motd")):
 			file = "file"
 			if words[3] != value {
 				key = "key"

@@ -507,6 +507,9 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		hasLeft := t.hosts[host] == "" && o.moved[host]
 		return t.hosts[host] != model.RolloutSucceeded && !hasLeft
 	})
+
+	// Docs: "A new rollout then delivers both revisions, starting with the hosts that failed."
+	hasFailed := m.hasFailed || slices.Contains(t.failedBefore, m.name)
 	switch {
 	case t.isPaused:
 		reason = "the rollout is paused"
@@ -518,7 +521,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 		reason = fmt.Sprintf("%d hosts are running, and the batch size is %d", running, t.waves.batch)
 	case t.isResumed:
 		// Docs: "To continue without the host, run `muster rollout resume`."
-	case awaitsRecovery && !m.hasFailed && !o.mayPrecedeRecovery(t, m):
+	case awaitsRecovery && !hasFailed && !o.mayPrecedeRecovery(t, m):
 		o.violated(5, "%s has its turn for revision %d before %v have passed", m.name, last.number, t.failedBefore)
 	case awaitsCanary && m.name != t.waves.canary && !o.mayBeRecovering(t, m) && !o.mayPrecede(t, m, t.waves.canary):
 		reason = "the canary is " + string(canary)

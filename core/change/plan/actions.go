@@ -99,9 +99,9 @@ func InstallPackage(r revision.View, ctx *model.ContextRow, pkg *model.Package, 
 // RunHandler plans to run one handler of an application on a host.
 func RunHandler(r revision.View, ctx *model.ContextRow, h *model.Handler) Draft {
 	return planTasks(r, ctx, "Run handler "+h.Name, func(p *planner) {
-		due := p.dueTriggers()
+		due := triggersOf(h, p.dueTriggers())
 		for _, do := range h.Do {
-			p.action(h, do, func(task *model.Task) { task.Triggers = causesOf(h, do, due) })
+			p.action(h, do, func(task *model.Task) { task.Triggers = causesOf(do, due) })
 		}
 
 		if isOnlyInstallHandler(p.app, h) && isInstallationDue(r, ctx.HostID, ctx.AppID) {

@@ -26,8 +26,16 @@ type Transition struct {
 }
 
 // Diff plans the transition as one change. Applications are uninstalled first, and resources that both targets declare
-// stay untouched. The change also finishes earlier work that has failed in an application that it touches.
+// stay untouched. The change also finishes earlier work that has failed in an application that it touches. A retry
+// may add to t.Options.
 func (t *Transition) Diff() (draft Draft) {
+	// Nothing says which tasks a deleted change has left unfinished, so a retry applies its applications completely.
+	if t.Retry {
+		for _, appID := range t.dismissedApplications() {
+			t.Options = t.Options.With(appID, model.InstallationOptions{Force: true})
+		}
+	}
+
 	var parts []part
 	for _, appID := range slices.Backward(t.Removed()) {
 		parts = append(parts, part{appID, t.uninstall(appID)})
@@ -42,10 +50,6 @@ func (t *Transition) Diff() (draft Draft) {
 	parts = slices.DeleteFunc(parts, func(p part) bool { return len(p.Tasks) == 0 })
 	if !t.ByMachine {
 		parts = t.withFailedWork(parts)
-	}
-
-	if t.Retry {
-		parts = t.withDueHandlers(parts)
 	}
 
 	draft.join(parts)

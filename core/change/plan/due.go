@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/revision"
@@ -34,7 +36,10 @@ func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) boo
 // dueTriggers returns the due triggers of the current application, except for those that an open change handles.
 func (p *planner) dueTriggers() []model.DueTrigger {
 	return slices.DeleteFunc(slices.Clone(appliedRow(p.r, p.host.ID).Due), func(trigger model.DueTrigger) bool {
-		handles := func(task model.Task) bool { return isCausedBy(&task, trigger) }
+		handles := func(task model.Task) bool {
+			return task.AppID == trigger.AppID && slices.Contains(task.Triggers, trigger.Name)
+		}
+
 		isUnderWay := func(change *model.Change) bool {
 			return change.OrderNum > trigger.Change && slices.ContainsFunc(lookup.WithTasks(p.r, change).Tasks, handles)
 		}
@@ -42,10 +47,6 @@ func (p *planner) dueTriggers() []model.DueTrigger {
 		return trigger.AppID != p.app.ID ||
 			slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), isUnderWay)
 	})
-}
-
-func isCausedBy(task *model.Task, trigger model.DueTrigger) bool {
-	return task.AppID == trigger.AppID && slices.Contains(task.Triggers, trigger.Name)
 }
 
 // catchUp adds the current application's handlers for some keys, together with those that are still due. An unfinished
@@ -56,7 +57,7 @@ func (p *planner) catchUp(keys []string, appliesAll bool) {
 	for _, due := range p.dueTriggers() {
 		if due.Name == installation.Name {
 			installation = due
-		} else if !due.Canceled || appliesAll || p.appliesReaderOf(due.Name) {
+		} else if !due.Undelivered || appliesAll || p.delivers(due) {
 			triggers = append(triggers, due)
 		}
 	}
@@ -69,38 +70,48 @@ func (p *planner) catchUp(keys []string, appliesAll bool) {
 	p.handle(triggers...)
 }
 
-// appliesReaderOf reports whether the draft applies a resource of the current application that may read a key.
-func (p *planner) appliesReaderOf(key string) bool {
+// delivers reports whether the draft brings the machine the value of a trigger. It does if it catches up on the failed
+// change, or if it applies a resource that may read the key.
+func (p *planner) delivers(due model.DueTrigger) bool {
+	isOwn := func(change *model.Change) bool { return change.OrderNum == due.Change }
+	if slices.ContainsFunc(UnresolvedChanges(p.r, p.host.ID), isOwn) {
+		return true
+	}
+
 	return slices.ContainsFunc(p.app.Document.Resources(), func(res model.Resource) bool {
 		task := p.task(res.Ref(), VerbApply, "")
 		_, isPlanned := p.done[doneKey(&task)]
-		return isPlanned && p.uses(res).Reads(key)
+		return isPlanned && p.uses(res).Reads(due.Name)
 	})
 }
 
-// withDueHandlers adds a part for each other application that has due handlers. Their failed change may be deleted.
-func (t *Transition) withDueHandlers(parts []part) []part {
+// dismissedApplications returns the IDs of the applications that have failed on the host, although no change says so
+// any longer.
+func (t *Transition) dismissedApplications() (appIDs []string) {
 	for _, due := range appliedRow(t.View, t.Host.ID).Due {
-		in, _ := t.To.find(due.AppID)
-		if due.Canceled || in.hasFailed() || indexOfPart(parts, due.AppID) >= 0 {
-			continue
-		}
-
-		// Nothing says any longer which resources that change has left unfinished.
-		step := t.step(in)
-		step.options.Force = true
-		parts = append(parts, part{due.AppID, step.draft()})
+		appIDs = append(appIDs, due.AppID)
 	}
 
-	return parts
+	for _, task := range appliedTo(t.View, t.Host.ID) {
+		if task.Fail != "" {
+			appIDs = append(appIDs, task.AppID)
+		}
+	}
+
+	for _, change := range UnresolvedChanges(t.View, t.Host.ID) {
+		known := applicationsOf(change.Tasks)
+		appIDs = slices.DeleteFunc(appIDs, func(id string) bool { return slices.Contains(known, id) })
+	}
+
+	return model.Union(appIDs)
 }
 
 // retriedTriggers returns the triggers that a task still handles in a retry of the change old. The retry doesn't
-// deliver the value of a later change that was canceled.
+// deliver the value of a later change.
 func retriedTriggers(r state.Reader, old *model.Change, task *model.Task) []string {
 	return slices.DeleteFunc(slices.Clone(task.Triggers), func(name string) bool {
 		return slices.ContainsFunc(appliedRow(r, old.HostID).Due, func(due model.DueTrigger) bool {
-			return due.AppID == task.AppID && due.Name == name && due.Canceled && due.Change > old.OrderNum
+			return due.AppID == task.AppID && due.Name == name && due.Undelivered && due.Change > old.OrderNum
 		})
 	})
 }
@@ -114,55 +125,78 @@ func DueAfter(due []model.DueTrigger, change *model.Change) []model.DueTrigger {
 
 	actions := neededActions(change)
 	due = slices.Clone(due)
-	for _, task := range actions {
-		for _, name := range task.Triggers {
-			isSame := func(other model.DueTrigger) bool { return other.AppID == task.AppID && other.Name == name }
-			if task.Status != model.TaskOK && name != "_uninstall" && !slices.ContainsFunc(due, isSame) {
-				due = append(due, model.DueTrigger{AppID: task.AppID, Name: name})
-			}
+	for _, id := range slices.SortedFunc(maps.Keys(actions), compareTriggers) {
+		at := slices.IndexFunc(due, func(other model.DueTrigger) bool { return id == triggerID{other.AppID, other.Name} })
+		isUnfinished := slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Status != model.TaskOK })
+		if at < 0 && isUnfinished {
+			at = len(due)
+			due = append(due, model.DueTrigger{AppID: id.appID, Name: id.name})
 		}
-	}
 
-	for i := range due {
-		for _, task := range actions {
+		switch {
+		case at < 0:
+		case change.OrderNum < due[at].Change:
 			// A running change can end after a later one was deleted, and has then handled an older value.
-			if isCausedBy(&task, due[i]) && change.OrderNum >= due[i].Change {
-				due[i].Change = change.OrderNum
-				recordAction(&due[i], &task)
-				due[i].Canceled = (change.Canceled || !change.Done) && !model.IsAddress(due[i].Name)
-			}
+		case slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Interrupted }):
+			// Only a user can decide whether an interrupted action must run again, and then retries its change.
+			due = slices.Delete(due, at, at+1)
+		default:
+			recordActions(&due[at], change, actions[id])
 		}
 	}
 
-	// Only a user can decide whether an interrupted action must run again, and then retries its change.
-	return slices.DeleteFunc(due, func(trigger model.DueTrigger) bool {
-		return slices.ContainsFunc(actions, func(task model.Task) bool {
-			return task.Interrupted && isCausedBy(&task, trigger)
-		})
-	})
+	return due
 }
 
-// neededActions returns the actions of the handlers in a change, except for those whose notification never came.
-func neededActions(change *model.Change) []model.Task {
+// triggerID identifies a trigger on a host.
+type triggerID struct{ appID, name string }
+
+func compareTriggers(a, b triggerID) int { return cmp.Compare(a.appID+a.name, b.appID+b.name) }
+
+// neededActions returns the actions of the handlers in a change by trigger, unless their notification never came.
+func neededActions(change *model.Change) map[triggerID][]*model.Task {
 	notified := notificationsOf(slices.DeleteFunc(slices.Clone(change.Tasks), func(task model.Task) bool {
 		return !task.Changed || task.Undone
 	}))
 
-	return slices.DeleteFunc(slices.Clone(change.Tasks), func(task model.Task) bool {
+	actions := map[triggerID][]*model.Task{}
+	for i := range change.Tasks {
+		task := &change.Tasks[i]
+
 		// A service that is stopped handles its notification without a change.
 		isHandled := task.Status == model.TaskOK && (task.Changed || task.Type == model.TypeServices)
 		isNeeded := !task.IfNotified || notified[task.Handles] || task.Attempted() || isHandled
-		return len(task.Triggers) == 0 || !isNeeded
-	})
+		for _, name := range task.Triggers {
+			// An application that returns to the host must not finish its uninstallation.
+			if id := (triggerID{task.AppID, name}); isNeeded && id.name != "_uninstall" {
+				actions[id] = append(actions[id], task)
+			}
+		}
+	}
+
+	return actions
 }
 
-// recordAction updates trigger.Done with the result of a task. An action that was done may fail for a later value.
-func recordAction(trigger *model.DueTrigger, task *model.Task) {
-	action := targetOf(task).String()
-	trigger.Done = slices.DeleteFunc(slices.Clone(trigger.Done), func(done string) bool { return done == action })
-	if task.Status == model.TaskOK {
-		trigger.Done = append(trigger.Done, action)
+// recordActions updates a trigger with the results of its actions in a change. An action that was done may fail for a
+// later value.
+func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*model.Task) {
+	isDone := map[string]bool{}
+	for _, action := range trigger.Done {
+		isDone[action] = true
 	}
+
+	for _, task := range actions {
+		isDone[targetOf(task).String()] = task.Status == model.TaskOK
+	}
+
+	isMissing := func(task model.Task) bool {
+		return task.AppID == trigger.AppID && task.Verb == VerbApply && task.Status != model.TaskOK
+	}
+
+	isCutShort := change.Canceled || !change.Done || slices.ContainsFunc(change.Tasks, isMissing)
+	trigger.Undelivered = isCutShort && !model.IsAddress(trigger.Name)
+	trigger.Change = change.OrderNum
+	trigger.Done = slices.DeleteFunc(slices.Sorted(maps.Keys(isDone)), func(action string) bool { return !isDone[action] })
 }
 
 // StillDue returns the triggers in applied.Due for which the host's applications have an action left.

@@ -24,18 +24,33 @@ func newTriggers(names []string) (triggers []model.DueTrigger) {
 func (p *planner) handle(triggers ...model.DueTrigger) {
 	for i := range p.app.Document.Handlers {
 		handler := &p.app.Document.Handlers[i]
+		own := triggersOf(handler, triggers)
 		for _, do := range handler.Do {
-			if causes := causesOf(handler, do, triggers); len(causes) > 0 {
+			if causes := causesOf(do, own); len(causes) > 0 {
 				p.action(handler, do, func(task *model.Task) { task.Triggers = causes })
 			}
 		}
 	}
 }
 
-// causesOf returns the sorted names of the triggers that need an action of a handler.
-func causesOf(handler *model.Handler, do model.Action, triggers []model.DueTrigger) (names []string) {
+// maxTriggers is how many of its triggers an action records. Any one of them keeps it due.
+const maxTriggers = 32
+
+// triggersOf returns up to maxTriggers of the triggers that a handler has.
+func triggersOf(handler *model.Handler, triggers []model.DueTrigger) (own []model.DueTrigger) {
 	for _, trigger := range triggers {
-		if handler.Triggers(trigger.Name) && !slices.Contains(trigger.Done, handlerTarget{do.Action, do.Resource}.String()) {
+		if len(own) < maxTriggers && handler.Triggers(trigger.Name) {
+			own = append(own, trigger)
+		}
+	}
+
+	return own
+}
+
+// causesOf returns the sorted names of the triggers for which an action is not done.
+func causesOf(do model.Action, triggers []model.DueTrigger) (names []string) {
+	for _, trigger := range triggers {
+		if _, isDone := slices.BinarySearch(trigger.Done, handlerTarget{do.Action, do.Resource}.String()); !isDone {
 			names = append(names, trigger.Name)
 		}
 	}
@@ -124,8 +139,10 @@ func (p *planner) serviceAction(s *model.Service, action string) model.Task {
 // conditional only if both are. An existing restart or reload moves to the end if a resource is applied after it, so
 // that the service sees the update.
 func (p *planner) act(t model.Task) {
+	// A task handles only the triggers of its own application, even if another one shares its service.
+	isForOther := func(old *model.Task) bool { return old.AppID != t.AppID && len(old.Triggers) > 0 && !old.IfNotified }
 	before, ok := p.done[doneKey(&t)]
-	if !ok {
+	if !ok || isForOther(&p.draft.Tasks[before]) {
 		p.add(t)
 		return
 	}

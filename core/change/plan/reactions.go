@@ -316,7 +316,9 @@ func (p *planner) notifyingAddresses() map[string][]string {
 
 		for _, address := range own.doc.Addresses(model.ResourceRef{Type: task.Origin.Type, Name: task.Origin.Name}) {
 			for _, notification := range own.notifies[address] {
-				addresses[notification] = model.Union(addresses[notification], []string{address})
+				if len(addresses[notification]) < maxTriggers {
+					addresses[notification] = model.Union(addresses[notification], []string{address})
+				}
 			}
 		}
 	}
