@@ -90,3 +90,21 @@ roles: {app: {hosts: '*', applications: [web], after: [db]}, db: {hosts: '*', ap
 	r.applyFiles(0, "", files)
 	r.expectContent("web00/log", "tables")
 }
+
+func TestCanaryRunsACorrectedNotification(t *testing.T) {
+	t.Parallel()
+	r := rolloutRig{startSite(t, site.Config{Nodes: 1})}
+	r.startHosts(2)
+	apply := func(status int, program string) {
+		t.Helper()
+		r.applyFiles(status, "--canary web00", map[string]string{
+			"muster.yaml": "site: shop\nroles: {all: {hosts: '*', applications: [mail]}}",
+			"applications/mail.yaml": fmt.Sprintf("files: [{path: /aliases, content: x, notify: run %s ran >> %s}]",
+				program, r.shared("log")),
+		})
+	}
+
+	apply(3, "false")
+	apply(0, "echo")
+	r.expectContent("log", "ran\nran\n")
+}

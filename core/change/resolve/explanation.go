@@ -39,7 +39,6 @@ func ExplainKey(
 		return model.Explanation{}, err
 	}
 
-	// The chain lists the owners whose settings apply here, nearest first.
 	chain := ChainOf(r, owner)
 	effective, ok := chain.Get(r, key)
 	out := model.Explanation{Key: key, Schema: effective.Schema, Way: []string{}}
