@@ -700,10 +700,12 @@ func (o *oracle) finish() {
 }
 
 func (o *oracle) finishRollouts() {
-	for round := range 10 {
+	// A resumed rollout may stop again at each of its hosts.
+	const retries = 6
+	for round := range retries + len(o.machines) + 1 {
 		// Two stopped rollouts can hold back each other's retries, until someone resumes one of them.
 		o.settle()
-		if !o.unblockRollouts(round < 6) {
+		if !o.unblockRollouts(round < retries) {
 			return
 		}
 	}
