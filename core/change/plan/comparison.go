@@ -130,16 +130,7 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 			continue
 		}
 
-		if slices.Contains(applied.Unfinished, p.app.ID) && hasHandler(p.app, "_install") {
-			unfinished = append(unfinished, unappliedApplication(p.app.Name, "its _install handlers have not succeeded"))
-		}
-
-		for _, due := range applied.Due {
-			if due.AppID == p.app.ID && due.Name != "_install" {
-				why := "its handlers for " + due.Name + " have not succeeded"
-				unfinished = append(unfinished, unappliedApplication(p.app.Name, why))
-			}
-		}
+		unfinished = append(unfinished, unfinishedHandlers(applied, p.app)...)
 
 		// Plan the whole application, and compare its tasks with the ones that were applied.
 		draft := p.applyExcept(nil)
@@ -153,6 +144,21 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 	}
 
 	return unfinished
+}
+
+// unfinishedHandlers describes the handlers of an application that are due.
+func unfinishedHandlers(applied *model.AppliedRow, app *model.ApplicationRow) (out []Unapplied) {
+	if slices.Contains(applied.Unfinished, app.ID) && hasHandler(app, "_install") {
+		out = append(out, unappliedApplication(app.Name, "its _install handlers have not succeeded"))
+	}
+
+	for _, due := range applied.Due {
+		if due.AppID == app.ID && due.Name != "_install" {
+			out = append(out, unappliedApplication(app.Name, "its handlers for "+due.Name+" have not succeeded"))
+		}
+	}
+
+	return out
 }
 
 func unappliedApplication(name, why string) Unapplied {
