@@ -503,7 +503,7 @@ func (o *oracle) checkTurn(t *trackedRollout, m *machine, running int) {
 	awaitsCanary := canary != "" && canary != model.RolloutSucceeded && canary != model.RolloutSkipped
 	reason := ""
 	awaitsRecovery := slices.ContainsFunc(t.failedBefore, func(host string) bool {
-		// Docs: "A failed host that has moved to an environment which the rollout doesn't reach is not awaited."
+		// Docs: "The rollout doesn't wait for a failed host that has moved out of its reach."
 		hasLeft := t.hosts[host] == "" && o.moved[host]
 		return t.hosts[host] != model.RolloutSucceeded && !hasLeft
 	})

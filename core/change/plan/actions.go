@@ -224,23 +224,6 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 	}
 }
 
-// resolvedScripts returns the doneKey of each command of a handler whose failure a later change has resolved. Running
-// it again could do harm.
-func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
-	machine, ok := state.Get[model.MachineRow](r, old.HostID)
-	if !ok || !old.Failed() {
-		return nil
-	}
-
-	failures := Failures(r, machine)
-	return doneKeys(slices.DeleteFunc(slices.Clone(old.Tasks), func(task model.Task) bool {
-		resource, action := Subject(&task)
-		_, isFailing := failures[[2]string{resource, action}]
-		isScript := len(task.Triggers) > 0 && task.Action == actionRun && !task.IfNotified
-		return !isScript || isFailing || task.Interrupted
-	}))
-}
-
 // skips reports whether the retry omits a task. isUnfinished is set if it must be repeated even if it succeeded.
 func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 	// An obsolete resource may have been the successor of a dropped one. The later edit releases the dropped one.

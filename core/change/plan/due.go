@@ -36,10 +36,7 @@ func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) boo
 // dueTriggers returns the due triggers of the current application, except for those that an open change handles.
 func (p *planner) dueTriggers() []model.DueTrigger {
 	return slices.DeleteFunc(slices.Clone(appliedRow(p.r, p.host.ID).Due), func(trigger model.DueTrigger) bool {
-		handles := func(task model.Task) bool {
-			return task.AppID == trigger.AppID && slices.Contains(task.Triggers, trigger.Name)
-		}
-
+		handles := func(task model.Task) bool { return isCausedBy(&task, trigger) }
 		isUnderWay := func(change *model.Change) bool {
 			return change.OrderNum > trigger.Change && slices.ContainsFunc(lookup.WithTasks(p.r, change).Tasks, handles)
 		}
@@ -47,6 +44,10 @@ func (p *planner) dueTriggers() []model.DueTrigger {
 		return trigger.AppID != p.app.ID ||
 			slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), isUnderWay)
 	})
+}
+
+func isCausedBy(task *model.Task, trigger model.DueTrigger) bool {
+	return task.AppID == trigger.AppID && slices.Contains(task.Triggers, trigger.Name)
 }
 
 // catchUp adds the current application's handlers for some keys, together with those that are still due. An unfinished
@@ -104,6 +105,25 @@ func (t *Transition) dismissedApplications() (appIDs []string) {
 	}
 
 	return model.Union(appIDs)
+}
+
+// resolvedScripts returns the doneKey of each script or command in a failed change whose handler no longer needs it.
+// Running it again could do harm.
+func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
+	// An interrupted handler is not recorded as due, and neither is _uninstall.
+	if !old.Failed() || slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.Interrupted }) {
+		return nil
+	}
+
+	due := appliedRow(r, old.HostID).Due
+	return doneKeys(slices.DeleteFunc(slices.Clone(old.Tasks), func(task model.Task) bool {
+		isDue := slices.ContainsFunc(due, func(trigger model.DueTrigger) bool {
+			return isCausedBy(&task, trigger) && !slices.Contains(trigger.Done, targetOf(&task).String())
+		})
+
+		isScript := len(task.Triggers) > 0 && task.Action == actionRun && !task.IfNotified
+		return !isScript || isDue || slices.Contains(task.Triggers, "_uninstall")
+	}))
 }
 
 // retriedTriggers returns the triggers that a task still handles in a retry of the change old. The retry doesn't
