@@ -95,7 +95,7 @@ func (re *Renderer) copiedSecrets(result templateResult) (secrets []string, isCo
 	for key := range result.uses.Names {
 		// A computed default or a list item is itself the result of a template.
 		sources, isComputed := re.derived[key]
-		secrecy := re.marks.Of(re.chain, key)
+		secrecy := re.marks.Secrecy(re.chain, key)
 		if len(resolve.SecretOwners(sources)) > 0 || (isComputed && secrecy != nil) {
 			return nil, false
 		}

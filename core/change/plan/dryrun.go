@@ -315,7 +315,7 @@ func (o *HostPlan) replacedSecrets(task *model.Task) (keys []string) {
 	uses := usesOf(o.After, after.app, file)
 	marked := resolve.NewMarks(o.After, o.Host.OrgID)
 	for _, setting := range after.chain.All(o.After) {
-		if !uses.Reads(setting.Key) || marked.Of(after.chain, setting.Key) == nil {
+		if !uses.Reads(setting.Key) || marked.Secrecy(after.chain, setting.Key) == nil {
 			continue
 		}
 

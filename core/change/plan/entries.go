@@ -194,7 +194,7 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 
 		if e, ok := re.chain.Get(re.r, key); ok {
 			e, _ = re.chain.Blindfolded(re.r, e)
-			found = append(found, re.marks.Of(re.chain, key).Texts(e.Value)...)
+			found = append(found, re.marks.Secrecy(re.chain, key).Texts(e.Value)...)
 		}
 	}
 

@@ -33,7 +33,8 @@ func (p *planner) handle(triggers ...model.DueTrigger) {
 	}
 }
 
-// maxTriggers is how many of its triggers an action records. Any one of them keeps it due.
+// maxTriggers is how many of a handler's triggers each action records, so that a change doesn't grow with the product
+// of both counts. Any one of them keeps the action due.
 const maxTriggers = 32
 
 // triggersOf returns up to maxTriggers of the triggers that a handler has.

@@ -132,7 +132,7 @@ func (p *planner) secretSettings() map[string][]secretSetting {
 	settings := map[string][]secretSetting{}
 	for _, setting := range chain.All(p.r) {
 		for _, part := range setting.Pieces() {
-			secrecy, _ := marked.OfSetting(chain, part.Key, nil)
+			secrecy, _ := marked.SettingSecrecy(chain, part.Key, nil)
 			if texts := secrecy.Texts(part.Value); len(texts) > 0 && !p.isGenerated(part) {
 				secret := secretSetting{ownerID: part.Owner.ID, value: part.Value, texts: texts}
 				settings[setting.Key] = append(settings[setting.Key], secret)

@@ -145,6 +145,8 @@ func Install(r revision.View, ctx *model.ContextRow) Draft {
 	p.applyAll()
 	removal.finishEdit()
 	p.handlers("_install")
+
+	// An application that returns to the host may still have due triggers, which would keep the host out of sync.
 	p.handle(p.dueTriggers()...)
 	p.draft.Warnings = p.warnings()
 	p.addReactions()

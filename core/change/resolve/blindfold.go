@@ -135,7 +135,7 @@ func (c Chain) Blindfolded(r state.Reader, setting Effective) (_ Effective, isHi
 	}
 
 	marked := Marks{r, b.parameters}
-	secrecy := marked.Of(c, setting.Key)
+	secrecy := marked.Secrecy(c, setting.Key)
 	sources := marked.sourcesOfParts(c, setting)
 	if sources == nil {
 		sources = []model.Source{c.sourceOf(setting, secrecy)}

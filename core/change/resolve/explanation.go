@@ -131,7 +131,7 @@ func referencePaths(r state.Reader, chain Chain, e Effective, see See) []string 
 func listCandidates(
 	r state.Reader, orgID string, chain Chain, key string, chosen *model.SettingRow, see See,
 ) ([]model.Candidate, *model.Secrecy) {
-	secrecy := NewMarks(r, orgID).Of(chain, key)
+	secrecy := NewMarks(r, orgID).Secrecy(chain, key)
 	candidates := []model.Candidate{}
 	var owners []model.Owner // parallel to candidates
 	var rows []*model.SettingRow

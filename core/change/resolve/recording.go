@@ -72,7 +72,7 @@ func (in *Inputs) AddSettings(tx *state.Tx, view revision.View, chain Chain, key
 			continue
 		}
 
-		secrecy, row := marked.OfSetting(chain, key, nil)
+		secrecy, row := marked.SettingSecrecy(chain, key, nil)
 		if secrecy != nil {
 			in.Marks[key] = secrecy.Schema()
 		}
@@ -201,7 +201,7 @@ func (in *Inputs) effective(key string, row *model.SettingRow) Effective {
 func (in *Inputs) secrecy(current Marks, key string) *model.Secrecy {
 	secrecy := model.ParseSecrecy(in.Marks[key])
 	s, ok := in.Settings[key]
-	if !ok || s.Stored == s.Active { // OfSetting looks at the active setting itself
+	if !ok || s.Stored == s.Active { // SettingSecrecy looks at the active setting itself
 		return secrecy
 	}
 

@@ -231,7 +231,7 @@ func (l Locator) LocateReferences(row *model.SettingRow) (values []ReferencedVal
 // withReferences adds to the secrecy of a setting the parts that refer to secrets. The setting's references must have a
 // value, because only that bounds the recursion.
 func (m Marks) withReferences(c Chain, key string) *model.Secrecy {
-	secrecy, row := m.OfSetting(c, key, nil)
+	secrecy, row := m.SettingSecrecy(c, key, nil)
 	if row == nil || len(row.References) == 0 {
 		return secrecy
 	}
@@ -254,7 +254,7 @@ func (m Marks) sourcesOfParts(c Chain, e Effective) (sources []model.Source) {
 	// A setting that is marked as secret also hides the public values that it refers to.
 	isInSecret := false
 	for _, part := range e.composed.parts {
-		secrecy, _ := m.OfSetting(c, part.Key, nil)
+		secrecy, _ := m.SettingSecrecy(c, part.Key, nil)
 		switch {
 		case part.composed != nil:
 			isInSecret = isInSecret || secrecy != nil

@@ -535,7 +535,7 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 			key, appName)
 	}
 
-	secrecy := NewMarks(r, orgID).Of(c, key)
+	secrecy := NewMarks(r, orgID).Secrecy(c, key)
 	origin := model.OriginSetting{Key: key, Value: e.Value, Schema: e.Schema, From: e.From, Secrecy: secrecy}
 	if e.composed == nil {
 		origin.Source = c.sourceOf(e, secrecy)

@@ -78,10 +78,10 @@ func NewMarks(r state.Reader, orgID string) Marks {
 	})}
 }
 
-// Of returns which parts of a key's value are secret, or nil if none is. It combines the setting that applies, every
-// parameter in the organization with that key, and the same for each setting that a link or a reference leads to.
-func (m Marks) Of(c Chain, key string) *model.Secrecy {
-	secrecy, row := m.OfSetting(c, key, nil)
+// Secrecy returns which parts of a key's value are secret, or nil if none is. It combines the setting that applies,
+// every parameter in the organization with that key, and the same for each setting that a link or a reference leads to.
+func (m Marks) Secrecy(c Chain, key string) *model.Secrecy {
+	secrecy, row := m.SettingSecrecy(c, key, nil)
 	if row == nil || len(row.References) == 0 {
 		return secrecy
 	}
@@ -93,9 +93,9 @@ func (m Marks) Of(c Chain, key string) *model.Secrecy {
 	return m.withReferences(c, key)
 }
 
-// OfSetting is like Of, but ignores references. It also returns the setting that applies, or nil. seen lists the links
-// that were followed so far, and is nil in the outermost call.
-func (m Marks) OfSetting(c Chain, key string, seen []string) (*model.Secrecy, *model.SettingRow) {
+// SettingSecrecy is like Secrecy, but ignores references. It also returns the setting that applies, or nil. seen lists
+// the links that were followed so far, and is nil in the outermost call.
+func (m Marks) SettingSecrecy(c Chain, key string, seen []string) (*model.Secrecy, *model.SettingRow) {
 	out := m.parameters()[key]
 	if c.Recorded != nil {
 		out = out.Or(c.Recorded.secrecy(m, key))
@@ -121,7 +121,7 @@ func (m Marks) OfSetting(c Chain, key string, seen []string) (*model.Secrecy, *m
 	}
 
 	if to, target, ok := linkTarget(m.r, row); ok {
-		linked, _ := m.OfSetting(to, target, append(slices.Clone(seen), row.Key()))
+		linked, _ := m.SettingSecrecy(to, target, append(slices.Clone(seen), row.Key()))
 		out = out.Or(linked)
 	}
 
@@ -130,7 +130,7 @@ func (m Marks) OfSetting(c Chain, key string, seen []string) (*model.Secrecy, *m
 
 // Mask returns a setting with everything masked that see hides, and its origins. There is at least one.
 func (m Marks) Mask(c Chain, setting Effective, see See) (Effective, []model.Source) {
-	secrecy := m.Of(c, setting.Key)
+	secrecy := m.Secrecy(c, setting.Key)
 	if parts := m.sourcesOfParts(c, setting); parts != nil {
 		return see.shownParts(setting, secrecy, parts), parts
 	}
@@ -190,7 +190,7 @@ func HasSecrets(r state.Reader, host *model.HostRow) bool {
 			// Any host in the environment can obtain these values, so they are not specific to this host.
 			shared := setting.Owner.ID == "" || setting.Owner.Level == model.LevelOrganization ||
 				setting.Owner.Level == model.LevelEnvironment
-			if !shared && chain.sourceOf(setting, marked.Of(chain, setting.Key)).Secret {
+			if !shared && chain.sourceOf(setting, marked.Secrecy(chain, setting.Key)).Secret {
 				return true
 			}
 		}
@@ -213,7 +213,7 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 	for _, o := range MachineOwners(r, h) {
 		c := ChainOf(r, o)
 		for _, e := range resolveOwner(r, o) {
-			out = append(out, c.sourceOf(e, marked.Of(c, e.Key)))
+			out = append(out, c.sourceOf(e, marked.Secrecy(c, e.Key)))
 		}
 	}
 
@@ -244,7 +244,7 @@ func SecretTexts(r state.Reader, h *model.HostRow) []string {
 	for _, o := range owners {
 		c := ChainOf(r, o)
 		for _, e := range resolveOwner(r, o) {
-			out = append(out, marked.Of(c, e.Key).Texts(e.Value)...)
+			out = append(out, marked.Secrecy(c, e.Key).Texts(e.Value)...)
 		}
 	}
 
