@@ -76,26 +76,67 @@ func TestRemovedHandlerIsNoLongerDue(t *testing.T) {
 	s.expectRuns(s.p1, "later", 0)
 }
 
-func TestDismissedCanaryStillHasToRunItsHandler(t *testing.T) {
-	s := newShop(t)
-	s.do(motdWith("x", bad))
-	s.forget()
-	s.do(site(set(org, "x", "x1"), set(org, "unread", "1")).with("canary=p1"))
-	s.do(deleteChanges(s.p1))
-	s.expectStatus(s.p1, model.SyncNotApplied)
-	s.do(set(org, "unread", "2"))
-	s.expectRuns(s.p1, bad, 2)
-	s.expectUntouched(s.p2)
+func TestFailedCanaryCannotBeDismissed(t *testing.T) {
+	for name, edit := range map[string]request{
+		"handler":   motdWith("x", bad),
+		"migration": replaceApplication(withMigration(application("motd"), "x")),
+		"template":  setTemplate("motd", "<#if x != 'x0'>${missing}</#if>"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.do(edit)
+			s.forget()
+			s.do(site(set(org, "x", bad), set(org, "unread", "1")).with("canary=p1"))
+			s.expectConflict(deleteChanges(s.p1), "can't be dismissed")
+			s.expectConflict(request{"DELETE", s.failedChange(s.p1), nil}, "can't be dismissed")
+			s.do(set(org, "unread", "2"))
+			s.expectUntouched(s.p2, s.p3, s.s1)
+		})
+	}
 }
 
-func TestDismissedCanaryStillHasToRunItsMigration(t *testing.T) {
+// failedChange returns the path of a machine's first failed change.
+func (s *shop) failedChange(m *machine) string {
+	return fmt.Sprintf("%s/changes/%d", m.path(), get[model.Host](s.cluster, m.path()).Failed[0])
+}
+
+func TestActionsAfterAnInterruptedOneWaitForADecision(t *testing.T) {
 	s := newShop(t)
-	s.do(replaceApplication(withMigration(application("motd"), "x")))
-	s.forget()
-	s.do(site(set(org, "x", bad), set(org, "unread", "1")).with("canary=p1"))
+	s.do(site(motdWith("x", "first", interrupted, "last"), set(org, "x", "x1")))
+	s.do(setTemplate("motd", "M2"))
+	s.expectRuns(s.p1, "last", 0)
+
 	s.do(deleteChanges(s.p1))
-	s.do(set(org, "unread", "2"))
-	s.expectUntouched(s.p2, s.p3, s.s1)
+	s.expectStatus(s.p1, model.SyncNotApplied)
+	s.forget()
+	s.do(action("name:p1", "reapply", nil))
+	s.expectCommands(s.p1, "last")
+	s.expectStatus(s.p1, model.InSync)
+}
+
+func TestInterruptedCanaryDoesNotPassWithoutADecision(t *testing.T) {
+	s := newShop(t)
+	s.do(site(motdWith("x", interrupted), set(org, "x", "x1")).with("canary=p1"))
+	s.expectState(s.do(setTemplate("motd", "M2")), model.RolloutStopped)
+	s.expectUntouched(s.p2)
+
+	s.do(request{"PUT", s.failedChange(s.p1) + "/_retry?skip_interrupted=true", nil})
+	s.expectRuns(s.p1, interrupted, 1)
+	s.expectStatus(s.p1, model.InSync)
+}
+
+func TestQueuedReapplyNotifiesARenamedHandler(t *testing.T) {
+	s := newShop(t)
+	s.do(motdWith("file://conf", "old"))
+	s.setOffline(s.p1, true)
+	s.do(setTemplate("motd", "M2"))
+	s.do(action("name:p1", "reapply", nil))
+	s.do(motdWith("file://conf", "renamed"))
+	unsent := list[model.ChangeView](s.cluster, s.p1.path()+"/changes/")[0]
+	s.do(request{"PUT", fmt.Sprintf("%s/changes/%d/_cancel", s.p1.path(), unsent.OrderNum), nil})
+	s.reconnect(s.p1)
+	s.do(action("name:p1", "reapply", nil))
+	s.expectRuns(s.p1, "renamed", 1)
 }
 
 func TestHandlerOfADeletedChangeRunsOnceItsValueIsDelivered(t *testing.T) {

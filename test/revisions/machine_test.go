@@ -24,6 +24,8 @@ import (
 const (
 	bad  = "bad"  // the handler that reloads the application fails
 	sick = "sick" // the health check fails
+
+	interrupted = "interrupted" // the agent is killed while it runs the handler with this name
 )
 
 // machine is a simulated machine with its agent. The host and the agent have the machine's name.
@@ -375,6 +377,10 @@ func (m *machine) runHandler(s step) error {
 
 	name, _, _ := strings.Cut(s.Resource, "#")
 	m.events = append(m.events, "run "+name)
+	if name == interrupted {
+		return errKilled
+	}
+
 	if strings.Contains(name+m.commands[s.Resource], bad) {
 		return fmt.Errorf("%s failed", name)
 	}

@@ -20,8 +20,8 @@ func (s *shop) failMigration() string {
 
 func TestDeletingAFailedChangeDoesNotSkipItsMigration(t *testing.T) {
 	s, a1, _, _ := newStack(t)
-	number := s.rolloutHosts(s.failMigration())[0].Changes[0]
-	s.do(request{"DELETE", fmt.Sprint(a1.path(), "/changes/", number), nil})
+	s.failMigration()
+	s.expectConflict(request{"DELETE", s.failedChange(a1), nil}, "can't be dismissed")
 
 	s.do(set(a1.path(), "v", "v2"))
 	s.expectMigrations("a1: migrate bad")

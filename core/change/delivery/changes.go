@@ -308,7 +308,7 @@ func GetChange(r state.Reader, orgID, hostID string, num int, see resolve.See) (
 func isInFlight(c *model.Change) bool { return !c.Done && c.Order != "" }
 
 // DeleteChange deletes a change that is processed or has not been sent yet. It can fail with a NotFound error, or a
-// Conflict error if the agent may be working on it.
+// Conflict error if the agent may be working on it or a rollout depends on its failure.
 func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 	_, change, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
@@ -318,6 +318,12 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 	if isInFlight(change) {
 		return model.Errorf(model.Conflict,
 			"change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
+	}
+
+	if change.Failed() {
+		if err := checkMayDismiss(tx, orgID, hostID); err != nil {
+			return err
+		}
 	}
 
 	// A successful change may have fixed earlier failures, which would count again once it is gone.
@@ -359,9 +365,14 @@ func deleteChangeRow(tx *state.Tx, c *model.Change) {
 }
 
 // DeleteChanges deletes a host's processed changes. Unless processedOnly is set, it also deletes the changes that have
-// not been sent yet. It returns a NotFound error if the host does not exist.
+// not been sent yet. It returns a NotFound error if the host does not exist, and a Conflict error if a rollout depends
+// on its failures.
 func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
+		return err
+	}
+
+	if err := checkMayDismiss(tx, orgID, hostID); err != nil {
 		return err
 	}
 
@@ -456,6 +467,11 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	}
 
 	draft := plan.Retry(view, host, old, skipInterrupted)
+	if len(draft.Tasks) == 0 && skipInterrupted && old.Failed() {
+		// The interrupted task was the last one, and only a retry resolves its failure.
+		draft.Tasks = plan.EmptyDraft("Skip the interrupted task").Tasks
+	}
+
 	if len(draft.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}

@@ -18,9 +18,9 @@ import (
 type hostPlanner struct {
 	tx       *state.Tx
 	hostID   string
-	retry    bool  // also finish the changes that have failed
-	maxBytes int   // if not 0, a larger draft fails with errTooManyBytes
-	obstacle error // if not nil, the reason why no application can follow a machine's report
+	retry    []string // IDs of the failed changes to finish too
+	maxBytes int      // if not 0, a larger draft fails with errTooManyBytes
+	obstacle error    // if not nil, the reason why no application can follow a machine's report
 
 	later  []*state.RowSet // the earlier rows of the moves that are planned after the current ones
 	host   *model.HostRow

@@ -582,9 +582,41 @@ func takeTurn(tx *state.Tx, u *model.UnreleasedRow, hostID string, retry bool) (
 		return nil, err
 	}
 
-	p := hostPlanner{tx: tx, hostID: hostID, retry: retry}
+	p := hostPlanner{tx: tx, hostID: hostID}
+	if retry {
+		p.retry = changesToRetry(tx, hostID)
+	}
+
 	err := p.plan(m)
 	return p.change, err
+}
+
+// changesToRetry returns the IDs of the failed changes that a host must finish before it has passed unreleased
+// revisions. A canceled change counts only if it was to deliver such revisions.
+func changesToRetry(r state.Reader, hostID string) (ids []string) {
+	for _, change := range plan.FailedChanges(r, hostID) {
+		if _, isUnreleased := state.Get[model.UnreleasedRow](r, change.Rollout); isUnreleased || !change.Canceled {
+			ids = append(ids, change.ID)
+		}
+	}
+
+	return ids
+}
+
+// checkMayDismiss returns a Conflict error if a host has failed revisions that are not released. Without its failed
+// changes, it would pass their next attempt without having tried it.
+func checkMayDismiss(r state.Reader, orgID, hostID string) error {
+	for _, id := range revision.PositionOf(r, hostID) {
+		key := model.RolloutKey(orgID, id)
+		_, isUnreleased := state.Get[model.UnreleasedRow](r, key)
+		row, hadTurn := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, hostID))
+		if isUnreleased && hadTurn && row.State != model.RolloutSucceeded && len(plan.FailedChanges(r, hostID)) > 0 {
+			return model.Errorf(model.Conflict, "the host has not passed rollout %s, so its failures can't be dismissed: "+
+				"correct, resume or revert that rollout first", id)
+		}
+	}
+
+	return nil
 }
 
 // Release makes the revisions of ro the state for new hosts. Hosts that have missed their turn get a change that waits

@@ -153,7 +153,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 
 	filter := newRetryFilter(r, host.ID, old, skipInterrupted)
 	renumbered := map[int]int{} // new orderNum by old
-	renderers := map[string]*Renderer{}
+	planners := map[string]*planner{}
 	for i, task := range old.Tasks {
 		// Such a task reports that the application's templates could not be expanded for the host.
 		if task.Type == typeApplications {
@@ -175,7 +175,7 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		renumbered[i] = retry.OrderNum
 		retry.Triggers = retriedTriggers(r, old, &task)
 		retarget(r, &retry)
-		content, secrets, hasContent := replan(r, host, &retry, renderers)
+		content, secrets, hasContent := replan(r, host, &retry, planners)
 		draft.Secrets = model.AddOwners(draft.Secrets, secrets)
 
 		// Restart lists, by number, the earlier tasks whose changes restart this task's service.
@@ -194,7 +194,24 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 		}
 	}
 
+	draft.addNewReactions(old, planners)
 	return draft
+}
+
+// addNewReactions adds the actions that the resources in the retry of a change notify now, and didn't when that change
+// was planned. planners is what replan has collected.
+func (d *Draft) addNewReactions(old *model.Change, planners map[string]*planner) {
+	isNew := notificationsOf(d.Tasks)
+	for i := range old.Tasks {
+		delete(isNew, old.Tasks[i].Handles)
+	}
+
+	for _, appID := range applicationsOf(d.Tasks) {
+		if p := planners[appID]; p != nil {
+			p.addReactions()
+			d.append(p.draft, func(task *model.Task) bool { return isNew[task.Handles] })
+		}
+	}
 }
 
 // hasUnconditional reports whether one of the tasks does the same as action, without waiting for a notification.
@@ -341,9 +358,9 @@ func retarget(r revision.View, task *model.Task) {
 // content of a file, the owners of the secrets that were read, and whether there is any content. A task whose resource
 // is no longer declared is left unchanged.
 //
-// renderers caches one Renderer for each application on the host, so that its settings are resolved only once.
+// planners has a scratch draft for each application, by its ID, so that its settings are resolved only once.
 func replan(
-	r revision.View, host *model.HostRow, task *model.Task, renderers map[string]*Renderer,
+	r revision.View, host *model.HostRow, task *model.Task, planners map[string]*planner,
 ) ([]byte, []model.Owner, bool) {
 	// Monitor is true for a task that applies a declared resource, which the agent watches afterwards.
 	if task.Verb != VerbApply || task.Monitor == nil || !*task.Monitor {
@@ -373,18 +390,18 @@ func replan(
 		return nil, nil, false
 	}
 
-	// Plan the resource alone in a scratch draft, whose only task has the new rendering.
-	p := newPlanner(r, installed)
-	p.data = renderers[installed.ID]
-	p.apply(res)
-	renderers[installed.ID] = p.data
-
 	// The name now stands for something else on the machine, such as a file at another path.
 	if res.Ref().Key != task.Resource {
 		return nil, nil, false
 	}
 
-	fresh := p.draft.Tasks[0]
+	if planners[task.AppID] == nil {
+		planners[task.AppID] = newPlanner(r, installed)
+	}
+
+	p := planners[task.AppID]
+	fresh := p.plan(res)
+	task.Notifies = model.Union(task.Notifies, fresh.Notifies)
 	task.Want = fresh.Want
 	task.Content = fresh.Content
 	task.Inputs = fresh.Inputs
@@ -392,7 +409,7 @@ func replan(
 	task.Secret = fresh.Secret
 	task.Once = fresh.Once
 	task.Guard = fresh.Guard
-	content, ok := p.draft.Contents[0]
+	content, ok := p.draft.Contents[fresh.OrderNum]
 	return content, p.draft.Secrets, ok
 }
 

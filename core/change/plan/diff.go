@@ -22,20 +22,13 @@ type Transition struct {
 	Options  model.ChangeOptions
 
 	ByMachine bool // a machine's report has caused it, so it doesn't catch up on failed work
-	Retry     bool // it finishes every failed change, even if the targets are the same
+	// Retry has the IDs of the failed changes that it finishes even if the targets are the same.
+	Retry []string
 }
 
 // Diff plans the transition as one change. Applications are uninstalled first, and resources that both targets declare
-// stay untouched. The change also finishes earlier work that has failed in an application that it touches. A retry
-// may add to t.Options.
+// stay untouched. The change also finishes earlier work that has failed in an application that it touches.
 func (t *Transition) Diff() (draft Draft) {
-	// Nothing says which tasks a deleted change has left unfinished, so a retry applies its applications completely.
-	if t.Retry {
-		for _, appID := range t.dismissedApplications() {
-			t.Options = t.Options.With(appID, model.InstallationOptions{Force: true})
-		}
-	}
-
 	var parts []part
 	for _, appID := range slices.Backward(t.Removed()) {
 		parts = append(parts, part{appID, t.uninstall(appID)})
@@ -70,7 +63,7 @@ func (t *Transition) Removed() (appIDs []string) {
 // IsEmpty reports whether the transition certainly needs no task. It renders nothing. Targets can differ and still be
 // equivalent, for example if a value has moved from one owner to another.
 func (t *Transition) IsEmpty() bool {
-	if t.Retry || len(t.Options) > 0 || !t.From.HasSameApplications(t.To) {
+	if len(t.Retry) > 0 || len(t.Options) > 0 || !t.From.HasSameApplications(t.To) {
 		return false
 	}
 

@@ -21,11 +21,25 @@ func appliedRow(r state.Reader, hostID string) *model.AppliedRow {
 	return &model.AppliedRow{}
 }
 
-// isInstallationDue reports whether an installation has not succeeded, and no open change is going to finish it.
+// responsibleChanges returns the changes of a host whose handlers no other change may take over: the open ones, and the
+// failed ones for which a user must decide whether an action runs again.
+func responsibleChanges(r state.Reader, hostID string) []*model.Change {
+	uncertain := slices.DeleteFunc(UnresolvedChanges(r, hostID), func(change *model.Change) bool {
+		return !slices.ContainsFunc(change.Tasks, isUncertain)
+	})
+	return append(uncertain, state.List[model.Change](r, model.OpenChangesOf(hostID))...)
+}
+
+// isUncertain reports whether nobody knows what the action of a task has done.
+func isUncertain(task model.Task) bool {
+	return task.Interrupted && task.Verb == verbAct && !task.Resolved
+}
+
+// isInstallationDue reports whether an installation has not succeeded, and no change is responsible for finishing it.
 func isInstallationDue(r state.Reader, hostID, appID string) bool {
 	installs := func(change *model.Change) bool { return slices.Contains(change.Installs, appID) }
 	return slices.Contains(appliedRow(r, hostID).Unfinished, appID) &&
-		!slices.ContainsFunc(state.List[model.Change](revision.Untracked(r), model.OpenChangesOf(hostID)), installs)
+		!slices.ContainsFunc(responsibleChanges(revision.Untracked(r), hostID), installs)
 }
 
 func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) bool {
@@ -33,16 +47,15 @@ func isOnlyInstallHandler(app *model.ApplicationRow, handler *model.Handler) boo
 	return handler.Triggers("_install") && !slices.ContainsFunc(app.Document.Handlers, isOther)
 }
 
-// dueTriggers returns the due triggers of the current application, except for those that an open change handles.
+// dueTriggers returns the due triggers of the current application, except for those that another change handles.
 func (p *planner) dueTriggers() []model.DueTrigger {
 	return slices.DeleteFunc(slices.Clone(appliedRow(p.r, p.host.ID).Due), func(trigger model.DueTrigger) bool {
 		handles := func(task model.Task) bool { return isCausedBy(&task, trigger) }
 		isUnderWay := func(change *model.Change) bool {
-			return change.OrderNum > trigger.Change && slices.ContainsFunc(lookup.WithTasks(p.r, change).Tasks, handles)
+			return change.OrderNum >= trigger.Change && slices.ContainsFunc(lookup.WithTasks(p.r, change).Tasks, handles)
 		}
 
-		return trigger.AppID != p.app.ID ||
-			slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), isUnderWay)
+		return trigger.AppID != p.app.ID || slices.ContainsFunc(responsibleChanges(p.r, p.host.ID), isUnderWay)
 	})
 }
 
@@ -86,31 +99,10 @@ func (p *planner) delivers(due model.DueTrigger) bool {
 	})
 }
 
-// dismissedApplications returns the IDs of the applications that have failed on the host, although no change says so
-// any longer.
-func (t *Transition) dismissedApplications() (appIDs []string) {
-	for _, due := range appliedRow(t.View, t.Host.ID).Due {
-		appIDs = append(appIDs, due.AppID)
-	}
-
-	for _, task := range appliedTo(t.View, t.Host.ID) {
-		if task.Fail != "" {
-			appIDs = append(appIDs, task.AppID)
-		}
-	}
-
-	for _, change := range UnresolvedChanges(t.View, t.Host.ID) {
-		known := applicationsOf(change.Tasks)
-		appIDs = slices.DeleteFunc(appIDs, func(id string) bool { return slices.Contains(known, id) })
-	}
-
-	return model.Union(appIDs)
-}
-
 // resolvedScripts returns the doneKey of each script or command in a failed change whose handler no longer needs it.
 // Running it again could do harm.
 func resolvedScripts(r state.Reader, old *model.Change) map[string]bool {
-	// An interrupted handler is not recorded as due, and neither is _uninstall.
+	// An interrupted action is not recorded as due, and neither is _uninstall.
 	if !old.Failed() || slices.ContainsFunc(old.Tasks, func(task model.Task) bool { return task.Interrupted }) {
 		return nil
 	}
@@ -153,14 +145,8 @@ func DueAfter(due []model.DueTrigger, change *model.Change) []model.DueTrigger {
 			due = append(due, model.DueTrigger{AppID: id.appID, Name: id.name})
 		}
 
-		switch {
-		case at < 0:
-		case change.OrderNum < due[at].Change:
-			// A running change can end after a later one was deleted, and has then handled an older value.
-		case slices.ContainsFunc(actions[id], func(task *model.Task) bool { return task.Interrupted }):
-			// Only a user can decide whether an interrupted action must run again, and then retries its change.
-			due = slices.Delete(due, at, at+1)
-		default:
+		// A running change can end after a later one was deleted, and has then handled an older value.
+		if at >= 0 && change.OrderNum >= due[at].Change {
 			recordActions(&due[at], change, actions[id])
 		}
 	}
@@ -205,8 +191,9 @@ func recordActions(trigger *model.DueTrigger, change *model.Change, actions []*m
 		isDone[action] = true
 	}
 
+	// Only a user can decide whether an interrupted action must run again, and then retries its change.
 	for _, task := range actions {
-		isDone[targetOf(task).String()] = task.Status == model.TaskOK
+		isDone[targetOf(task).String()] = task.Status == model.TaskOK || task.Interrupted
 	}
 
 	isMissing := func(task model.Task) bool {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -9,22 +10,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withFailedWork adds to parts what failed changes have left undone. A failed change is finished if t.Retry is set, or
-// if parts touch the application in which it failed and the outcome of its actions is known.
+// withFailedWork adds to parts what failed changes have left undone. A failed change is finished if t.Retry has it or
+// parts touch the application in which it failed, provided that the outcome of its actions is known.
 func (t *Transition) withFailedWork(parts []part) []part {
-	if len(parts) == 0 && !t.Retry {
+	if len(parts) == 0 && len(t.Retry) == 0 {
 		return nil
 	}
 
 	planned := slices.Clone(parts)
-	for _, change := range UnresolvedChanges(t.View, t.Host.ID) {
-		failed := slices.IndexFunc(change.Tasks, func(task model.Task) bool { return task.Status == model.TaskError })
-
+	for _, change := range FailedChanges(t.View, t.Host.ID) {
 		// Only a user can decide whether an interrupted action must run again, so an edit must not resolve its failure.
-		isUncertain := slices.ContainsFunc(change.Tasks, func(task model.Task) bool {
-			return task.Interrupted && task.Verb == verbAct && !task.Resolved
-		})
-		if !t.Retry && (isUncertain || indexOfPart(parts, change.Tasks[failed].AppID) < 0) {
+		isTouched := !change.Canceled && indexOfPart(parts, FailedTask(change).AppID) >= 0
+		if slices.ContainsFunc(change.Tasks, isUncertain) || (!isTouched && !slices.Contains(t.Retry, change.ID)) {
 			continue
 		}
 
@@ -41,7 +38,31 @@ func (t *Transition) withFailedWork(parts []part) []part {
 		}
 	}
 
+	// The order of the applications may have been corrected since the failure. Uninstallations stay in front.
+	position := func(p part) int {
+		return slices.IndexFunc(t.To, func(in Installation) bool { return in.AppID == p.appID })
+	}
+	slices.SortStableFunc(parts, func(a, b part) int { return position(a) - position(b) })
 	return parts
+}
+
+// FailedTask returns the task that has caused the failure of a change, which must have its tasks.
+func FailedTask(change *model.Change) *model.Task {
+	return &change.Tasks[slices.IndexFunc(change.Tasks, func(t model.Task) bool { return t.Status == model.TaskError })]
+}
+
+// InterruptedReason says which action on a host needs a user's decision because it was interrupted, or returns "".
+func InterruptedReason(r state.Reader, hostID string) string {
+	for _, change := range UnresolvedChanges(r, hostID) {
+		if slices.ContainsFunc(change.Tasks, isUncertain) {
+			host, _ := state.Get[model.HostRow](r, hostID) // it has a machine
+			return fmt.Sprintf("nobody knows what the interrupted action in change %d has done: find out, and then run "+
+				"muster rollout retry --host %s --change %[1]d, with --skip-interrupted if it has finished",
+				change.OrderNum, model.ShellWord(lookup.HostPath(r, host)))
+		}
+	}
+
+	return ""
 }
 
 // addRetry adds the tasks of one application from the retry of a failed change. If the application is planned anyway,
@@ -136,9 +157,13 @@ func applicationsOf(tasks []model.Task) (ids []string) {
 	return ids
 }
 
-// UnresolvedChanges returns, with their tasks and the oldest first, the changes of a host whose failure still counts.
-// Changes that a user has canceled are omitted.
-func UnresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) {
+// UnresolvedChanges is like FailedChanges, but omits the changes that a user has canceled.
+func UnresolvedChanges(r state.Reader, hostID string) []*model.Change {
+	return slices.DeleteFunc(FailedChanges(r, hostID), func(change *model.Change) bool { return change.Canceled })
+}
+
+// FailedChanges returns, with their tasks and the oldest first, the changes of a host whose failure still counts.
+func FailedChanges(r state.Reader, hostID string) (changes []*model.Change) {
 	failed := state.List[model.Change](r, model.FailedChangesOf(hostID))
 	if len(failed) == 0 {
 		return nil
@@ -155,7 +180,7 @@ func UnresolvedChanges(r state.Reader, hostID string) (changes []*model.Change) 
 	}
 
 	for _, change := range failed {
-		if unresolved[change.ID] && !change.Canceled {
+		if unresolved[change.ID] {
 			changes = append(changes, lookup.WithTasks(r, change))
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// switchDraft returns a draft with one task that does nothing. The order that carries it switches the agent's mode.
-func switchDraft(description string) Draft {
+// EmptyDraft returns a draft with one task that does nothing, for a change that has its effect in another way.
+func EmptyDraft(description string) Draft {
 	return Draft{
 		Description: description,
 		Tasks: []model.Task{{
@@ -24,7 +24,7 @@ func switchDraft(description string) Draft {
 }
 
 // Observe plans to put a host into observe mode.
-func Observe() Draft { return switchDraft("Start observing the host") }
+func Observe() Draft { return EmptyDraft("Start observing the host") }
 
 // Manage plans to end the observe mode of a host, and to apply its whole desired state. The _install handlers run for
 // the applications that the host didn't have before it was observed.
@@ -34,7 +34,7 @@ func Manage(view revision.View) Draft {
 		applied = &model.AppliedRow{}
 	}
 
-	drafts := []Draft{switchDraft("Start managing the host")}
+	drafts := []Draft{EmptyDraft("Start managing the host")}
 	for _, installed := range ContextsByPosition(view, view.HostID()) {
 		if slices.Contains(applied.Installed, installed.AppID) {
 			drafts = append(drafts, Converge(view, installed, nil))

@@ -298,9 +298,9 @@ func (w World) withdrawChanges(tx *state.Tx, ro *model.RolloutRow, row *model.Ro
 	return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 }
 
-// failForService fails a host if one of its services has broken after its turn started.
-func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
-	if why := brokenServiceReason(tx, row); why != "" {
+// failLate fails a host that has a lateFailureReason.
+func (s status) failLate(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	if why := s.lateFailureReason(tx, row); why != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, why)
 	}
 

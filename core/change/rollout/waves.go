@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/host/instances"
 	"github.com/muster-hq/muster/fsm/model"
@@ -152,13 +153,13 @@ func (w World) nextWave(r state.Reader, s status) step {
 
 	// The canary and the hosts of the last two waves are still watched after they have succeeded. They fail after all if
 	// one of their services has broken since.
-	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenServiceReason(r, row) != "" })
+	broken := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && s.lateFailureReason(r, row) != "" })
 	if until := endOfRepairWatch(broken); r.Now().Before(until) {
 		return step{at: until}
 	}
 
 	if len(broken) > 0 {
-		return step{rollout: &ro, rows: broken, each: failForService}
+		return step{rollout: &ro, rows: broken, each: s.failLate}
 	}
 
 	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
@@ -282,6 +283,15 @@ func endOfRepairWatch(broken []*model.RolloutHostRow) (until time.Time) {
 	}
 
 	return until
+}
+
+// lateFailureReason returns why a host has not passed the rollout although its work has succeeded, or "".
+func (s status) lateFailureReason(r state.Reader, row *model.RolloutHostRow) string {
+	if row.Failing != model.FailingThis || s.Reverts {
+		return brokenServiceReason(r, row)
+	}
+
+	return cmp.Or(brokenServiceReason(r, row), plan.InterruptedReason(r, row.HostID))
 }
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".

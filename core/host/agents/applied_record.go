@@ -126,18 +126,16 @@ func isBeingInstalled(r state.Reader, hostID, appID string) bool {
 }
 
 // finishesInstallation reports whether a change that has ended leaves no installation of an application due. That is
-// also the case after an interrupted action, because only a user can decide whether it must run again.
+// also the case if its last action was interrupted, because only a user can decide whether it must run again.
 func finishesInstallation(c *model.Change, appID string) bool {
 	if !slices.Contains(c.Installs, appID) {
 		return false
 	}
 
-	isUnfinished := func(task model.Task) bool { return task.AppID == appID && task.Status != model.TaskOK }
-	isUncertain := func(task model.Task) bool {
-		return task.AppID == appID && task.Interrupted && task.Monitor == nil && !task.Once
-	}
-
-	return !slices.ContainsFunc(c.Tasks, isUnfinished) || slices.ContainsFunc(c.Tasks, isUncertain)
+	return !slices.ContainsFunc(c.Tasks, func(task model.Task) bool {
+		isUncertain := task.Interrupted && task.Monitor == nil && !task.Once
+		return task.AppID == appID && task.Status != model.TaskOK && !isUncertain
+	})
 }
 
 // maxTeardowns is how many teardowns an AppliedRow remembers.
