@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/resourcetype"
 )
@@ -222,6 +223,12 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 	r.Output = asJSON(out, r)
 	if err != nil {
 		fail(r, err)
+
+		// A script that was stopped may have done any part of its work.
+		if s.Action == executables.Run && errors.Is(err, context.DeadlineExceeded) {
+			r.Status = wire.StatusInterrupted
+		}
+
 		return nil
 	}
 

@@ -103,6 +103,10 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 			return err
 		}
 
+		if err := c.repairs.Preview(tx); err != nil {
+			return err
+		}
+
 		// A request outside of an organization shows no hosts.
 		mayRead := func(*model.HostRow) bool { return false }
 		if at.org != nil {
@@ -125,6 +129,7 @@ func runDryRun(c *call, view *state.View) (reply, error) {
 		addPredictions(c, view, at, &plan)
 		addMachineDiffs(c, view, tried, at, &plan)
 		completePlan(c, view, at, &plan)
+		addRepairs(c, tried, &plan)
 	}
 
 	for _, warning := range c.machineWarnings {

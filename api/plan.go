@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -11,17 +12,19 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// planIDBytes is the length of a plan id before it is encoded in hexadecimal.
+// planIDBytes is the length of the hash in a plan id before it is encoded in hexadecimal.
 const planIDBytes = 16
 
 // unplannedParams returns the query parameters that do not affect what a request does, and so may differ between the
@@ -48,7 +51,8 @@ func validatePlanParameter(c *call) error {
 		return model.Errorf(model.Invalid, "plan: this request has no plan: leave the parameter out; nothing was done")
 	}
 
-	if id, err := hex.DecodeString(given[0]); err != nil || len(id) != planIDBytes || len(given) > 1 {
+	hash, _, _ := strings.Cut(given[0], "-")
+	if id, err := hex.DecodeString(hash); err != nil || len(id) != planIDBytes || len(given) > 1 {
 		return model.Errorf(model.Invalid,
 			"plan: %.100q is not the id of a plan: specify the whole id that a dry run has returned, once; nothing was done",
 			given[0])
@@ -119,8 +123,14 @@ func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, 
 		terms = append(terms, hostID, p.Hosts[hostID])
 	}
 
+	// Repairs change whenever a machine does, so the id only says up to when the plan has them.
+	suffix := model.PlanTimeSuffix(cmp.Or(c.repairs.Until, c.repairs.Newest))
+	for _, returning := range state.Notes[revision.Returning](tx) {
+		terms = append(terms, strconv.Itoa(returning.Number))
+	}
+
 	// The id is an HMAC, because a plain hash would confirm a guess at a secret in a host's files.
-	p.ID = hex.EncodeToString(keyedHash(planSecret(tx.Before(), at), terms...)[:planIDBytes])
+	p.ID = hex.EncodeToString(keyedHash(planSecret(tx.Before(), at), append(terms, suffix)...)[:planIDBytes]) + suffix
 	return p, nil
 }
 

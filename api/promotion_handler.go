@@ -97,13 +97,32 @@ func promote(c *call, tx *state.Tx, at scope) (_ any, err error) {
 		return nil, err
 	}
 
-	c.summary = "promoted from " + at.env.PromoteFrom + " to " + at.env.Name
-	if !begun {
-		return model.TrackChange{Title: ro.Title}, nil
+	if ro == nil {
+		return repairEnvironment(c, tx, at)
 	}
 
-	c.rollout = ro
-	return model.TrackChange{Title: ro.Title, Rollout: ro.ID}, checkMayCheckRollout(c, tx, at, req.Waves)
+	c.summary = "promoted from " + at.env.PromoteFrom + " to " + at.env.Name
+	change := model.TrackChange{Title: ro.Title}
+	if begun {
+		c.rollout = ro
+		change.Rollout = ro.ID
+		if err := checkMayCheckRollout(c, tx, at, req.Waves); err != nil {
+			return nil, err
+		}
+	}
+
+	return change, startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID})
+}
+
+// repairEnvironment is all that a promotion does if the source has released nothing new.
+func repairEnvironment(c *call, tx *state.Tx, at scope) (any, error) {
+	c.summary = "had nothing to promote to " + at.env.Name + ", and looked for repairs"
+	change := model.TrackChange{Title: "Nothing to promote to " + at.env.Name}
+	if err := startRepairs(c, tx, at, rollout.RepairRequest{EnvID: at.env.ID}); err != nil || len(c.repairs.Planned) > 0 {
+		return change, err
+	}
+
+	return change, rollout.CheckNothingWaits(tx.Before(), at.env)
 }
 
 // revertToTime returns the track of the environment in the path, or else the main track, to an earlier time.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/change/sites"
 	"github.com/muster-hq/muster/core/host/machines"
 	"github.com/muster-hq/muster/core/lookup"
@@ -138,7 +139,12 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			return nil, err
 		}
 
-		return sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created, provisioned))
+		site, err := sites.Record(tx, at.org.ID, doc, slices.Concat(claimed, created, provisioned))
+		if err != nil {
+			return nil, err
+		}
+
+		return site, startRepairs(c, tx, at, rollout.RepairRequest{Site: doc.Site, Owns: site.Owns})
 	}), nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/resolve"
 	"github.com/muster-hq/muster/core/change/revision"
+	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/tenant/access"
 	"github.com/muster-hq/muster/core/tenant/account"
 	"github.com/muster-hq/muster/fsm/model"
@@ -35,6 +36,7 @@ type writeState struct {
 	rollout      *model.RolloutRow // nil if the transaction changes no host
 	rolloutTitle string            // replaces the default title of a new rollout
 	triggered    triggeredRuns
+	repairs      rollout.Repairs // of an apply or a promotion
 	gates        gating
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
@@ -349,6 +351,10 @@ func deliverWrite(c *call, tx *state.Tx, at scope, value any) (_ any, err error)
 		if value, err = build(); err != nil {
 			return nil, err
 		}
+	}
+
+	if err := checkReturningReviewed(c, tx); err != nil {
+		return nil, err
 	}
 
 	if err := checkIgnoredFields(c, value); err != nil {

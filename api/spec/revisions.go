@@ -80,10 +80,11 @@ func promotion() []Row {
 			Path:     "{E}/_promote",
 			Status:   200,
 			Response: jsonOf[model.TrackChange](),
-			Query: waveParams(upTo, param[string]("override", "Numbers of revisions, separated by commas: hotfixes that "+
-				"may be replaced, canceled or reverted revisions that may be restored, and revisions that may be failing.")),
+			Query: waveParams(upTo, noRepairParam(), param[string]("override",
+				"Numbers of revisions, separated by commas: hotfixes that "+
+					"may be replaced, canceled or reverted revisions that may be restored, and revisions that may be failing.")),
 			Func: "Promote",
-			Doc:  "delivers the released state of the environment in promoteFrom to this environment, as a new revision.",
+			Doc:  "delivers the released state of the environment in promoteFrom to this environment, and repairs its hosts.",
 		},
 		{
 			Name:     "tracks.environment.revert",
@@ -106,4 +107,8 @@ func promotion() []Row {
 			Doc:      "returns the environments without promoteFrom to the state of an earlier time, as a new revision.",
 		},
 	}
+}
+
+func noRepairParam() Param {
+	return param[bool]("no_repair", "Deliver only the edits: don't retry failed work, restore drift or continue rollouts.")
 }

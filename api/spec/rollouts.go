@@ -133,7 +133,7 @@ func rollouts() []Section {
 			Status:   200,
 			Body:     jsonOf[model.SiteWrites](),
 			Response: jsonOf[model.Site](),
-			Query:    waveParams(),
+			Query:    waveParams(noRepairParam()),
 			Func:     "ApplySite",
 			Doc:      "applies a site's requests in one transaction, with one rollout and one change per host.",
 		},

@@ -33,6 +33,9 @@ type Plan struct {
 	ByEnvironment bool `json:"byEnvironment,omitempty"`
 	// Machines lists the machines that would be created, destroyed, started or stopped.
 	Machines []PlanMachine `json:"machines,omitempty"`
+	// Repairs lists what an apply or a promotion would do for the hosts that don't match the desired state.
+	Repairs   []PlanRepair `json:"repairs,omitempty"`
+	LeftAlone []PlanGroup  `json:"leftAlone,omitempty"` // what it would not repair
 	// Gates says why the write, or its hosts, would have to wait.
 	Gates []string `json:"gates,omitempty"`
 	// NewSecrets lists the secrets that the hosts in Hosts would receive and don't have today, apart from their own.

@@ -48,6 +48,8 @@ type RevisionRow struct {
 	Promotes  []string `json:"promotes,omitempty"`  // IDs of the revisions that a promotion delivers
 	Remaining []string `json:"remaining,omitempty"` // IDs of the revisions that a promotion leaves waiting
 	Undoes    []string `json:"undoes,omitempty"`    // IDs of all revisions that it reverts
+	// Merged is, for a hotfix, when its site was applied from a commit that contains the hotfix's commit.
+	Merged time.Time `json:"merged,omitzero"`
 }
 
 // EditsTrack reports whether the revision has changed the rows of its track instead of the latest state.

@@ -85,6 +85,12 @@ type RolloutRow struct {
 	Plan string `json:"plan,omitempty"`
 
 	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
+	Repair        Repair            `json:"repair,omitzero"`         // if its action is a repair
+
+	// After has the IDs of the rollouts that it lets finish first, unless they are blocked.
+	After []string `json:"after,omitempty"`
+	// Continues is set while it is stopped and retries its failed hosts. It continues if they succeed.
+	Continues bool `json:"continues,omitempty"`
 
 	Replaces   string `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
 	Reverts    bool   `json:"reverts,omitempty"`

@@ -44,9 +44,10 @@ type machine struct {
 	due      map[string]bool   // handlers that were notified and have not succeeded yet
 	// handled has, by application, its file at the time when its _install handler or the handler on-v last succeeded. An
 	// application has no entry until the former has.
-	handled   map[string]string
-	alerts    uint64
-	hasFailed bool // an order or a check has failed, and the machine has not recovered
+	handled    map[string]string
+	alerts     uint64
+	unwritable string // path of a file that can't be written, or ""
+	hasFailed  bool   // an order or a check has failed, and the machine has not recovered
 
 	schema     string       // the variable SCHEMA of the command migrate, as it was last applied
 	migratedIn map[int]bool // the orders in which migrate has succeeded, by the value of orders
@@ -296,6 +297,8 @@ func (m *machine) runStep(s step) error {
 	case s.Fail != "":
 		return errors.New(s.Fail)
 	case s.isObserved:
+	case s.Verb == "apply" && s.Resource == m.unwritable:
+		return errors.New("a directory is in its place")
 	case s.isMigration():
 		return m.migrate(s)
 	case s.Verb == "act":

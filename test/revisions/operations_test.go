@@ -69,7 +69,7 @@ func generate(seed uint64, length int) (sequence []operation) {
 	}{
 		{16, g.edit}, {9, g.control}, {2, g.enroll}, {3, g.presence}, {1, g.pauseHost}, {2, g.window},
 		{2, g.selection}, {1, g.drift}, {1, g.leaderChange}, {2, g.after}, {1, g.once}, {2, g.relabel},
-		{2, g.lateHost},
+		{2, g.lateHost}, {4, g.repair},
 	} {
 		weighted = append(weighted, slices.Repeat([]func() operation{kind.generate}, kind.weight)...)
 	}
@@ -627,6 +627,38 @@ func (g *generator) drift() operation {
 		}
 
 		o.alert(m, app, true)
+	})
+}
+
+// repair applies the site without edits, or promotes if nothing is waiting, while a file has drifted.
+func (g *generator) repair() operation {
+	app := pick(g, appNames()...)
+	return g.onHost("the file of "+app+" drifts on %s, and its track is repaired", func(o *oracle, m *machine) {
+		req := apply()
+		if tracks := list[model.Track](o.cluster, org+"/tracks/"); o.isStaged && m.env == "Prod" {
+			if last := tracks[len(tracks)-1]; len(last.Waiting)+last.Differences == 0 {
+				req = promote(prod)
+			}
+		}
+
+		if content, exists := m.files[fileOf(app)]; exists && !m.isOffline {
+			o.tamper(m, app, content)
+		}
+
+		if !o.attempt(req).isSuccess() {
+			return
+		}
+
+		for _, r := range o.revisions {
+			r.isWithdrawable = r.isCanceled
+		}
+
+		for _, open := range list[model.Rollout](o.cluster, org+"/rollouts/?state=running") {
+			o.expectActions(open.ID)
+			if strings.HasPrefix(open.Description, "Repair") && o.selections[open.ID].started == nil {
+				o.selections[open.ID].started = map[string]bool{}
+			}
+		}
 	})
 }
 

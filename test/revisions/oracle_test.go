@@ -36,19 +36,20 @@ import (
 
 // revision is an accepted request that changed the desired state.
 type revision struct {
-	number     int
-	rows       desired
-	withdraws  []*revision // the canceled revisions that it reverts
-	route      route
-	directRows desired // the rows that it also writes to the latest state, if its route is only in Prod
-	kept       desired // its rows that a promotion without it has left in Prod, because a hotfix has the same values
-	isReleased bool
-	releasedAt int // the number of the newest revision at its release
-	isCanceled bool
-	reverts    *trackedRollout // nil unless it is a revert
-	isMove     bool            // it has the rows that a host has taken along to the other track
-	isUndone   bool            // Prod has returned to a time before it, or it is a reverted hotfix
-	rollout    *trackedRollout // the last rollout that carried it; nil if it never had one
+	number         int
+	rows           desired
+	withdraws      []*revision // the canceled revisions that it reverts
+	route          route
+	directRows     desired // the rows that it also writes to the latest state, if its route is only in Prod
+	kept           desired // its rows that a promotion without it has left in Prod, because a hotfix has the same values
+	isReleased     bool
+	releasedAt     int // the number of the newest revision at its release
+	isCanceled     bool
+	isWithdrawable bool            // a repair has started after it was canceled
+	reverts        *trackedRollout // nil unless it is a revert
+	isMove         bool            // it has the rows that a host has taken along to the other track
+	isUndone       bool            // Prod has returned to a time before it, or it is a reverted hotfix
+	rollout        *trackedRollout // the last rollout that carried it; nil if it never had one
 
 	// turns has the hosts that had their turn. A host that was skipped has the value false, because its view may or may
 	// not have moved.
@@ -130,6 +131,7 @@ type oracle struct {
 type selection struct {
 	token   string
 	earlier map[string]string // by host, the value that the action has overwritten there
+	started map[string]bool   // the hosts whose turn has started; nil unless it is a repair
 }
 
 func (o *oracle) violated(invariant int, format string, args ...any) {
@@ -636,6 +638,11 @@ func (o *oracle) observeSelection(id string) {
 	s := o.selections[id]
 	for _, h := range o.rolloutHosts(id) {
 		m := o.machine(h.Host)
+		if s.started != nil && hasStarted(h.State) && !s.started[h.Host] {
+			s.started[h.Host] = true
+			o.checkRepair(m)
+		}
+
 		own := row{settingRow, h.Host, "x"}
 		earlier, isWritten := s.earlier[h.Host]
 		switch {
@@ -651,6 +658,14 @@ func (o *oracle) observeSelection(id string) {
 
 	if !o.rollout(id).State.Open() {
 		delete(o.selections, id)
+	}
+}
+
+// checkRepair checks that a host was allowed to start its turn in a repair. checkOrder covers what it receives.
+func (o *oracle) checkRepair(m *machine) {
+	o.seen["turn of a repair"]++
+	if o.isClosedFor(m) || o.pausedHosts[m.name] {
+		o.violated(8, "%s is repaired, although it is paused or the window is closed", m.name)
 	}
 }
 

@@ -72,7 +72,7 @@ func TestRandomSequencesKeepTheInvariants(t *testing.T) {
 	for _, event := range []string{
 		"turn", "release", "join", "stop", "pause", "resume", "cancel", "retry", "revert", "action", "repair",
 		"write of setting", "write of app", "write of role", "write of label", "write of install", "write of 3 rows",
-		"late host held", "continuation", "in sync", "reference",
+		"late host held", "continuation", "in sync", "reference", "turn of a repair",
 		"ordered turn", "unlisting", "ordered installation", "migration", "skipped migration",
 		"promotion", "partial promotion", "hotfix", "protected hotfix", "direct write", "return", "move",
 	} {

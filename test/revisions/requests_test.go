@@ -146,7 +146,7 @@ func site(requests ...request) request {
 		writes = append(writes, write)
 	}
 
-	return request{"POST", org + "/_apply", object{"site": "shop", "writes": writes}}
+	return request{"POST", org + "/_apply?no_repair=true", object{"site": "shop", "writes": writes}}
 }
 
 // hotfix is like site, but changes only one environment.

@@ -154,7 +154,7 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 		return ""
 	}
 
-	req := promote(prod).with(w.query())
+	req := promote(prod).with(w.query()).with("no_repair=true") // repairs are an operation of their own
 	var earlier, later []*revision
 	if omitted > 0 {
 		tracks := list[model.Track](o.cluster, org+"/tracks/")
@@ -175,7 +175,7 @@ func (o *oracle) promote(omitted int, overrides bool, w waves) string {
 
 	rows := o.changesTo(o.promotedState(earlier, later))
 	result, overridden := o.attemptWithOverrides(req, overrides)
-	if !result.isSuccess() {
+	if result.header.Get(spec.HeaderRevision) == "" { // it was refused, or nothing was waiting
 		return ""
 	}
 

@@ -23,6 +23,7 @@ func (r *revision) mayHave(m *machine) bool {
 // someone edits one of the objects of its rollout, or a role that is ordered with one of them.
 //
 // Docs: "It also loses the canceled revision when it receives a later edit of the same objects."
+// Docs: "The host returns to its desired state without that revision."
 func (o *oracle) mustHave(r *revision, m *machine) bool {
 	if !r.reaches(m.env) {
 		return false
@@ -33,7 +34,7 @@ func (o *oracle) mustHave(r *revision, m *machine) bool {
 	}
 
 	rows := o.withOrderedRoles(r.rollout.rows())
-	return r.turns[m.name] && !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
+	return r.turns[m.name] && !r.isWithdrawable && !slices.ContainsFunc(o.revisions[r.number:], func(later *revision) bool {
 		return later.rollout != r.rollout && later.mayHave(m) && o.withOrderedRoles(later.rows).overlaps(rows)
 	})
 }

@@ -36,7 +36,7 @@ func Promote(
 		return false, err
 	}
 
-	if err := p.Diff.CheckRestoresNone(tx.Before(), p.Undone, override); err != nil {
+	if err := p.Diff.CheckNoUndo(tx, p.Undone, override); err != nil {
 		return false, err
 	}
 
@@ -122,7 +122,7 @@ func Hotfix(tx *state.Tx, track *model.TrackRow, override []int, writes func() e
 	}
 
 	undone := revision.StandingOf(tx.Before(), track).Undone
-	if err := diff.CheckRestoresNone(tx.Before(), undone, override); err != nil {
+	if err := diff.CheckNoUndo(tx, undone, override); err != nil {
 		return nil, err
 	}
 

@@ -278,29 +278,42 @@ func (w *write) hold(
 
 	ro.Revisions = u.Revisions
 	ro.Unreleased = true
-	if err := joinRollouts(tx, ro, others, diff, len(hosts)); err != nil {
+	if err := joinRollouts(tx, ro, others, diff, hosts); err != nil {
 		return err
 	}
 
 	return ListHosts(tx, ro, hosts)
 }
 
-// joinRollouts makes ro, which delivers diff to a number of hosts, take the place of other rollouts.
+// joinRollouts makes ro, which delivers diff to the hosts with some IDs, take the place of other rollouts.
 func joinRollouts(
-	tx *state.Tx, ro *model.RolloutRow, others []*model.UnreleasedRow, diff revision.Diff, hosts int,
+	tx *state.Tx, ro *model.RolloutRow, others []*model.UnreleasedRow, diff revision.Diff, hosts []string,
 ) error {
 	for _, other := range others {
 		if ro.Halt == "" && mustStayStopped(tx.Untracked(), ro, other, diff) {
-			ro.Halt = model.RolloutStopped
-			ro.Reason = "it has joined a stopped rollout, and no host that failed there is left to try it"
+			tryOnNewMachine(tx.Untracked(), ro, other, hosts)
 		}
 
-		if err := replaceRollout(tx, ro, other, hosts); err != nil {
+		if err := replaceRollout(tx, ro, other, len(hosts)); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// tryOnNewMachine lets a host that has failed the rollout of other, and was rebuilt afterward, be the canary of ro. If
+// hosts has no such host, it stops ro.
+func tryOnNewMachine(r state.Reader, ro *model.RolloutRow, other *model.UnreleasedRow, hosts []string) {
+	for _, row := range state.List[model.RolloutHostRow](r, model.FailedHostsOf(other.Key())) {
+		if !slices.Contains(revision.PositionOf(r, row.HostID), other.Rollout) && slices.Contains(hosts, row.HostID) {
+			ro.Waves.Canary = row.HostID
+			return
+		}
+	}
+
+	ro.Halt = model.RolloutStopped
+	ro.Reason = "it has joined a stopped rollout, and no host that failed there is left to try it"
 }
 
 // mustStayStopped reports whether ro, by joining the rollout of other, would send the values that have stopped it to a
@@ -617,6 +630,32 @@ func checkMayDismiss(r state.Reader, orgID, hostID string) error {
 	}
 
 	return nil
+}
+
+// Withdraw takes the canceled revisions of some rollouts out of a host's view, and plans its change. That change also
+// finishes the failed changes with the IDs in retry.
+func Withdraw(tx *state.Tx, host *model.HostRow, rollouts, retry []string) error {
+	if err := CatchUp(tx, host.ID); err != nil {
+		return err
+	}
+
+	m := &move{orgID: host.OrgID, rows: &state.RowSet{}}
+	position := &model.PositionRow{HostID: host.ID, Ahead: revision.PositionOf(tx, host.ID)}
+	for _, u := range revision.Withdrawable(tx, host.OrgID) {
+		if slices.Contains(rollouts, u.Rollout) {
+			m.rows.Capture(revision.ViewOf(tx, host.ID), revision.RowsOf(tx, u)...)
+			position.Ahead = without(position.Ahead, []string{u.Rollout})
+		}
+	}
+
+	if err := state.Put(tx, position); err != nil {
+		return err
+	}
+
+	is := revision.ViewOf(tx, host.ID)
+	m.delta = revision.DeltaOf(is.Earlier(m.rows), is, host.OrgID, m.rows.Names())
+	p := hostPlanner{tx: tx, hostID: host.ID, retry: retry}
+	return p.plan(m)
 }
 
 // Release makes the revisions of ro the state for new hosts. Hosts that have missed their turn get a change that waits

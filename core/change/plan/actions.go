@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
@@ -135,7 +137,7 @@ func planTasks(r revision.View, ctx *model.ContextRow, description string, add f
 // not released (removed or restored), and one that is no longer declared is not applied.
 func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	draft := Draft{
-		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
+		Description: nextAttempt(old.Description),
 		Contents:    map[int][]byte{},
 		Retries:     old.ID,
 	}
@@ -196,6 +198,13 @@ func Retry(r revision.View, host *model.HostRow, old *model.Change, skipInterrup
 
 	draft.addNewReactions(old, planners)
 	return draft
+}
+
+// nextAttempt returns the description for the retry of a change, such as "Apply site shop (attempt 3)".
+func nextAttempt(description string) string {
+	first, rest, _ := strings.Cut(description, " (attempt ")
+	number, _ := strconv.Atoi(strings.TrimSuffix(rest, ")")) // the first attempt has none
+	return fmt.Sprintf("%s (attempt %d)", first, max(number, 1)+1)
 }
 
 // addNewReactions adds the actions that the resources in the retry of a change notify now, and didn't when that change

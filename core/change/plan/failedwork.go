@@ -5,13 +5,23 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withFailedWork adds to parts what failed changes have left undone. A failed change is finished if t.Retry has it or
-// parts touch the application in which it failed, provided that the outcome of its actions is known.
+// finishes reports whether a transition with some parts repeats what a failed change has left undone. An edit of the
+// application may have corrected a command with once, but it says nothing about an interrupted action.
+func (t *Transition) finishes(change *model.Change, parts []part) bool {
+	if !change.Canceled && indexOfPart(parts, FailedTask(change).AppID) >= 0 {
+		return !slices.ContainsFunc(change.Tasks, isUncertain)
+	}
+
+	return slices.Contains(t.Retry, change.ID) && DecisionReason(t.View, change) == ""
+}
+
+// withFailedWork adds to parts what failed changes have left undone.
 func (t *Transition) withFailedWork(parts []part) []part {
 	if len(parts) == 0 && len(t.Retry) == 0 {
 		return nil
@@ -19,9 +29,7 @@ func (t *Transition) withFailedWork(parts []part) []part {
 
 	planned := slices.Clone(parts)
 	for _, change := range FailedChanges(t.View, t.Host.ID) {
-		// Only a user can decide whether an interrupted action must run again, so an edit must not resolve its failure.
-		isTouched := !change.Canceled && indexOfPart(parts, FailedTask(change).AppID) >= 0
-		if slices.ContainsFunc(change.Tasks, isUncertain) || (!isTouched && !slices.Contains(t.Retry, change.ID)) {
+		if !t.finishes(change, parts) {
 			continue
 		}
 
@@ -46,19 +54,39 @@ func (t *Transition) withFailedWork(parts []part) []part {
 	return parts
 }
 
+// FailedWork plans what the failed changes with some IDs have left undone. It omits the ones that no longer count.
+func FailedWork(view revision.View, host *model.HostRow, changeIDs []string) Draft {
+	target, _ := TargetOf(view, host.ID) // without one, the applications keep the order of their changes
+	t := Transition{View: view, Host: host, From: target, To: target, Retry: changeIDs}
+	return t.Diff()
+}
+
 // FailedTask returns the task that has caused the failure of a change, which must have its tasks.
 func FailedTask(change *model.Change) *model.Task {
 	return &change.Tasks[slices.IndexFunc(change.Tasks, func(t model.Task) bool { return t.Status == model.TaskError })]
 }
 
-// InterruptedReason says which action on a host needs a user's decision because it was interrupted, or returns "".
-func InterruptedReason(r state.Reader, hostID string) string {
+// DecisionReason says why only a user may retry a failed change, which must have its tasks, or returns "".
+func DecisionReason(r state.Reader, change *model.Change) string {
+	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
+	retry := fmt.Sprintf("muster rollout retry --host %s --change %d",
+		model.ShellWord(lookup.HostPath(r, host)), change.OrderNum)
+	switch failed := FailedTask(change); {
+	case slices.ContainsFunc(change.Tasks, isUncertain):
+		return "nobody knows what an interrupted action has done: find out, and then run " + retry +
+			", with --skip-interrupted if it has finished"
+	case failed.Once && failed.Verb == verbAct && failed.Attempted():
+		return "a command with once has failed, and may have done a part of its work: correct it, or run " + retry
+	}
+
+	return ""
+}
+
+// HostDecisionReason returns the first DecisionReason among the failed changes of a host, or "".
+func HostDecisionReason(r state.Reader, hostID string) string {
 	for _, change := range UnresolvedChanges(r, hostID) {
-		if slices.ContainsFunc(change.Tasks, isUncertain) {
-			host, _ := state.Get[model.HostRow](r, hostID) // it has a machine
-			return fmt.Sprintf("nobody knows what the interrupted action in change %d has done: find out, and then run "+
-				"muster rollout retry --host %s --change %[1]d, with --skip-interrupted if it has finished",
-				change.OrderNum, model.ShellWord(lookup.HostPath(r, host)))
+		if reason := DecisionReason(r, change); reason != "" {
+			return reason
 		}
 	}
 

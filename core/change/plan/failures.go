@@ -22,6 +22,7 @@ type failure struct {
 	runs        resourceKey // the file or command that a handler runs in the task, if any
 	isExpansion bool        // the application could not be expanded
 	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
+	isUncertain bool        // it is an interrupted run of a command, which even a new version of the command doesn't resolve
 	handles     string      // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.
@@ -52,7 +53,8 @@ func Failures(r state.Reader, i *model.MachineRow) map[[2]string]failure {
 	view := revision.ViewOf(r, i.HostID)
 	deleteUndeclared(view, i.HostID, left)
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
-		return f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil
+		isUninstalled := f.isUncertain && !state.Any[model.ContextRow](view, model.ContextOf(i.HostID, f.AppID))
+		return isUninstalled || (f.isExpansion && expansionError(view, i.HostID, f.AppID) == nil)
 	})
 
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
@@ -111,7 +113,8 @@ func newFailure(c *model.Change, t *model.Task, action string, started bool) fai
 		f.runs = resourceKey{model.TypeFiles, t.Resource}
 	case resourcetype.Commands:
 		f.mustRun = action != "" && !t.IfNotified && !t.Once
-		if action != "" && !t.Once {
+		f.isUncertain = isUncertain(*t) && !t.Once
+		if action != "" && !t.Once && !f.isUncertain {
 			f.runs = keyOfTask(t)
 		}
 	case typeApplications:
@@ -143,7 +146,8 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
 		_, isRepeated := done[key]
 		verb, isReplaced := done[[2]string{key[0], ""}]
-		return f.Num < c.OrderNum && (isRepeated || (isReplaced && (!f.mustRun || verb == VerbRelease)))
+		isNeedless := isReplaced && !f.isUncertain && (!f.mustRun || verb == VerbRelease)
+		return f.Num < c.OrderNum && (isRepeated || isNeedless)
 	})
 }
 

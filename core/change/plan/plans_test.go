@@ -238,7 +238,7 @@ func TestRetryAfterInterruption(t *testing.T) {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
 
-			if d := w.Change(h).Description; !strings.Contains(d, "retry of change") {
+			if d := w.Change(h).Description; !strings.Contains(d, "(attempt 2)") {
 				t.Errorf("description %q", d)
 			}
 		})

@@ -125,14 +125,14 @@ func (p Promotion) checkEndsAt(r state.Reader, index *Index, track *model.TrackR
 }
 
 // CheckKeepsHotfixes returns a Conflict error if the promotion changes something that a hotfix has changed, unless
-// override has that hotfix's number. source is the name of the environment that it copies.
+// it delivers the merge of that hotfix or override has its number. source is the name of the environment that it copies.
 func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []int) error {
 	index := NewIndex(state.Committed(r), p.Diff.OrgID)
 	for _, hotfix := range p.Hotfixes {
 		number := index.Number(hotfix.ID)
 		fix := LoadDiff(r, hotfix.OrgID, hotfix.Before, hotfix.After)
 		parts := replacedParts(r, p.Diff, fix)
-		if len(parts) == 0 || slices.Contains(override, number) {
+		if len(parts) == 0 || slices.Contains(override, number) || p.deliversMerge(r, hotfix) {
 			continue
 		}
 
@@ -145,11 +145,48 @@ func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []
 				number, what, index.Number(merge.ID))
 		}
 
-		return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). If %s includes that whole fix, "+
-			"add --override %[1]d. Otherwise apply the fix there first", number, what, source)
+		return model.Errorf(model.Conflict, "this would replace hotfix %d (%s). Merge its commit, and apply that to %s "+
+			"first. To give up the hotfix, or if another commit has the whole fix, add --override %[1]d", number, what, source)
 	}
 
 	return nil
+}
+
+// MarkMerged records that a site is being applied from a commit that contains the hotfixes with some commits.
+func MarkMerged(tx *state.Tx, orgID, site string, commits []string) error {
+	for _, track := range state.List[model.TrackRow](tx.Before(), model.ObjectsOf(orgID)) {
+		for _, hotfix := range StandingOf(tx.Before(), track).Hotfixes {
+			if hotfix.Source.Site != site || !slices.Contains(commits, hotfix.Source.Commit) || isMerged(tx, hotfix) {
+				continue
+			}
+
+			if err := Update(tx, orgID, hotfix.ID, func(row *model.RevisionRow) { row.Merged = tx.Now() }); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// isMerged reports whether an apply has merged a hotfix, and was neither canceled nor reverted.
+func isMerged(r state.Reader, hotfix *model.RevisionRow) bool {
+	isMerge := func(row *model.RevisionRow) bool { return row.Created.Equal(hotfix.Merged) }
+	return !hotfix.Merged.IsZero() &&
+		!slices.ContainsFunc(state.List[model.RevisionRow](r, model.UndoneRevisionsOf(hotfix.OrgID)), isMerge)
+}
+
+// deliversMerge reports whether the promotion includes everything that was applied up to the merge of a hotfix.
+func (p Promotion) deliversMerge(r state.Reader, hotfix *model.RevisionRow) bool {
+	omitted := p.Remaining
+	for id := SourceOf(r, hotfix.Track); id != model.MainTrack; id = SourceOf(r, id) {
+		track, _ := state.Get[model.TrackRow](r, string(id)) // SourceOf has found it
+		omitted = slices.Concat(omitted, StandingOf(state.Committed(r), track).Waiting)
+	}
+
+	return isMerged(r, hotfix) && !slices.ContainsFunc(omitted, func(row *model.RevisionRow) bool {
+		return row.Kind == model.RevisionPromotion || !row.Created.After(hotfix.Merged)
+	})
 }
 
 // omittedEditOf returns the newest revision that stays waiting and changes something that a hotfix has changed, or nil.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -13,41 +14,49 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckNoUndo returns a Conflict error if the transaction's writes bring back a setting, file or resource from a
-// canceled or reverted revision, unless override has that revision's number. Call it after the last write.
+// CheckNoUndo returns a Conflict error if the transaction's writes bring back all edits of a canceled or reverted
+// revision, unless override has that revision's number. If only some edits return, it leaves a Returning note. Call it
+// after the last write.
 func CheckNoUndo(tx *state.Tx, orgID string, override []int) error {
-	r := tx.Untracked()
-	diff := DiffOf(tx.Before(), r, orgID, state.WrittenSince(tx, tx.Before(), IsInput))
+	diff := DiffOf(tx.Before(), tx.Untracked(), orgID, state.WrittenSince(tx, tx.Before(), IsInput))
 	undone := state.List[model.RevisionRow](tx, model.UndoneRevisionsOf(orgID))
-	return diff.CheckRestoresNone(r, slices.DeleteFunc(undone, (*model.RevisionRow).EditsTrack), override)
+	return diff.CheckNoUndo(tx, slices.DeleteFunc(undone, (*model.RevisionRow).EditsTrack), override)
 }
 
-// CheckRestoresNone is like CheckNoUndo for a diff and the given canceled or reverted revisions.
-func (d Diff) CheckRestoresNone(r state.Reader, all []*model.RevisionRow, override []int) error {
+// Returning is a note that a transaction brings back some edits of a canceled or reverted revision. The bad edit may be
+// among them, so someone has to review it.
+type Returning struct {
+	Number int    // of that revision
+	Text   string // a sentence that names the edits
+}
+
+// CheckNoUndo is like the function CheckNoUndo, for a diff and the given canceled or reverted revisions.
+func (d Diff) CheckNoUndo(tx *state.Tx, all []*model.RevisionRow, override []int) error {
 	if len(all) == 0 {
 		return nil
 	}
 
-	orgID := d.OrgID
+	r := tx.Untracked()
 	created := createdRows(r, d)
 	for _, undone := range all {
 		if undone.Before == "" || undone.Kind == model.RevisionRevert {
 			continue
 		}
 
-		what := restoredPart(r, d, LoadDiff(r, orgID, undone.Before, undone.After), created)
-		if what == "" {
+		restored, edits := restoredParts(r, d, LoadDiff(r, d.OrgID, undone.Before, undone.After), created)
+		if len(restored) == 0 {
 			continue
 		}
 
-		numbers := Numbers(r, orgID, undone.ID)
+		numbers := Numbers(r, d.OrgID, undone.ID)
 		if len(numbers) == 0 || slices.Contains(override, numbers[0]) {
 			continue
 		}
 
-		how := "reverted"
-		if undone.Canceled {
-			how = "canceled"
+		returning := newReturning(undone, numbers[0], restored)
+		if len(restored) < edits {
+			tx.Note(returning)
+			continue
 		}
 
 		remedy := "Remove that edit"
@@ -55,16 +64,33 @@ func (d Diff) CheckRestoresNone(r state.Reader, all []*model.RevisionRow, overri
 			remedy = "Correct it before you promote again"
 		}
 
-		return model.Errorf(model.Conflict, "this would %s from revision %d, which was %s. "+
-			"%s, or add --override %[2]d to deliver it anyway", what, numbers[0], how, remedy)
+		return model.Errorf(model.Conflict, "%s. %s, or add --override %d to deliver it anyway",
+			returning.Text, remedy, returning.Number)
 	}
 
 	return nil
 }
 
-// restoredPart says what diff does in the same way as the undone diff did, such as "restore role web", or returns
-// "". created is the result of createdRows for diff.
-func restoredPart(r state.Reader, diff, undone Diff, created map[string]state.RowName) string {
+func newReturning(undone *model.RevisionRow, number int, restored []string) Returning {
+	const maxNamed = 20
+	what := strings.Join(restored[:min(len(restored), maxNamed)], ", ")
+	if len(restored) > maxNamed {
+		what += fmt.Sprintf(" and %d more", len(restored)-maxNamed)
+	}
+
+	how := "reverted"
+	if undone.Canceled {
+		how = "canceled"
+	}
+
+	return Returning{number, fmt.Sprintf("this would %s from revision %d, which was %s", what, number, how)}
+}
+
+// restoredParts says what diff does in the same way as the undone diff did, such as "restore role web". edits is how
+// many things the undone diff did. created is the result of createdRows for diff.
+func restoredParts(
+	r state.Reader, diff, undone Diff, created map[string]state.RowName,
+) (restored []string, edits int) {
 	for _, undoneName := range undone.Names() {
 		// An object that is created again has a new ID, and so have its settings and installations.
 		name := undoneName
@@ -73,6 +99,7 @@ func restoredPart(r state.Reader, diff, undone Diff, created map[string]state.Ro
 		}
 
 		if !diff.Before.Has(name) {
+			edits++
 			continue
 		}
 
@@ -83,15 +110,14 @@ func restoredPart(r state.Reader, diff, undone Diff, created map[string]state.Ro
 			bad:     withLiveParts(r, undoneName, undone.After.Row(r, undoneName)),
 		}
 
-		switch part, deletes, ok := rows.repeatedEdit(r); {
-		case ok && deletes:
-			return "repeat the deletion of " + part + diff.Describe(r, name)
-		case ok:
-			return "restore " + part + diff.Describe(r, name)
+		repeated, count := rows.repeatedEdits(r)
+		edits += count
+		for _, what := range repeated {
+			restored = append(restored, what+diff.Describe(r, name))
 		}
 	}
 
-	return ""
+	return restored, edits
 }
 
 // createdRows returns the names of the rows that a diff creates, by their descriptions.
@@ -112,9 +138,9 @@ type rowVersions struct {
 	good, bad    state.Row // before and after the undone revision
 }
 
-// repeatedEdit returns the part of the row that the new writes change as the undone revision did, and whether they
-// delete that part. ok is false if there is no such part.
-func (v rowVersions) repeatedEdit(r state.Reader) (part string, deletes, ok bool) {
+// repeatedEdits begins a description of each part of the row that the new writes change as the undone revision did.
+// edits is how many parts that revision has changed.
+func (v rowVersions) repeatedEdits(r state.Reader) (repeated []string, edits int) {
 	old := partsOf(r, v.old)
 	current := partsOf(r, v.current)
 	good := partsOf(r, v.good)
@@ -125,57 +151,58 @@ func (v rowVersions) repeatedEdit(r state.Reader) (part string, deletes, ok bool
 	if isPlainSecret(r, cmp.Or(v.bad, v.good)) {
 		bad = current
 		if !maps.EqualFunc(old, good, bytes.Equal) {
-			return "", false, false
+			return nil, 1
 		}
 	}
 
 	for _, part := range model.Union(slices.Collect(maps.Keys(good)), slices.Collect(maps.Keys(bad))) {
-		isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part])
-		if isRestored && !bytes.Equal(good[part], bad[part]) {
-			return part, current[part] == nil, true
+		if bytes.Equal(good[part], bad[part]) {
+			continue
+		}
+
+		edits++
+		switch isRestored := bytes.Equal(current[part], bad[part]) && !bytes.Equal(old[part], bad[part]); {
+		case isRestored && current[part] == nil:
+			repeated = append(repeated, "repeat the deletion of "+part)
+		case isRestored:
+			repeated = append(repeated, "restore "+part)
+		case v.restoresLines(r, part):
+			repeated = append(repeated, "restore lines in "+strings.TrimPrefix(part, model.TypeFiles+" "))
 		}
 	}
 
-	path := v.fileWithRestoredLines(r)
-	return "lines in " + path + " of ", false, path != ""
+	return repeated, edits
 }
 
-// fileWithRestoredLines returns the path of a file in an application that gains all the lines that the undone revision
-// added to it, or "". A file that lacks one of those lines counts as corrected.
-func (v rowVersions) fileWithRestoredLines(r state.Reader) string {
+// restoresLines reports whether a key of partsOf is a file that gains all the lines that the undone revision added to
+// it. A file that lacks one of those lines counts as corrected.
+func (v rowVersions) restoresLines(r state.Reader, part string) bool {
 	bad, ok := v.bad.(*model.ApplicationRow)
 	if !ok {
-		return ""
+		return false
 	}
 
-	for _, file := range bad.Document.Files {
-		digest := func(row state.Row) string {
-			if app, ok := row.(*model.ApplicationRow); ok {
-				return app.Files[file.Name].Content
-			}
-
-			return ""
+	i := slices.IndexFunc(bad.Document.Files, func(file model.File) bool { return partOf(file.Ref()) == part })
+	lines := func(row state.Row) map[string]bool {
+		if app, ok := row.(*model.ApplicationRow); ok && i >= 0 {
+			return linesOf(r, bad.OrgID, app.Files[bad.Document.Files[i].Name].Content)
 		}
 
-		if digest(v.good) == digest(bad) || digest(v.old) == digest(v.current) {
-			continue
-		}
-
-		added := linesOf(r, bad.OrgID, digest(bad))
-		removeLines(added, linesOf(r, bad.OrgID, digest(v.good)))
-		removeLines(added, linesOf(r, bad.OrgID, digest(v.old)))
-		if len(added) == 0 {
-			continue
-		}
-
-		removeLines(added, linesOf(r, bad.OrgID, digest(v.current)))
-		if len(added) == 0 {
-			return file.Path
-		}
+		return nil
 	}
 
-	return ""
+	added := lines(bad)
+	removeLines(added, lines(v.good))
+	removeLines(added, lines(v.old))
+	if len(added) == 0 {
+		return false
+	}
+
+	removeLines(added, lines(v.current))
+	return len(added) == 0
 }
+
+func partOf(ref model.ResourceRef) string { return ref.Type + " " + ref.Key + " of " }
 
 // linesOf returns the lines of a stored content without surrounding spaces. It omits blank lines.
 func linesOf(r state.Reader, orgID, digest string) map[string]bool {
@@ -250,7 +277,7 @@ func applicationParts(app *model.ApplicationRow) map[string][]byte {
 			content = app.Files[ref.Name].Content
 		}
 
-		parts[ref.Type+" "+ref.Key+" of "] = model.ToJSON([]any{withoutIdentity(res), content})
+		parts[partOf(ref)] = model.ToJSON([]any{withoutIdentity(res), content})
 	}
 
 	for name, manifest := range app.Manifests {

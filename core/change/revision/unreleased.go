@@ -172,6 +172,15 @@ func Advance(tx *state.Tx, hostID string, u *model.UnreleasedRow) error {
 	return state.Put(tx, &model.PositionRow{HostID: hostID, Ahead: ahead})
 }
 
+// Withdrawable returns the canceled revisions of an organization that no open rollout is going to take off their hosts.
+func Withdrawable(r state.Reader, orgID string) []*model.UnreleasedRow {
+	all := ListUnreleased(r, orgID)
+	return slices.DeleteFunc(slices.Clone(all), func(u *model.UnreleasedRow) bool {
+		replaces := func(other *model.UnreleasedRow) bool { return other.Open && slices.Contains(other.Replaces, u.Rollout) }
+		return canceledRollout(r, u) == "" || slices.ContainsFunc(all, replaces)
+	})
+}
+
 // RowsOf returns the names of the rows that can differ for a host before and after its turn in the rollout of u.
 func RowsOf(r state.Reader, u *model.UnreleasedRow) []state.RowName {
 	var all state.RowSet

@@ -117,7 +117,6 @@ func (w World) Do(tx *state.Tx, host *model.HostRow, action model.HostAction) (a
 // runAction runs a rollout's action, such as installing an application or rebooting, on one of its selected hosts, and
 // returns the action that would undo it, or nil. If the host has nothing to do, the error has the type skip. After any
 // error, nothing has been written.
-
 func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	host, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
@@ -127,6 +126,10 @@ func (w World) runAction(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mo
 	if ro.Orchestration != nil { // only in dry runs: a real run starts its operations one at a time
 		_, err := w.tryOperations(tx, ro, hostID)
 		return nil, err
+	}
+
+	if isRepair(ro) {
+		return nil, tx.Atomic(func() error { return repairHost(tx, ro, host) })
 	}
 
 	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: host, planned: ro.Created}

@@ -32,7 +32,8 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, ownRollout *model.Roll
 
 	others := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
 	for _, changed := range state.Changed[model.RolloutRow](tx) {
-		if changed.New == nil {
+		// A plan covers its repairs only through its time.
+		if changed.New == nil || slices.Contains(state.Notes[repairing](tx), repairing(changed.New.ID)) {
 			continue
 		}
 

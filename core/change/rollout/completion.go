@@ -18,6 +18,10 @@ func (s status) holdingUp(r state.Reader) []*model.RolloutHostRow {
 		return running
 	}
 
+	if retries := s.where(s.retries); len(retries) > 0 && s.Halt == model.RolloutStopped {
+		return retries
+	}
+
 	order := s.fullSequence(r)
 	for _, first := range [][]*model.RolloutHostRow{s.nextToRecover(r), canary} {
 		if len(first) > 0 {

@@ -103,7 +103,7 @@ func (s status) has(want model.RolloutState) bool {
 // state derives the state of the rollout from its hosts. A stopped rollout still counts as running until its running
 // hosts have finished.
 func (s status) state() model.RolloutState {
-	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries)
+	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries) || s.isRecovering()
 	open := s.planning || s.Unreleased || running || s.has(model.RolloutPending)
 	switch {
 	case open && (s.Halt == model.RolloutPaused || (s.Halt == model.RolloutStopped && !running)):
@@ -195,7 +195,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbResume, current.Open() && !canceling && (s.Halt != "" || s.isStalled(r)))
 	add(VerbCancel, current.Open() && !canceling && !s.isReleased())
 	isAbandoned := s.ReplacedBy != "" || canceling || (s.Orchestration != nil && s.Outcome != "")
-	add(VerbRetry, s.has(model.RolloutFailed) && current != model.RolloutPaused && !isAbandoned)
+	add(VerbRetry, s.hasRetriable(r) && current != model.RolloutPaused && !isAbandoned)
 	add(VerbRevert, s.ReplacedBy == "" && (s.Edit != nil || s.action.reversible))
 	return verbs
 }
@@ -224,6 +224,8 @@ func (s status) check(r state.Reader, verb string) error {
 		why = "it was " + string(s.Outcome) + " by rollout " + s.ReplacedBy
 	case verb == VerbRetry && !s.has(model.RolloutFailed):
 		why = "no host has failed"
+	case verb == VerbRetry && !s.hasRetriable(r):
+		why = "there is nothing to retry, because later changes have repaired its hosts"
 	}
 
 	if len(verbs) > 0 {
@@ -251,6 +253,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
 	ro.Expires = time.Time{}
+	ro.Continues = false
 	switch verb {
 	case VerbPause:
 		ro.Halt = model.RolloutPaused
@@ -337,14 +340,19 @@ func (s status) requestRetry(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 	// A retry must pass the environments' gates (approvals and maintenance windows), even if the original request
 	// bypassed them as an emergency.
 	ro.Clearance.Emergency = false
+	s.RolloutRow = ro
 
-	// An orchestration continues with its remaining hosts once the retried ones have succeeded.
+	// The remaining hosts follow once the retried ones have succeeded.
+	ro.Continues = ro.Halt == model.RolloutStopped && ro.InWaves() && ro.Orchestration == nil
 	if ro.Orchestration != nil {
 		ro.Halt = ""
 		ro.Reason = ""
 
 		// The gates must also count the hosts that run commands on behalf of others.
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+	}
+
+	if ro.Continues || ro.Orchestration != nil {
 		if err := s.declareRemainingHosts(tx); err != nil {
 			return err
 		}
@@ -378,6 +386,9 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool {
 			return hostID != "" && row.HostID != hostID
 		})
+		if s.Halt == model.RolloutStopped {
+			rows = append(rows, s.in(model.RolloutPending)...)
+		}
 	}
 
 	for _, h := range v.hosts(s, rows) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -23,7 +24,7 @@ func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
 		return false
 	}
 
-	if agents.FirstOpen(r, row.HostID) != nil || !delivery.HasMachine(r, row.HostID) || hasFailures(r, row.HostID) {
+	if agents.FirstOpen(r, row.HostID) != nil || !s.hasTarget(r, row) || hasFailures(r, row.HostID) {
 		return false
 	}
 
@@ -31,6 +32,96 @@ func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
 	isUntested := func(repair *model.Change) bool { return repair.Ended.After(row.Ended) }
 	return row.Reason == "" ||
 		(s.isReleased() && brokenServiceReason(r, row) == "" && slices.ContainsFunc(repairsOf(r, row), isUntested))
+}
+
+// hasTarget reports whether a host has a machine whose view includes the rollout's revisions. A rebuilt host has lost the
+// unreleased ones.
+func (s status) hasTarget(r state.Reader, row *model.RolloutHostRow) bool {
+	hasRevisions := !s.Unreleased || slices.Contains(revision.PositionOf(r, row.HostID), s.ID)
+	return hasRevisions && delivery.HasMachine(r, row.HostID)
+}
+
+// isObsolete reports whether a host's failure is only history: later changes have repaired the host, and nothing waits
+// for it. A retry would turn that record into a success without trying what has failed.
+func (s status) isObsolete(r state.Reader, row *model.RolloutHostRow) bool {
+	isAwaited := s.Unreleased || s.Halt != ""
+	if !s.converges() || isAwaited || countLaterChanges(r, row) == 0 || hasFailures(r, row.HostID) {
+		return false
+	}
+
+	// A check still has to pass, unless it was for an earlier version.
+	if row.Reason != "" || s.Waves.Verifies() {
+		return len(correctionsOf(r, row)) > 0
+	}
+
+	_, isBehind := state.Get[model.NotAppliedRow](r, row.HostID)
+	return !isBehind
+}
+
+// converges reports whether a rollout brings hosts to their desired state, as opposed to running some other action.
+func (s status) converges() bool { return s.Edit != nil || isRepair(s.RolloutRow) }
+
+func (s status) hasRetriable(r state.Reader) bool {
+	return slices.ContainsFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool {
+		return !s.isObsolete(r, row)
+	})
+}
+
+// correctionsOf returns the rollouts of the revisions that have caused the repairsOf a host.
+func correctionsOf(r state.Reader, row *model.RolloutHostRow) (corrections []*model.RolloutRow) {
+	for _, repair := range repairsOf(r, row) {
+		if ro, ok := state.Get[model.RolloutRow](r, repair.Rollout); ok && len(ro.Revisions) > 0 {
+			corrections = append(corrections, ro)
+		}
+	}
+
+	return corrections
+}
+
+// isRecovering reports whether a stopped rollout has yet to decide whether it continues after a retry.
+func (s status) isRecovering() bool { return s.Continues && s.Halt == model.RolloutStopped }
+
+// hasRecovered reports whether the hosts that have stopped a rollout have succeeded after all, in a way that speaks for
+// the remaining hosts too.
+func (s status) hasRecovered(r state.Reader) bool {
+	// A rollout that is stopped from the start has joined the one in which the hosts have failed.
+	if joined, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.Replaces)); ok && s.Wave == 0 {
+		return load(r, joined).hasRecovered(r)
+	}
+
+	isFailing := func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutFailed && row.Wave > s.Accepted && row.Failing != model.FailingOther
+	}
+	passed := s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutSucceeded && row.Wave == s.Wave
+	})
+
+	return len(passed) > 0 && !slices.ContainsFunc(s.rows, isFailing) &&
+		!slices.ContainsFunc(passed, func(row *model.RolloutHostRow) bool { return hasWorkaround(r, row) })
+}
+
+// hasWorkaround reports whether someone has edited a host's own settings by hand after its change in a rollout. They may
+// hide the value that has failed.
+func hasWorkaround(r state.Reader, row *model.RolloutHostRow) bool {
+	isOwn := func(owner model.Owner) bool {
+		return owner.Level == model.LevelHost || owner.Level == model.LevelContext
+	}
+	return slices.ContainsFunc(correctionsOf(r, row), func(ro *model.RolloutRow) bool {
+		return ro.Site == "" && (ro.Edit == nil || slices.ContainsFunc(ro.Edit.Owners, isOwn))
+	})
+}
+
+// followsAnother reports whether a rollout has to wait for one in its After list.
+func (s status) followsAnother(r state.Reader) bool {
+	return slices.ContainsFunc(s.After, func(id string) bool {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, id))
+		if !ok {
+			return false
+		}
+
+		other := load(r, ro)
+		return other.state() == model.RolloutRunning && !(Viewer{State: r}).isBlocked(other, other.holdingUp(r))
+	})
 }
 
 // endWithoutWork reports the work of a failed host as done. If the rollout has a health check, the host must still pass
@@ -59,6 +150,20 @@ func repairsOf(r state.Reader, row *model.RolloutHostRow) (repairs []*model.Chan
 		return nil
 	}
 
+	isShared := sharesApplication(r, row)
+	for i := range count {
+		later, ok := state.Find[model.Change](r, model.ChangeNumbered(row.HostID, slices.Max(row.Changes)+1+i))
+		if ok && later.Done && !later.Failed() && isShared(later) {
+			repairs = append(repairs, later)
+		}
+	}
+
+	return repairs
+}
+
+// sharesApplication returns a function that reports whether a change has an application in common with a host's changes
+// in a rollout.
+func sharesApplication(r state.Reader, row *model.RolloutHostRow) func(*model.Change) bool {
 	applications := map[string]bool{}
 	for _, change := range agents.ChangesOf(r, row) {
 		for _, task := range lookup.WithTasks(r, change).Tasks {
@@ -66,15 +171,9 @@ func repairsOf(r state.Reader, row *model.RolloutHostRow) (repairs []*model.Chan
 		}
 	}
 
-	isShared := func(task model.Task) bool { return applications[task.AppID] }
-	for i := range count {
-		later, ok := state.Find[model.Change](r, model.ChangeNumbered(row.HostID, slices.Max(row.Changes)+1+i))
-		if ok && later.Done && !later.Failed() && slices.ContainsFunc(lookup.WithTasks(r, later).Tasks, isShared) {
-			repairs = append(repairs, later)
-		}
+	return func(change *model.Change) bool {
+		return slices.ContainsFunc(lookup.WithTasks(r, change).Tasks, func(t model.Task) bool { return applications[t.AppID] })
 	}
-
-	return repairs
 }
 
 // isCorrected reports whether a stopped, released rollout may continue by itself: all its failed hosts have succeeded,

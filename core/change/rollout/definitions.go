@@ -108,6 +108,10 @@ func actionOf(ro *model.RolloutRow) Action {
 		return Action{}
 	}
 
+	if isRepair(ro) {
+		return Action{ActionDefinition: deploy(actionRepair, ""), machine: true}
+	}
+
 	return actionsByName()[ro.Action.Action]
 }
 

@@ -182,6 +182,10 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		pending = s.where(s.retries)
 	}
 
+	if len(pending) == 0 && s.isRecovering() {
+		return w.nextWave(r, s)
+	}
+
 	if len(pending) == 0 {
 		return step{}
 	}

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,9 +25,16 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return nil
 	}
 
+	s := status{RolloutRow: ro}
+	isRetry := decided.State == model.RolloutFailed
+	if isRetry && s.isObsolete(tx, decided) {
+		return w.withdraw(tx, ro, decided)
+	}
+
 	// If only the health check failed, the work is not repeated. Report it as done again: in a rollout with a check,
 	// EndRolloutHost then schedules the check instead of ending the host.
-	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed {
+	needsTurn := ro.Unreleased && (!isRetry || !s.hasTarget(tx, decided))
+	if isRetry && decided.Check == model.CheckFailed && !needsTurn {
 		markRunning(decided, ro)
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
@@ -58,11 +66,82 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	}
 
 	row.Check = ""
-	if ro.Unreleased && !slices.ContainsFunc(agents.ChangesOf(tx, row), (*model.Change).Failed) {
+	if needsTurn {
 		return w.giveTurn(tx, ro, row)
 	}
 
+	if isRetry && (ro.Edit != nil || (isRepair(ro) && len(row.Changes) > 0)) {
+		return retryHost(tx, ro, row)
+	}
+
 	return w.releaseChanges(tx, ro, row)
+}
+
+// retryHost starts another attempt to bring a failed host to its view.
+func retryHost(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	if !delivery.HasMachine(tx, row.HostID) {
+		return skipHost(tx, row, needless(errNoMachine))
+	}
+
+	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !isUnsent(c) })
+	if err := tx.Atomic(func() error { return queueRetries(tx, row) }); err != nil {
+		row.Wave = ro.Wave
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+	}
+
+	// The row keeps its changes and its start, so that a service which has broken since then still counts.
+	if len(held)+len(delivery.OwnChanges(tx)) == 0 {
+		return endWithoutWork(tx, ro, row)
+	}
+
+	markRunning(row, ro)
+	row.Started = tx.Now()
+	return releaseHeldChanges(tx, ro, row, held)
+}
+
+// queueRetries queues what a host has failed in a rollout. A later change may have taken that work over and failed too.
+// It may set row.Failing.
+func queueRetries(tx *state.Tx, row *model.RolloutHostRow) error {
+	// Nothing says what a deleted change has left unfinished.
+	if len(agents.ChangesOf(tx, row)) < len(row.Changes) {
+		_, err := orchestrate.Rebuild(tx, row.OrgID, row.HostID)
+		return err
+	}
+
+	failed := failedChangesOf(tx, row)
+	for _, change := range failed {
+		// Whoever has requested the retry has decided only about the rollout's own changes.
+		if reason := plan.DecisionReason(tx, change); reason != "" && !slices.Contains(row.Changes, change.OrderNum) {
+			return errors.New(reason)
+		}
+
+		if _, err := delivery.RetryChange(tx, row.OrgID, row.HostID, change.OrderNum, false); err != nil {
+			return err
+		}
+	}
+
+	if len(failed) > 0 || brokenServiceReason(tx, row) == "" {
+		return nil
+	}
+
+	row.Failing = model.FailingThis
+	host, _ := state.Get[model.HostRow](tx, row.HostID) // it has a machine
+	return restoreDrift(tx, host, func(d *model.DriftRow) bool { return d.Type == model.TypeServices })
+}
+
+// failedChangesOf returns the failed changes that keep a host from passing a rollout.
+func failedChangesOf(r state.Reader, row *model.RolloutHostRow) []*model.Change {
+	isShared := sharesApplication(r, row)
+	return slices.DeleteFunc(plan.FailedChanges(r, row.HostID), func(change *model.Change) bool {
+		switch {
+		case slices.Contains(row.Changes, change.OrderNum):
+			return false
+		case change.Canceled || change.Teardown || plan.FailedTask(change).AppID == "":
+			return true
+		}
+
+		return row.Failing != model.FailingThis && !isShared(change)
+	})
 }
 
 // releaseChanges starts a host's turn in a rollout, if its work consists of changes (lists of tasks for its agent) or

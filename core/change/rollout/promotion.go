@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
+	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -23,10 +23,11 @@ type PromotionRequest struct {
 }
 
 // Promote delivers the released state of an environment's source to the environment. It returns the promotion's
-// rollout, which is stored only if begun is true, because a promotion may change no host.
+// rollout, which is stored only if begun is true, because a promotion may change no host. The rollout is nil if
+// there is nothing to promote.
 //
-// Besides the errors of delivery.Promote, it returns a Conflict error if the environment has no source, if there is
-// nothing to promote, or if a revision is failing or unfinished there or on a host of an earlier role.
+// Besides the errors of delivery.Promote, it returns a Conflict error if the environment has no source, or if a
+// revision is failing or unfinished there or on a host of an earlier role.
 func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *model.RolloutRow, begun bool, _ error) {
 	track, err := delivery.OwnTrack(tx, env)
 	if err != nil {
@@ -39,8 +40,7 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 	}
 
 	if len(p.Promotes) == 0 && p.Diff.IsEmpty() {
-		reason := nothingToPromoteReason(tx.Before(), env, p)
-		return nil, false, model.Errorf(model.Conflict, "nothing to promote: %s", reason)
+		return nil, false, nil
 	}
 
 	if err := checkProven(tx.Before(), revision.SourceEnvironment(tx, track.ID), p.Promotes, req.Override); err != nil {
@@ -56,41 +56,16 @@ func Promote(tx *state.Tx, env *model.EnvironmentRow, req PromotionRequest) (_ *
 	return ro, true, load(tx, ro).checkPredecessors(tx.Untracked(), env, req.Override)
 }
 
-// nothingToPromoteReason says why a promotion is empty. That need not mean that the hosts have everything.
-func nothingToPromoteReason(r state.Reader, env *model.EnvironmentRow, p revision.Promotion) string {
-	track := revision.TrackOf(r, env.ID)
-	var ids []string
-	for _, u := range delivery.UnreleasedIn(r, env.OrgID, track) {
-		if u.Open {
-			ids = append(ids, u.Rollout)
-		}
+// CheckNothingWaits returns a Conflict error if an environment with promoteFrom has yet to receive revisions that its
+// source has not released.
+func CheckNothingWaits(r state.Reader, env *model.EnvironmentRow) error {
+	track, _ := state.Get[model.TrackRow](r, env.ID)
+	if waiting := revision.StandingOf(r, track).Waiting; len(waiting) > 0 {
+		return model.Errorf(model.Conflict, "nothing to promote: %s has not released its newest revisions: "+
+			"see muster rollout show %s", env.PromoteFrom, waiting[0].Rollout)
 	}
 
-	if last, _ := revision.Running(r, env.OrgID, track, 0); last != nil {
-		ids = append(ids, last.Rollout)
-	}
-
-	for _, id := range ids {
-		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(env.OrgID, id))
-		if ok && (ro.Unreleased || load(r, ro).isUnfinished(r)) {
-			return fmt.Sprintf("%s has released nothing new, but rollout %s has not succeeded on all hosts of %s: "+
-				"see muster rollout show %[2]s", env.PromoteFrom, id, env.Name)
-		}
-	}
-
-	if len(p.Remaining) > 0 {
-		return fmt.Sprintf("%s has not released its newest revisions: see muster rollout show %s",
-			env.PromoteFrom, p.Remaining[0].Rollout)
-	}
-
-	return fmt.Sprintf("%s has everything that %s has released", env.Name, env.PromoteFrom)
-}
-
-// isUnfinished reports whether a host of a rollout has yet to finish its turn, or has failed it and is still failing.
-func (s status) isUnfinished(r state.Reader) bool {
-	return s.planning || slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
-		return row.State.Open() || (row.State == model.RolloutFailed && hasFailures(r, row.HostID))
-	})
+	return nil
 }
 
 // checkProven returns a Conflict error if a released revision is failing or unfinished on the hosts of an environment,
@@ -134,7 +109,7 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 		switch {
 		case row.State == model.RolloutSucceeded:
 			passed[row.HostID] = true
-		case row.State == model.RolloutFailed && (!passed[row.HostID] || hasFailures(r, row.HostID)):
+		case row.State == model.RolloutFailed && !s.hasPassedLater(r, row, passed):
 			problem = "has failed on " + host
 		case row.State.Open() && (!isTried || !delivery.IsUnreachable(r, row.HostID)):
 			problem = cmp.Or(problem, "has not finished on "+host)
@@ -142,6 +117,15 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 	}
 
 	return problem
+}
+
+// hasPassedLater reports whether a host that has failed a rollout has succeeded with the same revisions, or is in passed.
+func (s status) hasPassedLater(r state.Reader, row *model.RolloutHostRow, passed map[string]bool) bool {
+	if passed[row.HostID] {
+		return !hasFailures(r, row.HostID)
+	}
+
+	return s.isObsolete(r, row) && agents.FirstOpen(r, row.HostID) == nil && !hasWorkaround(r, row)
 }
 
 // ReturnTo restores the state that a track had released at a time, and returns the rollout that delivers it. It cancels

@@ -487,7 +487,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		}
 
 		// A batch that is a percentage counts only the hosts that have something to do.
-		row.Failing = delivery.FailingIn(tx.Before(), ro, host.ID)
+		row.Failing = failingIn(tx.Before(), ro, host.ID)
 		row.Order = roster.OrderIn(ro, host.ID)
 		row.Idle = ro.Action != nil && ro.Waves.IsShare() && w.isIdle(tx.Before(), *ro, host.ID)
 		if err := state.Put(tx, row); err != nil {

@@ -193,9 +193,8 @@ func idsOf(hosts []*model.HostRow) []string {
 func (w World) start(
 	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves,
 ) (preview model.Plan, err error) {
-	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
-		return preview, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them",
-			n)
+	if err := checkRoom(tx, ro.OrgID); err != nil {
+		return preview, err
 	}
 
 	ids := idsOf(hosts)
@@ -249,6 +248,15 @@ func (w World) start(
 	}
 
 	return preview, state.Put(tx, ro)
+}
+
+// checkRoom returns a Conflict error if an organization has too many open rollouts to start an action.
+func checkRoom(tx *state.Tx, orgID string) error {
+	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(orgID))); n >= maxActive {
+		return model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
+	}
+
+	return nil
 }
 
 // try runs a rollout's action in a dry run, so that a mistake in the request is reported once rather than as a failure

@@ -157,7 +157,7 @@ func (w World) startTurn(tx *state.Tx, ro *model.RolloutRow, row model.RolloutHo
 	changes := changesOfTurn(tx, &row)
 	hasFailedBefore := row.State == model.RolloutFailed
 	if len(changes) == 0 && (retry || hasFailedBefore) && hasFailures(tx, row.HostID) {
-		return errors.New(cmp.Or(plan.InterruptedReason(tx, row.HostID),
+		return errors.New(cmp.Or(plan.HostDecisionReason(tx, row.HostID),
 			"it still has failed tasks, and nothing in this rollout repairs them: see muster host show"))
 	}
 

@@ -96,7 +96,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 		ro.Reason = ""
 		ro.Plan = ""
 		return step{rollout: &ro}
-	case ro.Halt == model.RolloutPaused:
+	case ro.Halt == model.RolloutPaused, s.followsAnother(r):
 		return step{}
 	case ro.Unreleased:
 		return w.nextUnreleased(r, s)
@@ -162,20 +162,8 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: broken, each: s.failLate}
 	}
 
-	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
-		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
-	}
-
-	if stopReason == "" && s.isCorrected(r) {
-		ro.Halt = ""
-		ro.Reason = ""
-		return step{rollout: &ro}
-	}
-
-	if stopReason != "" && ro.Halt == "" {
-		ro.Halt = model.RolloutStopped
-		ro.Reason = stopReason
-		return step{rollout: &ro}
+	if next := s.stopOrContinue(r, stopReason); next.rollout != nil {
+		return next
 	}
 
 	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
@@ -185,6 +173,30 @@ func (w World) nextWave(r state.Reader, s status) step {
 	}
 
 	return w.startWave(r, s, onlyRetries)
+}
+
+// stopOrContinue returns the step that stops a rollout between two waves, or that leads out of a stop, or the zero step.
+func (s status) stopOrContinue(r state.Reader, stopReason string) step {
+	ro := *s.RolloutRow
+	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
+		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
+	}
+
+	// A retry gets one chance to continue the rollout. Otherwise a timer or a drift correction could do that days later.
+	isRetried := s.isRecovering() && !slices.ContainsFunc(s.rows, s.retries)
+	ro.Continues = false
+	switch {
+	case stopReason == "" && (s.isCorrected(r) || (isRetried && s.hasRecovered(r))):
+		ro.Halt = ""
+		ro.Reason = ""
+	case stopReason != "" && ro.Halt == "":
+		ro.Halt = model.RolloutStopped
+		ro.Reason = stopReason
+	case !isRetried:
+		return step{}
+	}
+
+	return step{rollout: &ro}
 }
 
 // fillWave returns a step that adds hosts to the current wave if it has fewer than were planned for it. That happens
@@ -291,7 +303,7 @@ func (s status) lateFailureReason(r state.Reader, row *model.RolloutHostRow) str
 		return brokenServiceReason(r, row)
 	}
 
-	return cmp.Or(brokenServiceReason(r, row), plan.InterruptedReason(r, row.HostID))
+	return cmp.Or(brokenServiceReason(r, row), plan.HostDecisionReason(r, row.HostID))
 }
 
 // brokenServiceReason returns what is wrong with a service that has drifted since a host's turn began, or "".
@@ -619,8 +631,8 @@ func (s status) queueWaitReason(r state.Reader, row *model.RolloutHostRow) strin
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, why)
 		case takesTurn && isHeld && change.IsUnsentConfiguration():
 			return "" // the turn plans that change again
-		case takesTurn:
-			// The turn creates the order, so the host must be free.
+		case takesTurn, isRepair(s.RolloutRow) && row.State == model.RolloutPending && !row.Follows:
+			// The turn creates the order or depends on the results of all changes, so the host must be free.
 			return fmt.Sprintf("behind change %d: %s", change.OrderNum, agents.ChangeWaitReason(r, nil, change))
 		case slices.Contains(change.Rollouts(), s.Key()):
 			return ""

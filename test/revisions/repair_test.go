@@ -1,0 +1,325 @@
+package revisions
+
+import (
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/core/change/delivery"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// apply is like site, but also repairs the hosts.
+func apply(requests ...request) request {
+	r := site(requests...)
+	r.path, _, _ = strings.Cut(r.path, "?")
+	return r
+}
+
+// expectRepairs checks the repairs in the plan of a request, such as "p1 retry", and returns the plan.
+func (s *shop) expectRepairs(r request, want ...string) (plan model.Plan) {
+	s.t.Helper()
+	result := s.try(r.with("dry_run=true"))
+	s.must(json.Unmarshal([]byte(result.body), &plan))
+	var got []string
+	for _, repair := range plan.Repairs {
+		got = append(got, path.Base(repair.Host)+" "+string(repair.Kind))
+	}
+
+	if !result.isSuccess() || !slices.Equal(got, want) {
+		s.t.Fatalf("the plan repairs %q, want %q: %.1000s", got, want, result.body)
+	}
+
+	return plan
+}
+
+func (s *shop) expectLeftAlone(plan model.Plan, reason string) {
+	s.t.Helper()
+	if got := fmt.Sprint(plan.LeftAlone); !strings.Contains(got, reason) {
+		s.t.Fatalf("the plan leaves %s alone, want %q", got, reason)
+	}
+}
+
+// failOnce sends a request while a machine can't write the file of web, and returns its rollout.
+func (s *shop) failOnce(m *machine, r request) string {
+	m.unwritable = fileOf("web")
+	id := s.do(r)
+	m.unwritable = ""
+	s.forget()
+	return id
+}
+
+// rebuild replaces a machine by an empty one.
+func (s *shop) rebuild(m *machine) {
+	s.update(func(tx *state.Tx) error {
+		host, _ := state.Get[model.HostRow](tx, m.hostID)
+		if err := delivery.ResetPosition(tx, host); err != nil {
+			return err
+		}
+
+		row, _ := state.Edit[model.MachineRow](tx, m.hostID)
+		row.Created = tx.Now()
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+
+		return delivery.InstallAll(tx, m.hostID)
+	})
+
+	clear(m.files)
+	s.settle()
+}
+
+func TestStoppedRolloutContinuesOnceItsCanarySucceeds(t *testing.T) {
+	for _, way := range []string{"apply", "retry", "apply with other edits"} {
+		t.Run(way, func(t *testing.T) {
+			s := newShop(t)
+			id := s.failOnce(s.p1, apply(set(prod, "v", "v2")).with("canary=p1"))
+			s.expectRepairs(apply(), "p1 retry", "p2 continue", "p3 continue")
+			again := map[string]request{
+				"apply":                  apply().with("canary=p1"),
+				"retry":                  control(id, "retry"),
+				"apply with other edits": apply(setTemplate("motd", "M2")),
+			}[way]
+
+			s.failOnce(s.p1, apply())
+			s.expectState(id, model.RolloutStopped)
+			s.expectFile("web", "T1 v1 w1", s.machines...)
+
+			s.do(again)
+			s.expectState(id, model.RolloutSucceeded)
+			s.expectFile("web", "T1 v2 w1", s.prodHosts()...)
+			s.expectRepairs(apply())
+		})
+	}
+}
+
+func TestOnlyARequestContinuesARollout(t *testing.T) {
+	s := newShop(t)
+	id := s.failOnce(s.p1, apply(set(prod, "v", "v2")).with("canary=p1"))
+	s.failOnce(s.p1, apply())
+	s.do(action("name:p1", "reapply", nil))
+	s.do(site())
+	s.do(apply().with("emergency=now"))
+	s.expectState(id, model.RolloutStopped)
+
+	s.do(apply())
+	s.expectState(id, model.RolloutSucceeded)
+}
+
+func TestApplyDoesNotSpreadAValueThatNoHostHasPassed(t *testing.T) {
+	for name, hide := range map[string]func(*shop){
+		"the canary still fails":    func(*shop) {},
+		"it has its own setting":    func(s *shop) { s.do(set(s.p1.path(), "v", "v1")) },
+		"it was rebuilt":            func(s *shop) { s.rebuild(s.p1) },
+		"it is offline":             func(s *shop) { s.setOffline(s.p1, true) },
+		"its machine was forgotten": func(s *shop) { s.do(action("name:p1", "forget", nil)) },
+	} {
+		for _, value := range []string{bad, sick} {
+			t.Run(name+"/"+value, func(t *testing.T) {
+				s := newShop(t)
+				s.do(apply(set(prod, "v", value), set(prod, "w", "w2")).with("canary=p1&check=true"))
+				hide(s)
+				s.tamper(s.p2, "web", "edited")
+				s.do(apply())
+				s.do(apply())
+				s.do(apply(set(prod, "w", "w3")))
+				s.expectNever(value, s.p2, s.p3)
+				s.expectFile("web", "T1 v1 w1", s.p2)
+			})
+		}
+	}
+}
+
+func TestRebuiltCanaryTriesTheCorrection(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(set(prod, "v", bad), set(prod, "w", "w2")).with("canary=p1"))
+	s.rebuild(s.p1)
+	s.do(apply(set(prod, "v", "v2")))
+	s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
+}
+
+func TestApplyDoesNotEndAPause(t *testing.T) {
+	s := newShop(t)
+	id := s.hold(apply(set(prod, "v", "v2")))
+	s.do(apply())
+	s.expectState(id, model.RolloutPaused)
+}
+
+func TestRepairKeepsTheRecordOfAFailure(t *testing.T) {
+	s := newShop(t)
+	id := s.failOnce(s.p1, apply(set(prod, "v", "v2")))
+	s.failOnce(s.p1, apply())
+	s.do(apply())
+	s.expectEvents(s.p1, "write /etc/web T1 v2 w1", "run reload-web")
+	s.expectUntouched(s.p2)
+	s.expectConflict(control(id, "retry"), "nothing to retry")
+	s.expectState(id, model.RolloutFailed)
+
+	changes := list[model.ChangeView](s.cluster, s.p1.path()+"/changes/?show_processed=true")
+	if got, want := changes[len(changes)-1].Description, "Apply site shop (attempt 3)"; got != want {
+		t.Errorf("the last change is %q, want %q", got, want)
+	}
+}
+
+func TestBrokenHostHoldsBackNeitherEditsNorOtherRepairs(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(set(s.p1.path(), "v", bad)))
+	s.tamper(s.p2, "web", "edited")
+	s.expectState(s.do(apply(setTemplate("motd", "M2")).with("batch=1")), model.RolloutSucceeded)
+	s.expectFile("web", "T1 v1 w1", s.p2)
+}
+
+func TestApplyWithdrawsACanceledRevision(t *testing.T) {
+	s := newShop(t)
+	s.do(control(s.do(apply(set(prod, "v", bad), updateRole("base", "*")).with("canary=p1")), "cancel"))
+	s.expectRepairs(apply(), "p1 retry", "p1 withdraw")
+	s.do(apply())
+	s.expectFile("web", "T1 v1 w1", s.machines...)
+	s.expectFile("motd", "M1", s.machines...)
+	s.expectStatus(s.p1, model.InSync)
+	s.expectRepairs(apply())
+}
+
+func TestApplyLeavesDeliberateDriftAlone(t *testing.T) {
+	const p1 = prod + "/hosts/p1"
+	for reason, exception := range map[string]request{
+		"waived": action("name:p1", "waive",
+			object{"resource": "applications/web/files/conf", "reason": "test", "for": "1h"}),
+		"report-only":    {"PUT", p1, object{"drift": "report-only"}},
+		"lacks a change": withoutHandlers(set(p1, "v", "unsent")),
+	} {
+		t.Run(reason, func(t *testing.T) {
+			s := newShop(t)
+			s.tamper(s.p1, "web", "edited")
+			s.tamper(s.p2, "web", "edited")
+			s.do(exception)
+			s.expectLeftAlone(s.expectRepairs(apply(), "p2 restore"), reason)
+			s.do(apply())
+			s.expectUntouched(s.p1)
+			s.expectEvents(s.p2, "write /etc/web T1 v1 w1", "run reload-web")
+		})
+	}
+}
+
+func TestApplyIgnoresApplicationsThatWereInstalledByHand(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(createApplication(application("db")), setTemplate("db", bad)))
+	s.do(install(s.p1, "db"))
+	s.tamper(s.p1, "db", "edited")
+	s.expectRepairs(apply())
+}
+
+func TestPlanLeavesLaterDriftAlone(t *testing.T) {
+	s := newShop(t)
+	clean := s.expectRepairs(apply())
+	s.tamper(s.p1, "web", "edited")
+	s.expectRepairs(apply().with("plan=" + clean.ID))
+
+	reviewed := apply().with("plan=" + s.expectRepairs(apply(), "p1 restore").ID)
+	s.tamper(s.p2, "web", "edited")
+	s.expectLeftAlone(s.expectRepairs(reviewed, "p1 restore"), "newer than the plan")
+	s.expectConflict(apply().with("plan="+clean.ID+model.PlanTimeSuffix(s.now())), "the plan has changed")
+	s.do(reviewed)
+	s.expectFile("web", "T1 v1 w1", s.p1)
+	s.expectUntouched(s.p2)
+}
+
+func TestRepairWaitsForTheWindowOnlyOnce(t *testing.T) {
+	s := newShop(t)
+	s.closeWindow()
+	s.tamper(s.p1, "web", "edited")
+	s.do(apply())
+	s.do(apply())
+	s.expectUntouched(s.p1)
+	if open := list[model.Rollout](s.cluster, org+"/rollouts/?state=open"); len(open) != 1 {
+		t.Errorf("%d rollouts are open, want 1", len(open))
+	}
+
+	s.openWindow()
+	s.expectFile("web", "T1 v1 w1", s.p1)
+}
+
+func TestRepairsNeedPermissionAndApproval(t *testing.T) {
+	s := newShop(t)
+	s.failOnce(s.s1, apply(set(org, "v", "v2")).with("canary=s1"))
+	s.tamper(s.p1, "motd", "edited")
+	s.tamper(s.s1, "motd", "edited")
+	s.join("dana", model.GroupAuthors, org)
+	s.join("dana", model.GroupDeployers, staging)
+	s.join("pat", model.GroupDeployers, org)
+	restore := s.as("dana")
+	s.do(apply())
+	restore()
+	s.expectFile("motd", "M1", s.s1)
+	s.expectUntouched(s.prodHosts()...)
+
+	s.do(request{"PUT", prod, object{"gates": object{"approvalAbove": 0}}})
+	stored := s.propose("pat", apply())
+	s.expectUntouched(s.prodHosts()...)
+	s.tamper(s.p2, "motd", "edited")
+	s.approve("admin", stored)
+	s.expectFile("web", "T1 v2 w1", s.machines...)
+	s.expectFile("motd", "M1", s.p1)
+	s.expectFile("motd", "edited", s.p2)
+}
+
+func TestOnlyAPromotionRepairsItsEnvironment(t *testing.T) {
+	s := newStagedShop(t)
+	s.failOnce(s.s1, apply(set(org, "v", "v2")))
+	s.expectConflict(promote(prod), "has failed on")
+	s.do(apply())
+	s.failOnce(s.p1, promote(prod).with("canary=p1"))
+	s.tamper(s.p2, "motd", "edited")
+	s.expectLeftAlone(s.expectRepairs(apply()), "muster promote")
+
+	s.do(promote(prod))
+	s.expectFile("web", "T1 v2 w1", s.machines...)
+	s.expectFile("motd", "M1", s.p2)
+}
+
+func TestApplyRepeatsNeitherAnInterruptedScriptNorAMigration(t *testing.T) {
+	for reason, edit := range map[string]request{
+		"--skip-interrupted": motdWith("x", interrupted),
+		"command with once":  replaceApplication(withMigration(application("motd"), "x")),
+	} {
+		t.Run(reason, func(t *testing.T) {
+			s := newShop(t)
+			s.do(apply(edit, set(org, "x", bad), set(org, "unread", "1")).with("canary=p1"))
+			s.forget()
+			s.expectLeftAlone(s.expectRepairs(apply()), reason)
+			s.do(apply())
+			s.do(apply(set(org, "unread", "2")))
+			s.expectUntouched(s.machines...)
+		})
+	}
+}
+
+func TestNewVersionOfAnInterruptedScriptDoesNotHideItsFailure(t *testing.T) {
+	s := newShop(t)
+	s.do(apply(motdWith("x", interrupted), set(org, "x", "x1")).with("canary=p1"))
+	s.expectState(s.do(apply(motdWith("x", "faster"))), model.RolloutStopped)
+	s.expectUntouched(s.p2)
+}
+
+func TestSomeEditsOfARevertedPromotionReturnAfterAReview(t *testing.T) {
+	s := newStagedShop(t)
+	s.do(apply(set(org, "w", "good")))
+	s.do(apply(set(org, "v", "slow")))
+	s.do(control(s.do(promote(prod)), "revert"))
+	s.expectConflict(promote(prod).with("dry_run=true"), "--override")
+
+	s.do(apply(set(org, "v", "v1")))
+	s.expectConflict(promote(prod), "--plan")
+	plan := s.expectRepairs(promote(prod))
+	if got := fmt.Sprint(plan.Warnings); !strings.Contains(got, "restore setting w") {
+		t.Errorf("the plan warns of %s, want the setting w", got)
+	}
+
+	s.do(promote(prod).with("plan=" + plan.ID))
+	s.expectFile("web", "T1 v1 good", s.machines...)
+}
