@@ -76,7 +76,7 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		want, elsewhere      []string
 	}{
 		{dialogs, "const actions = {", "\n};", `(?m)^  "?([a-z-]+)"?: \{`, names,
-			[]string{"configure", "unset", "service", "package", "revoke"}},
+			[]string{"unset", "service", "package", "revoke"}},
 		{dialogs, "const powerVerbs = [", "];", `value: "(\w+)"`, power, nil},
 		{"../docs/reference/api-contract.md", "| action | fields", "\n*", "(?m)(?:^  \\||[,;]) `([a-z-]+)`", names, nil},
 	} {

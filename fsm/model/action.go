@@ -59,10 +59,6 @@ func (a *HostAction) Subjects() (all []string) {
 		return []string{"setting/" + a.Application + "/" + a.Key}
 	case "install", "remove":
 		return []string{"application/" + a.Application}
-	case "configure":
-		for _, s := range a.Services {
-			all = append(all, "service/"+a.Application+"/"+s.Name)
-		}
 	case "service":
 		if a.Verb == "enable" || a.Verb == "disable" {
 			return []string{"service/" + a.Application + "/" + a.Name}

@@ -158,7 +158,9 @@ func (s hostSubjects) addContext(r state.Reader, c state.RowChange[model.Context
 		return
 	}
 
-	s.add(ctx.HostID, model.HostAction{Action: "configure", Application: app, Services: switchedServices(c.Old, c.New)})
+	for _, service := range switchedServices(c.Old, c.New) {
+		s.add(ctx.HostID, model.HostAction{Action: "service", Verb: "enable", Application: app, Name: service.Name})
+	}
 }
 
 // addHost records the differences in a host's environment, pause and labels.

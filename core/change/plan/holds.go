@@ -43,7 +43,7 @@ func (s step) holdReason(obstacle error) string {
 	draft := s.draft()
 	if released := cmp.Or(draft.FirstRelease(), s.firstDropped(expanded)); released != "" {
 		return fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
-			"keep it with a setting, or accept that with muster host service configure --force", what, names, released)
+			"keep it with a setting, or accept that with muster host reapply HOST APPLICATION --force", what, names, released)
 	}
 
 	if obstacle != nil && len(draft.Tasks) > 0 {

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -242,10 +241,6 @@ func (t *target) stillHas(action *model.HostAction) bool {
 		}
 
 		return bytes.Equal(model.ToJSON(current.Value), model.ToJSON(action.Value))
-	case "configure":
-		return slices.EqualFunc(t.context().Services, action.Services, func(x, y model.ServiceSwitch) bool {
-			return reflect.DeepEqual(x, y)
-		})
 	case "move":
 		return environmentName(t.tx, t.host.EnvID()) == action.Environment
 	case "label":
@@ -305,14 +300,6 @@ func (t *target) remove() error {
 
 	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application,
 		delivery.Trigger{Handlers: true, Purge: t.Purge})
-}
-
-func (t *target) configure() error {
-	t.undo = &model.HostAction{Action: "configure", Application: t.Application, Services: t.context().Services}
-	patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, t.Services...)})
-	_, err := orchestrate.UpdateContext(t.tx, t.host.OrgID, t.host.ID, t.Application,
-		patch, delivery.Trigger{Handlers: true})
-	return err
 }
 
 // set implements the actions "set" and "unset" for a setting of the host or of one of its applications, and records the

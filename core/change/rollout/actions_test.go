@@ -3,7 +3,6 @@ package rollout_test
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/rollout"
 	"github.com/muster-hq/muster/core/coretest"
@@ -114,11 +113,6 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 		{`"action": "set", "key": "limits", "value": {"b": "<", "a": 1.0}`,
 			s.PutSetting(s.Owner(model.LevelHost, h), "limits", "2")},
 		{`"action": "label", "labels": {"tier": "web"}`, s.UpdateHost(h, `{"labels": {"tier": "db"}}`)},
-		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`,
-			func(tx *state.Tx) error {
-				return coretest.Err(orchestrate.UpdateContext(tx, s.Org, h, "web",
-					[]byte(`{"services": []}`), delivery.Trigger{Handlers: true}))
-			}},
 	} {
 		id := s.Act(waves{}, c.fields)
 		s.Settle()

@@ -173,12 +173,6 @@ func editActions() []Action {
 		run:        (*target).remove,
 		reversible: true,
 	}, {
-		ActionDefinition: edit("configure", "Enable or disable the services of an application", application, services),
-		Routes:           []Route{{Name: "host.applications.update", Edit: true}},
-		title:            "Configure the services of {application}",
-		run:              (*target).configure,
-		reversible:       true,
-	}, {
 		ActionDefinition: edit("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")),
 			optional("application", ownerHelp)),
 		Routes:     []Route{{Name: "settings.bulk", Edit: true, Shared: true}},

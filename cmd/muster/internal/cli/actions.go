@@ -51,7 +51,7 @@ var hostActionDefinitions = sync.OnceValue(rollout.Actions)
 // if the arguments are invalid.
 func readArguments(s *session, a *model.HostAction) (err error) {
 	switch a.Action {
-	case "install", "configure":
+	case "install":
 		return contextAction(s, a)
 	case "set":
 		return settingAction(s, a)
@@ -97,15 +97,6 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 }
 
 func contextAction(s *session, a *model.HostAction) error {
-	if a.Action == "configure" && s.on("force") {
-		return usagef("--force works on only one host: specify the host instead of --selector")
-	}
-
-	if a.Action == "configure" && s.text("file") == "" {
-		return usagef("the list of services is missing: pass -f FILE, with content such as services: [{name: nginx, " +
-			"enabled: true}]")
-	}
-
 	doc, err := s.readDocument("host.applications.create")
 	if err != nil {
 		return err
@@ -177,7 +168,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 		op.Query.Set(spec.ParamPlan, plan.ID)
 	}
 
-	if slices.Contains([]string{"set", "unset", "install", "remove", "configure", "label", "move"}, action) {
+	if slices.Contains([]string{"set", "unset", "install", "remove", "label", "move"}, action) {
 		s.edit = &selectionEdit{org: op.Params["org"], selector: req.Q, action: action, plan: plan}
 	}
 

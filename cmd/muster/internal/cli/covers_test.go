@@ -244,7 +244,7 @@ func hostLines(lines map[string]string, file string) {
 		"host.applications.list":             "app list --host h",
 		"host.applications.create":           "app install a h",
 		"host.applications.show":             "app show a --host h",
-		"host.applications.update":           "host service configure h a -f " + file,
+		"host.applications.update":           "host reapply h a --force",
 		"host.applications.delete":           "app uninstall a h",
 		"host.applications.files.show":       "app render a f --host h",
 		"host.applications.handler.run":      "app run-handler a x h",

@@ -131,7 +131,8 @@ compatibility: [{type: debian, version: "12"}]`) + " --detach")
 		"setting set k v --host web2 --distribution os --env Dev --detach",
 		"role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}") + " --detach",
 		"api POST organizations/{org}/jobs/ -f " + sh.file("j.yaml", "{name: j, action: STOP_HOST}"),
-		"host service configure web2 web --env Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]") + " --detach",
+		"api PUT organizations/{org}/environments/Dev/hosts/web2/applications/web -f " +
+			sh.file("c.yaml", "services: [{name: nginx}]"),
 		"api PUT organizations/{org}/webhooks/hook -f " +
 			sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
 		"workflow create p -f " + sh.file("p.yaml", "stages: [{name: s/t, webhook: hook}]"),

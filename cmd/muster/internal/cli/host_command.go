@@ -127,6 +127,7 @@ restore only the resources that have drifted, use muster drift reapply.`,
 				variants: []command{
 					packageVariant("host.applications.packages.install", "reapply HOST", "install only this `PACKAGE` of the "+
 						"application in --app"),
+					reapplyWithNewFactsVariant(),
 				},
 			},
 		},
@@ -336,6 +337,23 @@ func reapplyHost(s *session) error {
 	}
 
 	return command{route: "host.applications.files.update", waits: waitsForHost}.call(s)
+}
+
+// reapplyWithNewFactsVariant declares "muster host reapply --force".
+func reapplyWithNewFactsVariant() command {
+	return command{
+		when:  "force",
+		use:   "reapply HOST APPLICATION",
+		route: "host.applications.update",
+		waits: waitsForHost,
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("force", false, "apply APPLICATION with the latest facts, even if that removes resources")
+		},
+		request: func(_ *session, op *client.Op) error {
+			op.Body = struct{}{}
+			return nil
+		},
+	}
 }
 
 // reappliedFile returns the id of the file in the arguments of host reapply, "" if they name none.
