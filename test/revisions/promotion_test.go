@@ -38,6 +38,13 @@ func (s *shop) commit(r request) int {
 	return number
 }
 
+func (s *shop) expectNothingToPromote() {
+	s.t.Helper()
+	if got := s.try(promote(prod)); !got.isSuccess() || got.header.Get(spec.HeaderRevision) != "" {
+		s.t.Fatalf("got %d %.300s, want a success without a revision", got.status, got.body)
+	}
+}
+
 func override(number int) string { return fmt.Sprint("override=", number) }
 
 // track returns the document of an environment's track.
@@ -214,7 +221,7 @@ func TestChangesPassThroughAChainOfEnvironments(t *testing.T) {
 	edit := s.commit(site(setTemplate("web", "T2 ${x}"), set(prod, "x", "prod"), set(prod, "w", "w2")))
 	s.expectFile("web", "T2 x0", dev)
 	s.expectWaiting("Staging", edit)
-	s.expectConflict(promote(prod), "nothing to promote")
+	s.expectNothingToPromote()
 	s.expectUntouched(s.s1, s.p1)
 
 	promotion := s.commit(promote(staging))
@@ -295,7 +302,7 @@ func TestCanceledSettingOfProdDoesNotReturnWithALaterCancel(t *testing.T) {
 			s.do(control(ids[0], "cancel"))
 			s.do(control(ids[1], "cancel"))
 			s.expectSetting(prod, "v", "v2")
-			s.expectConflict(promote(prod), "nothing to promote")
+			s.expectNothingToPromote()
 		})
 	}
 }

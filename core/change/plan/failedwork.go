@@ -71,10 +71,13 @@ func DecisionReason(r state.Reader, change *model.Change) string {
 	host, _ := state.Get[model.HostRow](r, change.HostID) // its changes are deleted with it
 	retry := fmt.Sprintf("muster rollout retry --host %s --change %d",
 		model.ShellWord(lookup.HostPath(r, host)), change.OrderNum)
+	ro, hasRollout := state.Get[model.RolloutRow](r, change.Rollout)
 	switch failed := FailedTask(change); {
 	case slices.ContainsFunc(change.Tasks, isUncertain):
 		return "nobody knows what an interrupted action has done: find out, and then run " + retry +
 			", with --skip-interrupted if it has finished"
+	case hasRollout && (ro.Outcome == model.RolloutCanceled || ro.Outcome == model.RolloutReverted):
+		// The command can only run again if a user repeats the canceled edit, which is a decision.
 	case failed.Once && failed.Verb == verbAct && failed.Attempted():
 		return "a command with once has failed, and may have done a part of its work: correct it, or run " + retry
 	}

@@ -125,7 +125,8 @@ func (p Promotion) checkEndsAt(r state.Reader, index *Index, track *model.TrackR
 }
 
 // CheckKeepsHotfixes returns a Conflict error if the promotion changes something that a hotfix has changed, unless
-// it delivers the merge of that hotfix or override has its number. source is the name of the environment that it copies.
+// it delivers the merge of that hotfix or override has its number. source is the name of the environment that it
+// copies.
 func (p Promotion) CheckKeepsHotfixes(r state.Reader, source string, override []int) error {
 	index := NewIndex(state.Committed(r), p.Diff.OrgID)
 	for _, hotfix := range p.Hotfixes {

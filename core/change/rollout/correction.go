@@ -34,8 +34,8 @@ func (s status) isRepaired(r state.Reader, row *model.RolloutHostRow) bool {
 		(s.isReleased() && brokenServiceReason(r, row) == "" && slices.ContainsFunc(repairsOf(r, row), isUntested))
 }
 
-// hasTarget reports whether a host has a machine whose view includes the rollout's revisions. A rebuilt host has lost the
-// unreleased ones.
+// hasTarget reports whether a host has a machine whose view includes the rollout's revisions. A rebuilt host has lost
+// the unreleased ones.
 func (s status) hasTarget(r state.Reader, row *model.RolloutHostRow) bool {
 	hasRevisions := !s.Unreleased || slices.Contains(revision.PositionOf(r, row.HostID), s.ID)
 	return hasRevisions && delivery.HasMachine(r, row.HostID)
@@ -100,8 +100,8 @@ func (s status) hasRecovered(r state.Reader) bool {
 		!slices.ContainsFunc(passed, func(row *model.RolloutHostRow) bool { return hasWorkaround(r, row) })
 }
 
-// hasWorkaround reports whether someone has edited a host's own settings by hand after its change in a rollout. They may
-// hide the value that has failed.
+// hasWorkaround reports whether someone has edited a host's own settings by hand after its change in a rollout. They
+// may hide the value that has failed.
 func hasWorkaround(r state.Reader, row *model.RolloutHostRow) bool {
 	isOwn := func(owner model.Owner) bool {
 		return owner.Level == model.LevelHost || owner.Level == model.LevelContext

@@ -29,8 +29,8 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 		}
 
 		for _, change := range unsettledChanges(r, host.ID) {
-			earlier, ok := state.Get[model.RolloutRow](r, change.Rollout)
-			if !ok || earlier.ID == s.ID || len(earlier.Revisions) == 0 {
+			earlier := revisionsRolloutOf(r, change)
+			if earlier == nil || earlier.ID == s.ID {
 				continue
 			}
 
@@ -47,6 +47,17 @@ func (s status) checkPredecessors(r state.Reader, env *model.EnvironmentRow, ove
 			return model.Errorf(model.Conflict, "revision %d %s on %s/%s, and this promotion changes roles that come "+
 				"after that host: see muster rollout show %s. To promote anyway, add --override %[1]d",
 				number, problem, env.Name, host.Name, earlier.ID)
+		}
+	}
+
+	return nil
+}
+
+// revisionsRolloutOf returns the rollout of the revisions that a change delivers, or retries. It may return nil.
+func revisionsRolloutOf(r state.Reader, change *model.Change) *model.RolloutRow {
+	for ok := true; ok; change, ok = state.Get[model.Change](r, change.Retries) {
+		if ro, exists := state.Get[model.RolloutRow](r, change.Rollout); exists && len(ro.Revisions) > 0 {
+			return ro
 		}
 	}
 

@@ -9,7 +9,6 @@ import (
 	"github.com/muster-hq/muster/core/change/orchestrate"
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/document"
-	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -119,13 +118,14 @@ func (s status) problemIn(r state.Reader, env *model.EnvironmentRow, passed map[
 	return problem
 }
 
-// hasPassedLater reports whether a host that has failed a rollout has succeeded with the same revisions, or is in passed.
+// hasPassedLater reports whether a host that has failed a rollout has succeeded with the same revisions, or is in
+// passed.
 func (s status) hasPassedLater(r state.Reader, row *model.RolloutHostRow, passed map[string]bool) bool {
 	if passed[row.HostID] {
 		return !hasFailures(r, row.HostID)
 	}
 
-	return s.isObsolete(r, row) && agents.FirstOpen(r, row.HostID) == nil && !hasWorkaround(r, row)
+	return s.isObsolete(r, row) && len(repairsOf(r, row)) > 0 && len(correctionsOf(r, row)) == 0
 }
 
 // ReturnTo restores the state that a track had released at a time, and returns the rollout that delivers it. It cancels

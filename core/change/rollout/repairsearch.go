@@ -45,8 +45,8 @@ type Repairs struct {
 	underWay []*model.RolloutRow   // open rollouts of earlier repairs
 }
 
-// FindRepairs looks for failed work, stopped rollouts, canceled revisions and reported drift. It writes nothing and asks
-// no agent. v.State must include the request's edits.
+// FindRepairs looks for failed work, stopped rollouts, canceled revisions and reported drift. It writes nothing and
+// asks no agent. v.State must include the request's edits.
 func FindRepairs(v Viewer, req RepairRequest) Repairs {
 	p := Repairs{RepairRequest: req, Viewer: v, work: map[string]hostRepair{}, retrying: map[string]bool{}}
 	for _, ro := range mayBeOpen(v.State, v.OrgID) {

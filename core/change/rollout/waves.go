@@ -175,7 +175,8 @@ func (w World) nextWave(r state.Reader, s status) step {
 	return w.startWave(r, s, onlyRetries)
 }
 
-// stopOrContinue returns the step that stops a rollout between two waves, or that leads out of a stop, or the zero step.
+// stopOrContinue returns the step that stops a rollout between two waves, or that leads out of a stop, or the zero
+// step.
 func (s status) stopOrContinue(r state.Reader, stopReason string) step {
 	ro := *s.RolloutRow
 	if repaired := s.where(func(row *model.RolloutHostRow) bool { return s.isRepaired(r, row) }); len(repaired) > 0 {
