@@ -432,7 +432,7 @@ func (ex *execution) result() wire.Result {
 	size := 0
 	for i, s := range ex.results {
 		outcomes[i] = byte(wire.OutcomeOf(s))
-		if (s.Error == "" && len(s.Output) == 0) || s.Status == wire.StatusSkipped {
+		if (s.Error == "" && len(s.Output) == 0 && !s.DownloadFailed) || s.Status == wire.StatusSkipped {
 			continue
 		}
 
@@ -734,6 +734,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 func fail(r *wire.StepResult, err error) {
 	r.Status = wire.StatusError
 	r.Error = err.Error()
+	r.DownloadFailed = resource.IsDownloadError(err)
 	var exit *resource.ExitError
 	if errors.As(err, &exit) && exit.Stderr == "" {
 		r.Error = fmt.Sprintf("exited with status %d", exit.Code)

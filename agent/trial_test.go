@@ -2,8 +2,13 @@ package agent
 
 import (
 	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
 	"testing"
 
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -37,5 +42,20 @@ func TestOnlyARetriedCommandAtTheEndOfItsApplicationSparesARiskyOrder(t *testing
 		if reason := ex.failureReason(); (reason == "") != c.isKept {
 			t.Errorf("%s: the reason to undo the order is %q", name, reason)
 		}
+	}
+}
+
+func TestFailedDownloadIsReportedAfterItsOrderIsUndone(t *testing.T) {
+	ex := &execution{
+		a:       &Agent{log: slog.New(slog.DiscardHandler)},
+		trial:   &risky.Trial{},
+		results: []wire.StepResult{{Status: wire.StatusOK}, {Step: 1}},
+	}
+
+	fail(&ex.results[1], fmt.Errorf("package shop: %w", resource.DownloadError(io.ErrUnexpectedEOF)))
+	ex.markUndone()
+	result := ex.result()
+	if steps := result.StepResults(); steps[0].DownloadFailed || !steps[1].DownloadFailed {
+		t.Errorf("the results are %+v, want a failed download in the second", steps)
 	}
 }

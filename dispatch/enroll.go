@@ -221,6 +221,8 @@ func stepOutcome(r wire.StepResult) agents.StepOutcome {
 		Error:       r.Error,
 		Changed:     r.Changed,
 		Output:      outputText(r.Output),
+
+		DownloadFailed: r.DownloadFailed,
 	}
 }
 

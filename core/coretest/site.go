@@ -36,6 +36,8 @@ type Site struct {
 	Names   []string          // names of the hosts, which their agents share
 	IDs     map[string]string // host IDs by name
 	Failing []string          // hosts on which the last task of each change fails, as it does after a file with "broken"
+	// Fail, if it is set, edits the outcomes of each change that fails.
+	Fail func(outcomes []agents.StepOutcome)
 
 	files  map[string][]string // the contents that each host was sent
 	waves  []int               // how many hosts were at work together
@@ -153,6 +155,10 @@ func (s *Site) carryOut(tx *state.Tx, name string) error {
 	if fails {
 		last.OK = false
 		last.Error = "nginx does not start"
+	}
+
+	if fails && s.Fail != nil {
+		s.Fail(outcomes)
 	}
 
 	return agents.RecordResult(tx, name, o.ID, outcomes)

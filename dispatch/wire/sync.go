@@ -125,6 +125,7 @@ func (r *Result) StepResults() []StepResult {
 		if d, has := details[i]; has {
 			s.Error = d.Error
 			s.Output = d.Output
+			s.DownloadFailed = d.DownloadFailed
 		}
 
 		out = append(out, s)

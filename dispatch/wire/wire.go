@@ -183,6 +183,8 @@ type StepResult struct {
 	Error   string          `json:"error,omitempty"`
 	Changed bool            `json:"changed,omitempty"`
 	Output  json.RawMessage `json:"output,omitempty"` // of VerbAct
+	// DownloadFailed is set if the step has failed in a download, even if its order was then undone.
+	DownloadFailed bool `json:"downloadFailed,omitempty"`
 }
 
 // StepTime says when a step ran, in Unix milliseconds.

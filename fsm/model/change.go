@@ -158,10 +158,12 @@ type Change struct {
 	Ended         time.Time  `json:"ended,omitzero"`
 	Times         []TaskTime `json:"times,omitempty"` // timing of the first tasks that changed something or failed
 
-	// RetryAt is when the leader retries the change, if it has failed in a command with retry. Otherwise it is zero.
+	// RetryAt is when the leader retries the change, or zero. See NextRetry.
 	RetryAt time.Time `json:"retryAt,omitzero"`
 	// AutoRetry is n if the change is the nth automatic retry in a row, and otherwise 0.
 	AutoRetry int `json:"autoRetry,omitempty"`
+	// FailedDownload is the number of the task that has failed because it couldn't download something, or nil.
+	FailedDownload *int `json:"failedDownload,omitempty"`
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`

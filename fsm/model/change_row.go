@@ -114,7 +114,7 @@ type ChangeView struct {
 	Tasks    []TaskView `json:"tasks"`              // the tasks, in the order in which they run
 	// Abridged is true in long lists, where only the first failed task and the first pending task are included.
 	Abridged bool `json:"abridged,omitempty"`
-	// RetryAt is the earliest time of its automatic retry, if it has failed in a command with retry.
+	// RetryAt is the earliest time of its automatic retry, if it has failed in a download or a command with retry.
 	RetryAt string `json:"retryAt,omitempty"`
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -180,4 +181,14 @@ func TestSecretInURLStaysOutOfArguments(t *testing.T) {
 		`"_secret":{"attributes":["source"]}`)
 	_, err = resource.Apply(t.Context(), New(m, d.Path+"/state"), d.ID, []byte(d.Expand(attributes)))
 	d.Must(err)
+}
+
+func TestWrongChecksumIsNotAFailedDownload(t *testing.T) {
+	d := start(t)
+	server := httptest.NewServer(http.FileServer(http.Dir(d.Path)))
+	defer server.Close()
+
+	checksum := `"checksum":"sha256:` + strings.Repeat("0", 64) + `"`
+	d.FailsInDownload(want(server.URL+"/missing", checksum), true)
+	d.FailsInDownload(want(server.URL+"/1", checksum), false)
 }

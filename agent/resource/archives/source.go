@@ -97,7 +97,12 @@ func (c *Type) obtain(ctx context.Context, s store, a resourcetype.Archive, chec
 	}
 
 	if a.Remote() {
-		return c.download(ctx, a, storeVerified)
+		err := c.download(ctx, a, storeVerified)
+		if errors.As(err, new(*resource.ExitError)) {
+			return resource.DownloadError(err)
+		}
+
+		return err
 	}
 
 	f, _, err := c.sys.OpenContent(a.Source)

@@ -187,6 +187,10 @@ func (c *Type) pull(ctx context.Context, name string, want *resourcetype.Contain
 
 	command.Argv = append(command.Argv, "--", "docker://"+source)
 	out, err := c.runCommand(ctx, command)
+	if errors.As(err, new(*resource.ExitError)) {
+		err = resource.DownloadError(err)
+	}
+
 	if err != nil {
 		return "", fmt.Errorf("pull %s: %w", name, err)
 	}

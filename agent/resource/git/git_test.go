@@ -258,3 +258,14 @@ func FuzzStatus(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyAnUnreachableRepositoryIsAFailedDownload(t *testing.T) {
+	d := start(t)
+	d.FailsInDownload(from("$D/gone", "main"), true)
+	d.FailsInDownload(at("no-such-branch"), false)
+
+	d.Sh("git clone -q origin lib; cd origin; git submodule -q add ../lib; git commit -qm 3; mv ../lib ../away")
+	d.FailsInDownload(at("main", `"submodules":true`), true)
+	d.Sh("mv away lib")
+	d.Apply(at("main", `"submodules":true`))
+}

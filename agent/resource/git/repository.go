@@ -117,15 +117,29 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	case err != nil:
 		return "", err
 	case result.ExitCode != 0:
-		return "", fmt.Errorf("git %s %w", args[0], &resource.ExitError{
-			Code:   result.ExitCode,
-			Stderr: fmt.Sprintf("%.1000s", redact(result.Stderr)),
-		})
+		return "", exitError(args[0], result)
 	case result.Truncated:
 		return "", fmt.Errorf("git %s printed more than %d MiB", args[0], maxOutput>>20)
 	}
 
 	return strings.TrimSuffix(result.Stdout, "\n"), nil
+}
+
+// exitError returns the error for a subcommand that has failed.
+func exitError(subcommand string, result sys.Result) error {
+	err := fmt.Errorf("git %s %w", subcommand, &resource.ExitError{
+		Code:   result.ExitCode,
+		Stderr: fmt.Sprintf("%.1000s", redact(result.Stderr)),
+	})
+
+	// Updating submodules both fetches and checks out, so only the message says which has failed.
+	lacksSubmodule := strings.Contains(result.Stderr, "Failed to clone") ||
+		strings.Contains(result.Stderr, "Unable to fetch")
+	if subcommand == "ls-remote" || subcommand == "fetch" || lacksSubmodule {
+		return resource.DownloadError(err)
+	}
+
+	return err
 }
 
 // lookup is like git, but returns "" and no error for exit status 1, by which the subcommand reports that it found

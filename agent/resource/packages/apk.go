@@ -242,8 +242,13 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 		}
 	}
 
-	// These messages suggest an outdated index, so the caller refreshes it and retries.
-	return outdatedIf(err, "apk update", "No such file", "404")
+	// A package's script can also miss a file, so that message only suggests an outdated index.
+	err = unfetchedIf(err, "apk update", "404", "HTTP 5", "try again later", "network error", "could not connect", "DNS")
+	if isNotAvailable(err) {
+		return err
+	}
+
+	return outdatedIf(err, "No such file")
 }
 
 func (p apk) dependencies(_ context.Context, names []string) ([]string, error) {

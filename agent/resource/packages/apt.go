@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
@@ -193,7 +194,7 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	case r.ExitCode == 0:
 		return nil
 	case strings.Contains(r.Stderr, "E: Failed to fetch"):
-		return &notAvailableError{"apt-get failed: " + apt.ErrorText(r)}
+		return resource.DownloadError(&notAvailableError{"apt-get failed: " + apt.ErrorText(r)})
 	}
 
 	return fmt.Errorf("apt-get failed: %s", apt.ErrorText(r))

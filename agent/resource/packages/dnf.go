@@ -205,7 +205,7 @@ func (p dnf) commit(ctx context.Context, t transaction) error {
 	}
 
 	_, err = pkgmgr.Change(ctx, p.sys, append(p.command("-y"), p.arguments(withArchitectures(t, installed))...)...)
-	return outdatedIf(err, "Error downloading", "Failed to download", "Error opening", "incorrect checksum")
+	return unfetchedIf(err, "Error downloading", "Failed to download", "Error opening", "incorrect checksum")
 }
 
 func (p dnf) dependencies(ctx context.Context, names []string) ([]string, error) {

@@ -31,11 +31,17 @@ type scripted struct {
 	debian
 	answers map[string]sys.Result
 	ran     []string
+	// install, if it is set, answers the command that installs a package.
+	install func() sys.Result
 }
 
 func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 	line := strings.Join(c.Argv, " ")
 	s.ran = append(s.ran, line)
+	if s.install != nil && strings.Contains(line, "--no-remove") {
+		return s.install(), nil
+	}
+
 	for prefix, r := range s.answers {
 		if strings.HasPrefix(line, prefix) {
 			return r, nil
@@ -183,4 +189,28 @@ func (b *blocking) Run(context.Context, sys.Command) (sys.Result, error) {
 	b.entered <- struct{}{}
 	<-b.leave
 	return sys.Result{Stdout: "x\tinstalled\t1\tall\t\tinstall\n"}, nil
+}
+
+func TestOnlyAnUnreachableMirrorIsAFailedDownload(t *testing.T) {
+	listed := sys.Result{Stdout: " x | 1 | file:/srv ./ Packages\n"}
+	down := sys.Result{ExitCode: 100, Stderr: "E: Failed to fetch http://mirror/x  503  Service Unavailable\n"}
+	for name, c := range map[string]struct {
+		index, update, install sys.Result
+		want                   bool
+	}{
+		"the package can't be fetched": {index: listed, install: down, want: true},
+		"the index can't be fetched":   {update: down, want: true},
+		"the package doesn't exist":    {},
+		"its script fails":             {index: listed, install: sys.Result{ExitCode: 100}},
+	} {
+		s := &scripted{
+			answers: map[string]sys.Result{"dpkg-query": {}, "apt-cache": c.index, "apt-get": c.update},
+			install: func() sys.Result { return c.install },
+		}
+
+		_, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil)
+		if err == nil || resource.IsDownloadError(err) != c.want {
+			t.Errorf("%s: Apply = %v, want an error for which IsDownloadError is %t", name, err, c.want)
+		}
+	}
 }

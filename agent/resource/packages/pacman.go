@@ -357,7 +357,7 @@ func (p pacman) commit(ctx context.Context, t transaction) error {
 		return nil
 	}
 
-	return outdatedIf(p.runTransaction(ctx, t), "failed retrieving file", "failed to retrieve")
+	return unfetchedIf(p.runTransaction(ctx, t), "failed retrieving file", "failed to retrieve")
 }
 
 func (p pacman) runTransaction(ctx context.Context, t transaction) error {

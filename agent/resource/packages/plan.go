@@ -195,7 +195,7 @@ func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
 
 	updateErr := m.refresh(ctx)
 	if err = m.change(ctx, id, w); isNotAvailable(err) && updateErr != nil {
-		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
+		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, resource.DownloadError(updateErr))
 	}
 
 	return err

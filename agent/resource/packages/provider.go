@@ -261,6 +261,17 @@ func outdatedIf(err error, texts ...string) error {
 	return err
 }
 
+// unfetchedIf is like outdatedIf, for a tool's signs that it couldn't download a package. Either the index is outdated,
+// or the mirror is down.
+func unfetchedIf(err error, texts ...string) error {
+	err = outdatedIf(err, texts...)
+	if isNotAvailable(err) {
+		return resource.DownloadError(err)
+	}
+
+	return err
+}
+
 // States of a package, in dpkg's words.
 const (
 	fullyInstalled = "installed"

@@ -191,11 +191,15 @@ func (p zypper) simulate(ctx context.Context, t transaction) (removed []string, 
 		}
 	}
 
-	return sorted(removed), outdatedIf(err, "not found on medium", "not found by its alias") // a dry run downloads
+	return sorted(removed), outdatedIf(zypperUnfetched(err), "not found by its alias") // a dry run downloads
 }
 
 func (p zypper) commit(ctx context.Context, t transaction) error {
-	return outdatedIf(p.change(ctx, append([]string{"--no-refresh"}, p.arguments(t)...)...), "not found on medium")
+	return zypperUnfetched(p.change(ctx, append([]string{"--no-refresh"}, p.arguments(t)...)...))
+}
+
+func zypperUnfetched(err error) error {
+	return unfetchedIf(err, "not found on medium", "Download (curl) error", "Timeout exceeded", "is temporarily")
 }
 
 func (p zypper) dependencies(ctx context.Context, names []string) ([]string, error) {

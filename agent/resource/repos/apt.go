@@ -122,7 +122,7 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 			"name the file of its key before the URL, as [signed-by=/etc/apt/keyrings/NAME.asc]: %w", err)
 	}
 
-	return fmt.Errorf("it is not added, because apt cannot use it: %w", err)
+	return fmt.Errorf("it is not added, because apt cannot use it: %w", resource.DownloadError(err))
 }
 
 func (p aptSources) record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error) {

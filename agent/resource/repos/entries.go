@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/resourcetype/aptsource"
 	"github.com/muster-hq/muster/internal/resourcetype/pkgname"
 )
@@ -250,6 +251,10 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 
 	entry := e.render(id, s, comments)
 	if err := e.try(ctx, id, entry, dir); err != nil {
+		if !aboutSignature().MatchString(err.Error()) {
+			err = resource.DownloadError(err)
+		}
+
 		return fmt.Errorf(
 			"it is not added, because %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w",
 			e.manager, err)
@@ -341,3 +346,6 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 
 	return plan, nil
 }
+
+// aboutSignature matches the errors of package managers about an index that has arrived, but can't be trusted.
+var aboutSignature = pattern.Lazy(`(?i)signature|unsigned|untrusted`)

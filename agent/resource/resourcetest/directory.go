@@ -87,6 +87,15 @@ func (d *Directory) Refuses(want, text string) string {
 	return err.Error()
 }
 
+// FailsInDownload checks that Apply fails, and whether it blames a download.
+func (d *Directory) FailsInDownload(want string, isDownload bool) {
+	d.T.Helper()
+	_, err := d.Type.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))
+	if err == nil || resource.IsDownloadError(err) != isDownload {
+		d.T.Fatalf("Apply(%s) = %v, want an error for which IsDownloadError is %t", want, err, isDownload)
+	}
+}
+
 // Observes checks the JSON of what Check observes, which is null if nothing differs.
 func (d *Directory) Observes(want, observed string) {
 	d.T.Helper()

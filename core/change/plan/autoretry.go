@@ -31,8 +31,8 @@ func AwaitsRetry(r state.Reader, change *model.Change) bool {
 		return false
 	}
 
-	command, _ := lookup.WithTasks(r, change).RetriedCommand()
-	return command != nil && ownsFailure(r, change)(command)
+	failed := lookup.WithTasks(r, change).NextRetry().Task
+	return failed != nil && ownsFailure(r, change)(failed)
 }
 
 // RetryTime returns the formatted time of a change's automatic retry, or "" if it has none.
@@ -61,10 +61,10 @@ func ownsFailure(r state.Reader, change *model.Change) func(*model.Task) bool {
 // AutoRetry is like Retry, for a change for which AwaitsRetry is true. The change must have its tasks.
 //
 // Nobody reviews an automatic retry, so it may only repeat what the change was allowed to do. It omits the tasks that
-// later changes have taken over. It returns false if the command is no longer declared, or if a task would now differ,
-// for example because a value was saved without being sent.
+// later changes have taken over. It returns false if the failed resource is no longer declared, or if a task would now
+// differ, for example because a value was saved without being sent.
 func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, bool) {
-	command, _ := old.RetriedCommand()
+	retry := old.NextRetry()
 	isOpen := ownsFailure(r, old)
 	planned := map[string]model.Task{}
 	rest := *old
@@ -80,14 +80,14 @@ func AutoRetry(r revision.View, host *model.HostRow, old *model.Change) (Draft, 
 
 	draft := Retry(r, host, &rest, false)
 	draft.Description = fmt.Sprintf("%s%s%d of %d)",
-		rest.Description, autoRetrySuffix, old.AutoRetry+1, model.MaxAutoRetries)
+		rest.Description, autoRetrySuffix, old.AutoRetry+1, retry.Limit)
 	for i := range draft.Tasks {
 		if task := &draft.Tasks[i]; task.Verb == VerbApply && !isSameWork(planned[doneKey(task)], task) {
 			return Draft{}, false
 		}
 	}
 
-	return draft, doneKeys(draft.Tasks)[doneKey(command)]
+	return draft, doneKeys(draft.Tasks)[doneKey(retry.Task)]
 }
 
 // autoRetrySuffix starts what AutoRetry appends to a description.

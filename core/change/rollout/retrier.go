@@ -25,8 +25,8 @@ const (
 	maxRetryWait   = 14 * 24 * time.Hour // after the failure; long enough for a weekly maintenance window
 )
 
-// Retrier is the leader's background task that retries the changes that have failed in a command with retry. Its
-// schedule is stored in those changes.
+// Retrier is the leader's background task that retries the changes that have failed in a download or a command with
+// retry. Its schedule is stored in those changes.
 type Retrier struct {
 	Store delivery.Store
 	Log   *slog.Logger
@@ -172,9 +172,20 @@ func holdsRetry(r state.Reader, ro *model.RolloutRow, host *model.HostRow) bool 
 	return s.countByWaves(s.in(model.RolloutRunning))[group] >= waves.Size(s.countByWaves(s.rows)[group])
 }
 
+// hasRecovered reports whether a stopped rollout has succeeded on all its hosts after all, so that the stop protects
+// no host anymore.
+func (s status) hasRecovered() bool {
+	isLeft := func(row *model.RolloutHostRow) bool {
+		return row.State != model.RolloutSucceeded && row.State != model.RolloutSkipped
+	}
+
+	isStopped := s.Halt == model.RolloutStopped && s.Unreleased && !s.planning
+	return isStopped && s.has(model.RolloutSucceeded) && !slices.ContainsFunc(s.rows, isLeft)
+}
+
 // postponeRetry gives a retry that cannot start a later time, or drops it if it has waited too long.
 func postponeRetry(tx *state.Tx, change *model.Change) error {
-	_, interval := lookup.WithTasks(tx, change).RetriedCommand()
+	interval := lookup.WithTasks(tx, change).NextRetry().Delay
 	if interval == 0 || tx.Now().Sub(change.Ended) > maxRetryWait {
 		return delivery.SetRetryTime(tx, change, time.Time{})
 	}

@@ -2,6 +2,7 @@ package rollout_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -223,6 +224,78 @@ func TestAutomaticRetryKeepsTheBatchAndTheHaltOfItsRollout(t *testing.T) {
 	expectRetries(s, retryInterval, 1)
 	expectRetries(s, retryInterval, 1)
 	s.Expect(id, model.RolloutStopped, model.RolloutCounts{Succeeded: 2, Pending: 1})
+}
+
+// siteWithoutMirror returns a site on whose hosts a download fails from now on. It comes before a command with once.
+func siteWithoutMirror(t *testing.T, hosts int, isUndone bool) *coretest.Site {
+	t.Helper()
+	w := coretest.New(t)
+	w.App(`{"name": "web", "format": 2, "parameters": [{"key": "port", "value": "80"}],
+		"packages": [{"name": "shop", "version": "1.${port}"}],
+		"resources": [{"collection": "commands", "name": "migrate",
+			"attributes": {"run": "migrate", "environment": {"PORT": "${port}"}, "once": true}}]}`)
+	s := w.EnrollHosts(hosts)
+	for _, name := range s.Names {
+		s.Connected(name, true)
+	}
+
+	s.Failing = s.Names
+	s.Fail = func(outcomes []agents.StepOutcome) {
+		for i := range outcomes {
+			outcomes[i] = agents.StepOutcome{Step: i, Undone: isUndone, Skipped: !isUndone}
+		}
+
+		outcomes[0] = agents.StepOutcome{Undone: isUndone, DownloadFailed: true, Error: "the mirror returned 503"}
+	}
+
+	return s
+}
+
+func TestFailedDownloadIsRetriedForADay(t *testing.T) {
+	t.Parallel()
+	s := siteWithoutMirror(t, 1, false)
+	s.Begin(model.Waves{}, s.SetPort("81"))
+	s.Settle()
+	for _, minutes := range append([]time.Duration{1, 5, 15}, slices.Repeat([]time.Duration{60}, 24)...) {
+		expectRetries(s, minutes*time.Minute-30*time.Second, 0)
+		expectRetries(s, 30*time.Second, 1)
+	}
+
+	expectNoSchedule(s)
+}
+
+func TestRetriedDownloadFinishesItsRolloutOnlyIfNoHostIsLeft(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		waves    model.Waves
+		isUndone bool
+		left     int
+		want     model.RolloutState
+	}{
+		"without waves":    {want: model.RolloutSucceeded},
+		"undone":           {isUndone: true, want: model.RolloutSucceeded},
+		"in the last wave": {waves: model.Waves{Batch: "1"}, want: model.RolloutSucceeded},
+		"before a wave":    {waves: model.Waves{Batch: "1"}, left: 1, want: model.RolloutStopped},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := siteWithoutMirror(t, 1+c.left, c.isUndone)
+			id := s.Begin(c.waves, s.SetPort("81"))
+			s.Settle()
+			if s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed)[0].RetryAt == "" {
+				t.Error("the rollout doesn't announce the retry")
+			}
+
+			if agents.UncertainCommand(s.DB.Local(), newestChange(s)) != "" {
+				t.Error("a person has to decide about the command, which the change never got to")
+			}
+
+			s.Failing = nil
+			expectRetries(s, time.Minute, 1)
+			s.Expect(id, c.want, model.RolloutCounts{Succeeded: 1, Pending: c.left})
+			s.ExpectSync("h00", model.InSync)
+		})
+	}
 }
 
 func TestRetryNeedsACheckAndASensibleInterval(t *testing.T) {

@@ -165,7 +165,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: repaired, each: endWithoutWork}
 	}
 
-	if stopReason == "" && s.isCorrected(r) {
+	if stopReason == "" && (s.hasRecovered() || s.isCorrected(r)) {
 		ro.Halt = ""
 		ro.Reason = ""
 		return step{rollout: &ro}

@@ -37,8 +37,8 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 	if c.Done && c.Ended.IsZero() {
 		c.Freeze()
 		c.Ended = tx.Now()
-		if command, interval := c.RetriedCommand(); command != nil {
-			c.RetryAt = c.Ended.Add(interval)
+		if retry := c.NextRetry(); retry.Task != nil {
+			c.RetryAt = c.Ended.Add(retry.Delay)
 		}
 	}
 

@@ -243,7 +243,9 @@ func onceTask(c *model.Change, command model.OnceCommand, stores bool) int {
 // recordOnce ends the claims of a finished change, unless the outcome of the command is unknown.
 func recordOnce(tx *state.Tx, c *model.Change) error {
 	return endClaims(tx, c, func(run *model.Task) (ends, hasRun bool) {
-		isUncertain := run.Interrupted || run.Undone || strings.HasPrefix(run.Error, ExpiredPrefix)
+		// All tasks of a risky change count as undone, also the ones that it never got to.
+		isReached := c.FailedDownload == nil || run.OrderNum < *c.FailedDownload
+		isUncertain := run.Interrupted || (run.Undone && isReached) || strings.HasPrefix(run.Error, ExpiredPrefix)
 		return !isUncertain, run.Status == model.TaskOK
 	})
 }

@@ -24,6 +24,8 @@ type StepOutcome struct {
 	Output      string
 	Started     int64 // Unix milliseconds; 0: unknown
 	Ended       int64
+
+	DownloadFailed bool
 }
 
 // RecordResult records the step results that an agent reported for an order. The change and the order are done when
@@ -141,6 +143,10 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 
 	t.Status = model.TaskError
 	t.Undone = out.Undone
+	if out.DownloadFailed && t.Verb == plan.VerbApply {
+		c.FailedDownload = new(out.Step)
+	}
+
 	switch {
 	case t.Error != "":
 	case out.Undone:

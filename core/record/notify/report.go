@@ -75,7 +75,7 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 		return nil
 	}
 
-	if command, _ := c.RetriedCommand(); command != nil && c.AutoRetry > 0 {
+	if c.NextRetry().Task != nil && c.AutoRetry > 0 {
 		return nil
 	}
 

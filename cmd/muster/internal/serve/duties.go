@@ -183,7 +183,7 @@ func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 	return rollout.Runner{Store: lead, World: d.actionWorld(), Log: d.log.With("part", "rollouts")}.Run(ctx)
 }
 
-// runRetries is the duty that retries the changes that have failed in a command with retry.
+// runRetries is the duty that retries the changes that have failed in a download or a command with retry.
 func (d *duties) runRetries(ctx context.Context, lead *cluster.Lead) error {
 	return rollout.Retrier{Store: lead, Log: d.log.With("part", "retries")}.Run(ctx)
 }
