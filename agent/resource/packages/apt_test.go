@@ -44,7 +44,7 @@ func TestApt(t *testing.T) {
 		}
 
 		r.Add(t, guest.Deb{Name: "demo++", Version: "1:3~rc1-1"})
-		r.Add(t, deb("fan", "Recommends: idol"), deb("idol"))
+		r.Add(t, deb("fan", "Recommends: idol"), deb("idol"), deb("successor"))
 		r.Add(t, guest.Deb{Name: "needy", Version: "1", Depends: "not-to-be-had"})
 		r.Add(t, guest.Deb{
 			Name:    "sulky",
@@ -234,6 +234,10 @@ func failures(t *testing.T, c *packages.Type, snapshot func(*testing.T) string) 
 	if s, err := c.Read(t.Context(), "sulky"); err != nil || s["installed"] != false {
 		t.Errorf("half installed is %v, %v", s, err)
 	}
+
+	// apt tries to configure the broken package again in both of these.
+	apply(t, c, "successor", `{}`)
+	apply(t, c, "successor", `{"ensure":"absent"}`)
 
 	if err := os.WriteFile("/root/may-install", nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -214,3 +214,37 @@ func TestOnlyAnUnreachableMirrorIsAFailedDownload(t *testing.T) {
 		}
 	}
 }
+
+func TestPackageThatWasAlreadyBrokenFailsNoOther(t *testing.T) {
+	const (
+		broken    = "old\thalf-configured\t1\tall\t\tinstall\n"
+		installed = "x\tinstalled\t1\tall\t\tinstall\n"
+		unpacked  = "x\tunpacked\t1\tall\t\tinstall\n"
+	)
+
+	for name, c := range map[string]struct {
+		before, after string
+		succeeds      bool
+	}{
+		"it is installed":           {broken, broken + installed, true},
+		"it needs the broken one":   {broken, broken + unpacked, false},
+		"it is not installed":       {broken, broken, false},
+		"it is the broken one":      {unpacked, unpacked, false},
+		"it has broken another one": {"", broken + installed, false},
+		"something else has failed": {"", installed, false},
+	} {
+		s := &scripted{answers: map[string]sys.Result{
+			"dpkg-query": {Stdout: c.before},
+			"apt-cache":  {Stdout: " x | 1 | file:/srv ./ Packages\n"},
+			"apt-get":    {},
+		}}
+		s.install = func() sys.Result {
+			s.answers["dpkg-query"] = sys.Result{Stdout: c.after}
+			return sys.Result{ExitCode: 100, Stderr: "E: Sub-process /usr/bin/dpkg returned an error code (1)\n"}
+		}
+
+		if _, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil); (err == nil) != c.succeeds {
+			t.Errorf("%s: Apply = %v", name, err)
+		}
+	}
+}

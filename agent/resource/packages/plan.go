@@ -47,6 +47,7 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 	}
 
 	t.declared = declared
+	t.broken = db.incomplete()
 	if t.removed, err = m.simulate(ctx, t); err != nil {
 		return t, err
 	}
@@ -158,7 +159,28 @@ func (m manager) change(ctx context.Context, id string, w Want) error {
 		return err
 	}
 
-	return m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) })
+	return m.withoutHolds(ctx, t.removed, func() error {
+		err := m.commit(ctx, t)
+		if err != nil && m.hasSucceededAnyway(ctx, t, id, w) {
+			return nil
+		}
+
+		return err
+	})
+}
+
+// hasSucceededAnyway reports whether a transaction that ended with an error has done its work, and only packages that
+// were already broken are left incomplete. apt and apk report those again in every transaction, which would keep a
+// change from ever getting to the step that removes them. rpm and pacman don't remember a failed script.
+func (m manager) hasSucceededAnyway(ctx context.Context, t transaction, id string, w Want) bool {
+	db, err := m.read(ctx)
+	broken := db.incomplete()
+	if err != nil || len(broken) == 0 || len(without(broken, t.broken)) > 0 {
+		return false
+	}
+
+	remaining, err := m.compare(ctx, id, w)
+	return err == nil && !needsTransaction(remaining)
 }
 
 func without(names, others []string) []string {

@@ -63,6 +63,7 @@ type transaction struct {
 	orphans bool // with dependencies that nothing else needs; only simulated
 
 	declared []string // packages that applications declare
+	broken   []string // packages that were incomplete before
 	removed  []string // the result of the simulation, for commit
 }
 
@@ -302,6 +303,17 @@ type database struct {
 	native   string // the machine's architecture, for apt
 	packages []status
 	holds    []string // names and patterns
+}
+
+// incomplete returns the names of the packages that are only partly installed.
+func (db database) incomplete() (names []string) {
+	for _, s := range db.packages {
+		if s.incomplete() {
+			names = append(names, s.name)
+		}
+	}
+
+	return names
 }
 
 // compareVersions orders versions as rpm does, which is close enough for the releases of pacman and apk.
