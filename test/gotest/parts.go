@@ -234,6 +234,7 @@ func fullParts() []part {
 				untagged("./cluster", "TestLinearizableUnderFaults"),
 				untagged("./core/...", "TestRandomSequences*", "TestRandomMistakes*"),
 				untagged("./test/revisions", "TestRandom*"),
+				untagged("./test/convergence"),
 				load("./test/torture"),
 			},
 		},
