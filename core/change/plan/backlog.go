@@ -211,16 +211,18 @@ func (p *planner) failedTasks() (out []*model.Task) {
 // from its last task, so only Ref and Handled may be called.
 type leftover struct {
 	model.Resource
-	ref   model.ResourceRef
-	risky *model.Risky
-	place model.Place
+	ref      model.ResourceRef
+	risky    *model.Risky
+	place    model.Place
+	notifies []string
 }
 
 func leftoverOf(t *model.Task) leftover {
 	return leftover{
-		ref:   model.ResourceRef{Type: t.Type, Key: t.Resource, Name: t.Origin.Name},
-		risky: t.Risky,
-		place: t.Place,
+		ref:      model.ResourceRef{Type: t.Type, Key: t.Resource, Name: t.Origin.Name},
+		risky:    t.Risky,
+		place:    t.Place,
+		notifies: t.Notifies,
 	}
 }
 

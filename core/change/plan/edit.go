@@ -55,7 +55,7 @@ func (e edit) draft() Draft {
 
 	p.appliedUnknown = e.before.failed != nil
 
-	// Remember the old handlers, which still apply to packages that the edit removes.
+	// Remember the old handlers, which still apply to resources that the edit removes.
 	p.former = ReactionsOf(&e.before.app.Document)
 
 	// An edit that a machine's report caused does not catch up on unfinished work, unless it is unknown what the

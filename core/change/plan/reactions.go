@@ -173,20 +173,29 @@ func (p *planner) reactions() reacting {
 
 // notify adds the notifications of a resource of the current application to its task.
 func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
-	own := p.reactions()
-	keys := own.Notified(ref)
-
-	// The edit that dropped a package also had to remove it from the handlers, so consult the handlers from before the
-	// edit.
-	if t.Verb == VerbRelease && ref.Type == model.TypePackages {
-		keys = append(keys, slices.DeleteFunc(p.former.Notified(ref), func(key string) bool {
-			return !slices.ContainsFunc(own.All, func(x Reaction) bool { return x.Handles == key })
-		})...)
-	}
-
-	if len(keys) > 0 {
+	if keys := p.reactions().Notified(ref); len(keys) > 0 {
 		t.Notifies = slices.Compact(slices.Sorted(slices.Values(append(keys, t.Notifies...))))
 	}
+}
+
+// formerNotifications returns what a dropped resource used to notify, if the application still has those actions. The
+// edit that dropped the resource also had to remove it from the handlers.
+func (p *planner) formerNotifications(dropped model.Resource) (keys []string) {
+	former := p.former.Notified(dropped.Ref())
+	if left, ok := dropped.(leftover); ok {
+		former = left.notifies
+	}
+
+	for _, reaction := range p.reactions().All {
+		// The name of a notification can end with the application's, which may have changed since.
+		action := reaction.do.Action + " " + reaction.do.Resource
+		isSame := func(key string) bool { return key == action || strings.HasPrefix(key, action+" of ") }
+		if slices.ContainsFunc(former, isSame) {
+			keys = model.Union(keys, []string{reaction.Handles})
+		}
+	}
+
+	return keys
 }
 
 // notifiesService reports whether some notifications restart or reload a service.

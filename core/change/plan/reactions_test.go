@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,6 +39,23 @@ func TestAddedAndRemovedSitesReloadWithoutRestart(t *testing.T) {
 	w.expectAfter("sites", `["b", "a"]`, "")
 	w.expectAfter("sites", `["b"]`, "release files /a, "+reload)
 	w.expectAfter("workers", `2`, "apply files /main, apply services nginx restart[0]")
+}
+
+func TestDroppedFileStillNotifiesItsHandler(t *testing.T) {
+	t.Parallel()
+	const app = `{"format": 2, "name": "shop",
+		"files": [{"name": "old", "path": "/old", "content": "x"}, {"name": "main", "path": "/main", "content": "x"}],
+		"resources": [{"collection": "commands", "name": "reload", "attributes": {"run": "reload"}}],
+		"handlers": [{"on": ["file://old", "file://main"],
+			"do": [{"action": "execute", "resource": "resource://commands/reload"}]}]}`
+	w := newAdapting(t, app)
+	w.Finish(w.HostID)
+	w.write(strings.NewReplacer(`{"name": "old", "path": "/old", "content": "x"},`, "", `"file://old",`, "").Replace(app))
+
+	tasks := w.Change(w.HostID).Tasks
+	if len(tasks) != 2 || !slices.Contains(tasks[0].Notifies, tasks[1].Handles) {
+		t.Errorf("the removal doesn't notify the command: %s", coretest.TaskLine(t, tasks))
+	}
 }
 
 func TestChangedSettingRestartsServicesOnlyInFormat2(t *testing.T) {

@@ -128,6 +128,8 @@ type removal struct {
 	files   []int               // tasks that release files or hand them over
 	written map[string][]int    // tasks that hand files over, by the context that gets them
 	risky   map[model.ResourceRef]*model.Risky
+	// notifies has what each resource notified while it was declared.
+	notifies map[model.ResourceRef][]string
 	// handlersOnly has the services that restart only for the files that notify them.
 	handlersOnly map[resourceKey]*model.Service
 	reacted      bool // the draft has the actions that follow the releases, or gets them at its end
@@ -145,6 +147,7 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		written: map[string][]int{},
 		risky:   map[model.ResourceRef]*model.Risky{},
 
+		notifies:     map[model.ResourceRef][]string{},
 		handlersOnly: map[resourceKey]*model.Service{},
 	}
 
@@ -235,6 +238,7 @@ func (m *removal) classify(
 		if !shared {
 			own = append(own, ref)
 			m.risky[ref] = p.riskyRelease(res)
+			m.notifies[ref] = p.formerNotifications(res)
 			continue
 		}
 
@@ -412,6 +416,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 	t.Purge = m.reasons[ref] == purged
 	t.Dropped = m.reasons[ref] == edited
 	t.Risky = m.risky[ref]
+	t.Notifies = m.notifies[ref]
 	m.p.notify(&t, ref)
 	return t
 }
