@@ -38,7 +38,7 @@ type Task struct {
 	Want     json.RawMessage `json:"want,omitempty"`
 	Content  string          `json:"content,omitempty"` // digest of the rendered file
 	// Inputs is set for a file that may contain the time at which it was rendered. It is a digest of everything else that
-	// the file depends on.
+	// the file depends on. For a command with once that reads secrets, it is a digest of everything but their values.
 	Inputs     string          `json:"inputs,omitempty"`
 	Action     string          `json:"action,omitempty"`
 	Args       json.RawMessage `json:"args,omitempty"`

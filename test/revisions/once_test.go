@@ -144,3 +144,25 @@ func TestPromotionIsRefusedWhileAnEarlierRoleIsChanging(t *testing.T) {
 		})
 	}
 }
+
+func TestRotatingASecretDoesNotRepeatAMigration(t *testing.T) {
+	for name, c := range map[string]struct{ expression, want string }{
+		"copied":            {`x + ":" + password`, "x2:the-second-long-password"},
+		"transformed":       {`x + ":" + password?upper_case`, "x2:THE-SECOND-LONG-PASSWORD"},
+		"tested":            {`x + password?contains("second")?string(":yes", ":no")`, "x2:yes"},
+		"fails with a mask": {`x + ":" + password?split("-")[1]`, "x2:second"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _, _, _ := newStack(t)
+			s.do(setSecret(prod, "password", "the-first-long-password"))
+			s.do(request{"PUT", org + "/applications/app", withMigration(application("app"), c.expression)})
+			s.forget()
+
+			s.expectState(s.do(setSecret(prod, "password", "the-second-long-password")), model.RolloutSucceeded)
+			s.expectMigrations()
+
+			s.do(set(org, "x", "x2"))
+			s.expectMigrations("a1: migrate " + c.want)
+		})
+	}
+}

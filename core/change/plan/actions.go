@@ -410,7 +410,8 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 			continue
 		}
 
-		if want := DeclaredWant(is, task); want != nil && string(DeclaredWant(was, task)) == string(task.Want) {
+		want := DeclaredTask(is, task).Want
+		if want != nil && string(DeclaredTask(was, task).Want) == string(task.Want) {
 			task.Want = want
 		}
 	}
@@ -418,22 +419,22 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 	return draft
 }
 
-// DeclaredWant returns the attributes that a view declares for the resource of a task, or nil.
-func DeclaredWant(view revision.View, task *model.Task) []byte {
+// DeclaredTask returns the task that applies the resource of another task as a view declares it, or an empty task.
+func DeclaredTask(view revision.View, task *model.Task) *model.Task {
 	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), task.AppID))
 	if !ok {
-		return nil
+		return &model.Task{}
 	}
 
 	p := newPlanner(view, installed)
 	if p == nil {
-		return nil
+		return &model.Task{}
 	}
 
 	res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name)
 	if res == nil {
-		return nil
+		return &model.Task{}
 	}
 
-	return p.plan(res).Want
+	return new(p.plan(res))
 }

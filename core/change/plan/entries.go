@@ -255,6 +255,10 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 		return err
 	}
 
+	if t.Once && t.Secret {
+		t.Inputs = p.onceInputs(e)
+	}
+
 	return nil
 }
 

@@ -67,8 +67,8 @@ func (t *Transition) sharedDraft(in Installation) Draft {
 
 	draft := t.draft(in)
 
-	// An error may name the host, and a task with Inputs has read the clock.
-	isUnique := func(task model.Task) bool { return task.Fail != "" || task.Inputs != "" }
+	// An error may name the host, and a file with Inputs has read the clock.
+	isUnique := func(task model.Task) bool { return task.Fail != "" || (task.Inputs != "" && !task.Once) }
 	if draft.rendersOthers || slices.ContainsFunc(draft.Tasks, isUnique) {
 		return draft
 	}

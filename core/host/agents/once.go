@@ -1,7 +1,6 @@
 package agents
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,7 +29,7 @@ func OnceCommands(r state.Reader, host *model.HostRow, tasks []model.Task) (comm
 		if task := &tasks[i]; isOnceCommand(task) {
 			commands = append(commands, model.OnceCommand{
 				Row:    model.OnceKey(host.EnvID(), assigningRole(r, host.ID, task.AppID), task.AppID, task.Origin.Name),
-				Digest: onceDigest(task.Want),
+				Digest: plan.OnceDigest(task),
 				AppID:  task.AppID,
 				Name:   task.Origin.Name,
 			})
@@ -52,17 +51,6 @@ func assigningRole(r state.Reader, hostID, appID string) string {
 	}
 
 	return ""
-}
-
-// onceDigest identifies what a command does. It omits attributes such as the timeout, whose edit must not repeat a run.
-func onceDigest(want json.RawMessage) string {
-	var text struct {
-		Run, User, Directory string
-		Environment          map[string]any `json:",omitempty"`
-	}
-
-	_ = json.Unmarshal(want, &text) // the planner has validated the attributes
-	return state.Digest(model.ToJSON(text))[:32]
 }
 
 // HasRun reports whether a command with once has succeeded with its current text.
@@ -168,11 +156,11 @@ func isOvertaken(view revision.View, task *model.Task, done []string) bool {
 		return false
 	}
 
-	own := onceDigest(task.Want)
+	own := plan.OnceDigest(task)
 	history := []string{own} // the newest text first
 	var reverted []string
 	for row, past := range view.Past(maxOnceHistory) {
-		digest := onceDigest(plan.DeclaredWant(past, task))
+		digest := plan.OnceDigest(plan.DeclaredTask(past, task))
 		if digest == history[len(history)-1] {
 			continue
 		}
@@ -210,7 +198,7 @@ func canceledReason(r state.Reader, hostID string, task *model.Task) string {
 	}
 
 	id := revision.CanceledRolloutOf(r, host)
-	if id == "" || onceDigest(plan.DeclaredWant(revision.WithoutCanceled(r, host), task)) == onceDigest(task.Want) {
+	if id == "" || plan.OnceDigest(plan.DeclaredTask(revision.WithoutCanceled(r, host), task)) == plan.OnceDigest(task) {
 		return ""
 	}
 

@@ -1,0 +1,65 @@
+package plan
+
+import (
+	"encoding/json"
+	"maps"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
+)
+
+// OnceDigest identifies what the command with once in a task does. It doesn't depend on the value of any secret.
+func OnceDigest(task *model.Task) string {
+	if task.Inputs != "" {
+		return task.Inputs
+	}
+
+	return commandDigest(task.Want)
+}
+
+// commandDigest omits attributes such as the timeout, whose edit must not repeat a run.
+func commandDigest(want json.RawMessage) string {
+	var text struct {
+		Run, User, Directory string
+		Environment          map[string]any `json:",omitempty"`
+	}
+
+	_ = json.Unmarshal(want, &text) // the planner has validated the attributes
+	return state.Digest(model.ToJSON(text))[:32]
+}
+
+// onceInputs returns the digest of a command with once that reads secrets. It renders the command again with masks,
+// because removing the secrets from the real text would miss the ones that a template has transformed.
+func (p *planner) onceInputs(command *model.Entry) string {
+	re, vars := resolveChain(p.r, p.host.OrgID, p.chain(), func(_ model.Owner, secret bool) bool { return !secret })
+	re.load(p.host, vars)
+	re.bound = model.BindingOf(command)
+
+	render := func(text string) any {
+		if !resourcetype.IsTemplate(text) {
+			return text
+		}
+
+		attribute := re.parseAttribute(text)
+		if attribute.err != nil {
+			return text
+		}
+
+		if value, _, err := re.evaluate(attribute.template); err == nil {
+			return state.Digest(value)
+		}
+
+		// The template can't work with a mask, so the values that it mentions stand for its result.
+		mentioned := maps.Clone(vars)
+		maps.DeleteFunc(mentioned, func(key string, _ json.RawMessage) bool { return !attribute.uses.Reads(key) })
+		return state.Digest(model.ToJSON([]any{text, mentioned}))
+	}
+
+	_, want := command.Apply()
+	for _, name := range []string{"user", "directory", "environment"} {
+		want[name] = resourcetype.MapTexts(want[name], render)
+	}
+
+	return commandDigest(model.ToJSON(want))
+}
