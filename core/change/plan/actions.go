@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
@@ -210,6 +211,7 @@ type retryFilter struct {
 	obsolete        map[resourceKey]bool // see listObsolete
 	retained        map[resourceKey]bool // resources of applications that cannot be expanded
 	resolved        map[string]bool      // see resolvedScripts
+	applied         map[resourceKey]*model.Task
 	skipInterrupted bool
 }
 
@@ -220,6 +222,7 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 		obsolete:        listObsolete(old, declared),
 		retained:        resourcesOfFailedApps(r, hostID, ""),
 		resolved:        resolvedScripts(r, old),
+		applied:         appliedTo(r, hostID),
 		skipInterrupted: skipInterrupted,
 	}
 }
@@ -242,6 +245,12 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 
 	key := sharedKey(t.Type, t.Resource)
 	_, declared := f.declared[key]
+
+	// An uninstallation releases a command even if the command then fails, so the machine can't run it again.
+	if t.IfNotified && t.Type == resourcetype.Commands {
+		return !declared && f.applied[key] == nil
+	}
+
 	return t.Verb == VerbRelease && (declared || f.retained[key])
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/coretest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -41,16 +43,40 @@ func TestAddedAndRemovedSitesReloadWithoutRestart(t *testing.T) {
 	w.expectAfter("workers", `2`, "apply files /main, apply services nginx restart[0]")
 }
 
+const reloadingShop = `{"format": 2, "name": "shop",
+	"files": [{"name": "old", "path": "/old", "content": "x"}, {"name": "main", "path": "/main", "content": "x"}],
+	"resources": [{"collection": "commands", "name": "reload", "attributes": {"run": "reload"}}],
+	"handlers": [{"on": ["file://old", "file://main"],
+		"do": [{"action": "execute", "resource": "resource://commands/reload"}]}]}`
+
+func TestRetryOmitsTheHandlerOfAFinishedUninstallation(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, reloadingShop)
+	w.Finish(w.HostID)
+	w.uninstall("shop")
+	failed := *w.Change(w.HostID)
+	failed.Tasks = slices.DeleteFunc(slices.Clone(failed.Tasks), func(task model.Task) bool { return !task.IfNotified })
+	retried := func() int {
+		host, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
+		return len(plan.Retry(revision.ViewOf(w.DB.Local(), w.HostID), host, &failed, false).Tasks)
+	}
+
+	if retried() != 1 {
+		t.Error("the retry omits a command that the machine still has")
+	}
+
+	w.Finish(w.HostID)
+	if retried() != 0 {
+		t.Error("the retry runs a command that the machine has released")
+	}
+}
+
 func TestDroppedFileStillNotifiesItsHandler(t *testing.T) {
 	t.Parallel()
-	const app = `{"format": 2, "name": "shop",
-		"files": [{"name": "old", "path": "/old", "content": "x"}, {"name": "main", "path": "/main", "content": "x"}],
-		"resources": [{"collection": "commands", "name": "reload", "attributes": {"run": "reload"}}],
-		"handlers": [{"on": ["file://old", "file://main"],
-			"do": [{"action": "execute", "resource": "resource://commands/reload"}]}]}`
-	w := newAdapting(t, app)
+	w := newAdapting(t, reloadingShop)
 	w.Finish(w.HostID)
-	w.write(strings.NewReplacer(`{"name": "old", "path": "/old", "content": "x"},`, "", `"file://old",`, "").Replace(app))
+	drop := strings.NewReplacer(`{"name": "old", "path": "/old", "content": "x"},`, "", `"file://old",`, "")
+	w.write(drop.Replace(reloadingShop))
 
 	tasks := w.Change(w.HostID).Tasks
 	if len(tasks) != 2 || !slices.Contains(tasks[0].Notifies, tasks[1].Handles) {
