@@ -63,6 +63,7 @@ type transaction struct {
 	orphans bool // with dependencies that nothing else needs; only simulated
 
 	declared []string // packages that applications declare
+	broken   []string // packages that were incomplete before
 	removed  []string // the result of the simulation, for commit
 }
 
@@ -261,6 +262,17 @@ func outdatedIf(err error, texts ...string) error {
 	return err
 }
 
+// unfetchedIf is like outdatedIf, for a tool's signs that it couldn't download a package. Either the index is outdated,
+// or the mirror is down.
+func unfetchedIf(err error, texts ...string) error {
+	err = outdatedIf(err, texts...)
+	if isNotAvailable(err) {
+		return resource.DownloadError(err)
+	}
+
+	return err
+}
+
 // States of a package, in dpkg's words.
 const (
 	fullyInstalled = "installed"
@@ -291,6 +303,17 @@ type database struct {
 	native   string // the machine's architecture, for apt
 	packages []status
 	holds    []string // names and patterns
+}
+
+// incomplete returns the names of the packages that are only partly installed.
+func (db database) incomplete() (names []string) {
+	for _, s := range db.packages {
+		if s.incomplete() {
+			names = append(names, s.name)
+		}
+	}
+
+	return names
 }
 
 // compareVersions orders versions as rpm does, which is close enough for the releases of pacman and apk.

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/resourcetype"
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
@@ -236,6 +237,7 @@ type retryFilter struct {
 	obsolete        map[resourceKey]bool // see listObsolete
 	retained        map[resourceKey]bool // resources of applications that cannot be expanded
 	resolved        map[string]bool      // see resolvedScripts
+	applied         map[resourceKey]*model.Task
 	skipInterrupted bool
 }
 
@@ -246,6 +248,7 @@ func newRetryFilter(r revision.View, hostID string, old *model.Change, skipInter
 		obsolete:        listObsolete(old, declared),
 		retained:        resourcesOfFailedApps(r, hostID, ""),
 		resolved:        resolvedScripts(r, old),
+		applied:         appliedTo(r, hostID),
 		skipInterrupted: skipInterrupted,
 	}
 }
@@ -268,6 +271,12 @@ func (f retryFilter) skips(t *model.Task, isUnfinished bool) bool {
 
 	key := sharedKey(t.Type, t.Resource)
 	_, declared := f.declared[key]
+
+	// An uninstallation releases a command even if the command then fails, so the machine can't run it again.
+	if t.IfNotified && t.Type == resourcetype.Commands {
+		return !declared && f.applied[key] == nil
+	}
+
 	return t.Verb == VerbRelease && (declared || f.retained[key])
 }
 
@@ -436,7 +445,8 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 			continue
 		}
 
-		if want := DeclaredWant(is, task); want != nil && string(DeclaredWant(was, task)) == string(task.Want) {
+		want := DeclaredTask(is, task).Want
+		if want != nil && string(DeclaredTask(was, task).Want) == string(task.Want) {
 			task.Want = want
 		}
 	}
@@ -444,22 +454,22 @@ func Refresh(was, is revision.View, change *model.Change) Draft {
 	return draft
 }
 
-// DeclaredWant returns the attributes that a view declares for the resource of a task, or nil.
-func DeclaredWant(view revision.View, task *model.Task) []byte {
+// DeclaredTask returns the task that applies the resource of another task as a view declares it, or an empty task.
+func DeclaredTask(view revision.View, task *model.Task) *model.Task {
 	installed, ok := state.Find[model.ContextRow](view, model.ContextOf(view.HostID(), task.AppID))
 	if !ok {
-		return nil
+		return &model.Task{}
 	}
 
 	p := newPlanner(view, installed)
 	if p == nil {
-		return nil
+		return &model.Task{}
 	}
 
 	res := p.app.Document.Resource(task.Origin.Type, task.Origin.Name)
 	if res == nil {
-		return nil
+		return &model.Task{}
 	}
 
-	return p.plan(res).Want
+	return new(p.plan(res))
 }

@@ -22,7 +22,7 @@ type failure struct {
 	runs        resourceKey // the file or command that a handler runs in the task, if any
 	isExpansion bool        // the application could not be expanded
 	mustRun     bool        // it is a handler's run of a command, which applying the command doesn't make up for
-	isUncertain bool        // it is an interrupted run of a command, which even a new version of the command doesn't resolve
+	isUncertain bool        // it is an interrupted run of a command, which a new version doesn't resolve
 	handles     string      // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
 	// is nil.

@@ -171,8 +171,9 @@ func sharesApplication(r state.Reader, row *model.RolloutHostRow) func(*model.Ch
 		}
 	}
 
+	isShared := func(task model.Task) bool { return applications[task.AppID] }
 	return func(change *model.Change) bool {
-		return slices.ContainsFunc(lookup.WithTasks(r, change).Tasks, func(t model.Task) bool { return applications[t.AppID] })
+		return slices.ContainsFunc(lookup.WithTasks(r, change).Tasks, isShared)
 	}
 }
 

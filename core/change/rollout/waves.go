@@ -185,9 +185,11 @@ func (s status) stopOrContinue(r state.Reader, stopReason string) step {
 
 	// A retry gets one chance to continue the rollout. Otherwise a timer or a drift correction could do that days later.
 	isRetried := s.isRecovering() && !slices.ContainsFunc(s.rows, s.retries)
+	protectsNoHost := s.Halt == model.RolloutStopped && !s.has(model.RolloutPending)
+	mayContinue := isRetried || protectsNoHost
 	ro.Continues = false
 	switch {
-	case stopReason == "" && (s.isCorrected(r) || (isRetried && s.hasRecovered(r))):
+	case stopReason == "" && (s.isCorrected(r) || (mayContinue && s.hasRecovered(r))):
 		ro.Halt = ""
 		ro.Reason = ""
 	case stopReason != "" && ro.Halt == "":
