@@ -65,8 +65,8 @@ func (h *Host) addAwaited() {
 	h.awaited.AddTo(&doc)
 	s.State = doc.State
 	s.Sync = doc.Sync
-	if h.awaited.Changes ||
-		(h.awaited.Comparison && (s.Status == model.StatusInSync || s.Status == model.StatusNotApplied)) {
+	isUncertain := h.awaited.Comparison && (s.Status == model.StatusInSync || s.Status == model.StatusNotApplied)
+	if (h.awaited.Changes && !h.isDisconnected()) || isUncertain {
 		s.Status = model.StatusUpdating
 		s.Reason = doc.Reason
 		s.Since = ""

@@ -282,6 +282,10 @@ func (rec *record) readStatus(r state.Reader) {
 	// The host has no machine. All later cases can rely on rec.machine.
 	case host.State == model.HostDefined:
 		summary.Status = model.StatusNotProvisioned
+	case host.State == model.HostUpdating && rec.failure == nil && rec.isDisconnected():
+		summary.Status = model.StatusOffline
+		summary.Reason = "agent offline; it lacks " + lackedWork(r, summary.UUID)
+		since = agentSince
 	case isUpdating && !isHalted:
 		summary.Status = model.StatusUpdating
 	case rec.failure != nil:
@@ -334,6 +338,33 @@ func (rec *record) readStatus(r state.Reader) {
 
 	summary.Reason = shorten(summary.Reason)
 	summary.Since = model.FormatTime(since)
+}
+
+// isDisconnected reports whether the host's agent was connected, and no longer is.
+func (rec *record) isDisconnected() bool { return rec.base.OfflineSince != "" && !rec.isJustAccepted }
+
+// lackedWork says how many revisions a host is waiting for, such as "2 revisions".
+func lackedWork(r state.Reader, hostID string) string {
+	var keys, revisions []string
+	for _, change := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
+		keys = append(keys, change.Rollouts()...)
+	}
+
+	for _, turn := range state.List[model.RolloutHostRow](r, model.AwaitedTurnsOf(hostID)) {
+		keys = append(keys, turn.Rollout)
+	}
+
+	for _, key := range keys {
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
+			revisions = append(revisions, ro.Revisions...)
+		}
+	}
+
+	if len(revisions) == 0 {
+		return "a change"
+	}
+
+	return model.Quantity(len(model.Union(revisions)), "revision")
 }
 
 // readProgress records what a host that is being updated waits for. It returns since when, and whether a user has to
