@@ -121,6 +121,10 @@ type NotAppliedRow struct {
 	OrgID   string `json:"orgId"`
 	HostID  string `json:"hostId"`
 	Message string `json:"message"` // names the first resources; all who may read the host may see it
+	// Unsent names the applications with differences that were held back, such as a value that was saved without
+	// handlers. Broken names the applications with any other difference.
+	Unsent []string `json:"unsent,omitempty"`
+	Broken []string `json:"broken,omitempty"`
 }
 
 // Table names the table.

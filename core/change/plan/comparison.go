@@ -81,6 +81,8 @@ type Unapplied struct {
 	// Conflict is true if two applications describe it differently, so that no change can apply both. Why is then a whole
 	// sentence.
 	Conflict bool
+	// Unsent is true if nothing has failed: the difference was just never sent to the machine.
+	Unsent bool
 }
 
 // Sentence returns the text for users: "/etc/motd: not applied: content changed".
@@ -115,7 +117,9 @@ func NotApplied(latest state.Reader, applied *model.AppliedRow) []Unapplied {
 
 		// An application that ignores the machine's newest facts, to avoid removing a resource, is not up to date.
 		if why := heldFactsReason(r, installed); why != "" {
-			out = append(out, unappliedApplication(p.app.Name, why))
+			held := unappliedApplication(p.app.Name, why)
+			held.Unsent = true
+			out = append(out, held)
 		}
 
 		// The application's templates cannot be expanded for this host.
@@ -192,6 +196,7 @@ func (c *comparison) addDraft(d *Draft) {
 			c.matches[key] = true
 		} else if !c.declared[key] {
 			u := Unapplied{Origin: t.Origin, Title: title(t.Type, t.Resource), Why: why}
+			u.Unsent = t.Fail == "" && (c.applied[key] == nil || c.applied[key].Fail == "")
 			if t.Secret {
 				u.Secret = d.Secrets
 			}
@@ -218,6 +223,7 @@ func (c *comparison) differences() (out []Unapplied) {
 			Origin: t.Origin,
 			Title:  title(t.Type, t.Resource),
 			Why:    "it was removed from the desired state",
+			Unsent: true,
 		})
 	}
 

@@ -250,7 +250,16 @@ func compareIfIdle(tx *state.Tx, applied *model.AppliedRow) error {
 	}
 
 	row := model.NotAppliedRow{OrgID: applied.OrgID, HostID: applied.HostID, Message: plan.Summarize(differences)}
-	if old, ok := state.Get[model.NotAppliedRow](tx, applied.HostID); ok && *old == row {
+	for _, difference := range differences {
+		name := []string{difference.Origin.Application}
+		if difference.Unsent {
+			row.Unsent = model.Union(row.Unsent, name)
+		} else {
+			row.Broken = model.Union(row.Broken, name)
+		}
+	}
+
+	if old, ok := state.Get[model.NotAppliedRow](tx, applied.HostID); ok && reflect.DeepEqual(*old, row) {
 		return nil
 	}
 
