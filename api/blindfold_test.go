@@ -95,7 +95,8 @@ func (s *probedSite) see(method, path, body string, status int) answer {
 		s.t.Errorf("with the secret %s: %s %s %s: %d %s, want %d", s.secret, method, path, body, a.status, a.body, status)
 	}
 
-	random := regexp.MustCompile(`[0-9A-F]{32}|\b[0-9a-f]{12}\b|"(id|request|requestId|cursor|address)":"[^"]*"|` +
+	random := regexp.MustCompile(`[0-9A-F]{32}|\b[0-9a-f]{12}\b|\b[a-z][2-7][a-z2-7]{6}\b|` +
+		`"(id|request|requestId|cursor|address)":"[^"]*"|` +
 		`[0-9-]{10}T[0-9:.]+Z?`)
 	text := fmt.Sprintln(method, path, body, "=>", a.status, a.header.Get(spec.HeaderRevision),
 		a.header.Get(spec.HeaderRollout), a.header.Values(spec.HeaderWarning), a.body)

@@ -19,13 +19,12 @@ const (
 
 func fleetEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"fleet.hosts.list":  reading(model.PermVisit, marksSecrets, listFleet),
-		"fleet.drift.list":  reading(model.PermVisit, marksSecrets, listFleetDrift),
-		"fleet.prometheus":  reading(model.PermVisit, marksSecrets, listPrometheusTargets),
-		"fleet.ansible":     reading(model.PermVisit, marksSecrets, showAnsibleInventory),
-		"fleet.search":      reading(model.PermVisit, noSecrets, searchObjects),
-		"fleet.hidden.show": reading(model.PermVisit, noSecrets, showHiddenHosts),
-		"fleet.history":     reading(model.PermVisit, noSecrets, listHostCounts),
+		"fleet.hosts.list": reading(model.PermVisit, marksSecrets, listFleet),
+		"fleet.drift.list": reading(model.PermVisit, marksSecrets, listFleetDrift),
+		"fleet.prometheus": reading(model.PermVisit, marksSecrets, listPrometheusTargets),
+		"fleet.ansible":    reading(model.PermVisit, marksSecrets, showAnsibleInventory),
+		"fleet.search":     reading(model.PermVisit, noSecrets, searchObjects),
+		"fleet.history":    reading(model.PermVisit, noSecrets, listHostCounts),
 		"fleet.suggest": reading(model.PermVisit, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return unpagedList(c.fleet(r, at).Suggest(c.query.Get("q"), c.fleetAccess(r, at))), nil
 		}),

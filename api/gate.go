@@ -132,7 +132,7 @@ func checkGates(c *call, tx *state.Tx, at scope) error {
 	case stored != nil:
 		// Ending the stored request in the same transaction ensures that it runs only once.
 		c.gates.audited = "; stored as request " + stored.ID
-		if err := gate.Finish(tx, stored.Key(), rolloutID(c), c.gates.continued); err != nil {
+		if err := gate.Finish(tx, stored.Key(), rolloutIDs(c), c.gates.continued); err != nil {
 			return err
 		}
 	}
@@ -440,6 +440,7 @@ func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	// These fields are left from the aborted attempt to make the change, and must not describe this response or its audit
 	// record.
 	c.rollout = nil
+	c.alsoFollowed = nil
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
 

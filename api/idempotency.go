@@ -34,7 +34,7 @@ type idempotencyKey struct {
 	request  string // target, and the digest of the body
 	repeated bool   // the key was used before, so the request may only receive the stored response
 	replayed bool
-	rollout  string // id of the write's rollout
+	rollouts []string // IDs of the write's rollouts
 }
 
 // parseIdempotencyKey returns the request's idempotency key, or nil if it has none. It returns Invalid for a malformed
@@ -162,7 +162,7 @@ func replayResponse(c *call, r state.Reader, key *idempotencyKey) (reply, bool, 
 	}
 
 	key.replayed = true
-	key.rollout = row.Rollout
+	key.rollouts = row.Rollouts
 	return response, true, nil
 }
 
@@ -191,11 +191,11 @@ func (k *idempotencyKey) store(tx *state.Tx, response reply, c *call, at scope) 
 	}
 
 	row := model.RequestRow{
-		ID:      k.row,
-		Digest:  k.request,
-		Status:  response.status,
-		Rollout: rolloutID(c),
-		Sender:  c.caller.party(),
+		ID:       k.row,
+		Digest:   k.request,
+		Status:   response.status,
+		Rollouts: rolloutIDs(c),
+		Sender:   c.caller.party(),
 	}
 
 	if at.org != nil {

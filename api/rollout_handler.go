@@ -35,7 +35,7 @@ func rolloutEndpoints() map[string]endpoint {
 
 			return viewer.Progress(ro), nil
 		}),
-		"hostlists.undelivered.list": reading(model.PermVisit, noSecrets, listUndeliveredHostLists),
+		"outcome.show": reading(model.PermVisit, marksSecrets, showOutcome),
 	}
 
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
@@ -406,7 +406,7 @@ func (p rolloutPages) Page(after string, limit int) (page any, last string, more
 }
 
 func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
-	f := rollout.Filter{Actor: c.query.Get("actor"), UnfinishedSite: c.query.Get("unfinished_site")}
+	f := rollout.Filter{Actor: c.query.Get("actor")}
 	f.State, err = stateParameter(c, rollout.StateOpen, model.RolloutPaused, model.RolloutStopped,
 		model.RolloutReverted, model.RolloutReplaced)
 	if err != nil {
@@ -447,14 +447,23 @@ func rolloutID(c *call) string {
 	return c.rollout.ID
 }
 
-// setRolloutHeader sets the response headers that let a client follow the rollout with an id, and warns if the query's
-// options for the rollout have no effect.
-func setRolloutHeader(c *call, id string) {
-	if id != "" {
-		c.header.Set(spec.HeaderRollout, id)
+// rolloutIDs returns the IDs of all the rollouts that the write has started or continued, beginning with its own.
+func rolloutIDs(c *call) []string {
+	if id := rolloutID(c); id != "" {
+		return append([]string{id}, c.alsoFollowed...)
 	}
 
-	if id == "" && (c.query.Has("check") || c.query.Has("soak")) {
+	return c.alsoFollowed
+}
+
+// setRolloutHeader sets the response headers that let a client follow some rollouts, and warns if the query's
+// options for them have no effect.
+func setRolloutHeader(c *call, ids []string) {
+	if len(ids) > 0 {
+		c.header.Set(spec.HeaderRollout, strings.Join(ids, ","))
+	}
+
+	if len(ids) == 0 && (c.query.Has("check") || c.query.Has("soak")) {
 		c.header.Add(spec.HeaderWarning, "this write began no rollout, so nothing is checked")
 	}
 

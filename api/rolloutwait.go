@@ -16,10 +16,10 @@ func rolloutPause(pending int, cost time.Duration) time.Duration {
 	return min(max(perHost, 4*cost), time.Second)
 }
 
-// awaitRollout waits up to c.wait until the hosts have processed the changes of a rollout, and reports the progress in
-// a response header. index is the commit that created the rollout. Hosts that the caller may not read are not counted.
+// awaitRollout waits up to c.wait until the hosts have processed the changes of rollouts, and reports the progress in
+// a response header. index is the commit that created them. Hosts that the caller may not read are not counted.
 // The commit has already succeeded, so an error only ends the wait.
-func awaitRollout(c *call, id string, index uint64) {
+func awaitRollout(c *call, ids []string, index uint64) {
 	// Until this node has applied the commit, the rollout would not be found.
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
@@ -33,14 +33,14 @@ func awaitRollout(c *call, id string, index uint64) {
 	for {
 		start := time.Now()
 		ws := state.NewWatchSet()
-		progress, ok := rolloutProgress(c, c.srv.cfg.Store.Local().Watched(ws), epoch, id)
+		progress, ok := rolloutProgress(c, c.srv.cfg.Store.Local().Watched(ws), epoch, ids)
 		if !ok {
 			return
 		}
 
 		c.header.Set(spec.HeaderChanges,
 			fmt.Sprintf("processed=%d, failed=%d, pending=%d", progress.Processed, progress.Failed, progress.Pending))
-		if progress.Pending == 0 || progress.State == model.RolloutStopped || ctx.Err() != nil {
+		if progress.State != model.RolloutRunning || ctx.Err() != nil {
 			return
 		}
 
@@ -57,9 +57,10 @@ func awaitRollout(c *call, id string, index uint64) {
 	}
 }
 
-// rolloutProgress returns the progress of a rollout as the caller may see it, which is zero if there is no such
-// rollout. It returns false if the caller is no longer authorized, or if the cluster was restored and has left epoch.
-func rolloutProgress(c *call, view *state.View, epoch uint64, id string) (progress model.RolloutProgress, ok bool) {
+// rolloutProgress adds up the hosts of some rollouts, as far as the caller may see them. The state is running if a
+// rollout with pending hosts has not stopped. It returns false if the caller is no longer authorized, or if the cluster
+// was restored and has left epoch.
+func rolloutProgress(c *call, view *state.View, epoch uint64, ids []string) (progress model.RolloutProgress, ok bool) {
 	if view.Epoch() != epoch || c.caller.checkStillValid(view) != nil {
 		return progress, false
 	}
@@ -69,10 +70,19 @@ func rolloutProgress(c *call, view *state.View, epoch uint64, id string) (progre
 		return progress, false
 	}
 
-	if at.org != nil {
+	for _, id := range ids {
 		viewer := c.rolloutViewer(view, at)
-		if ro, err := viewer.Get(id); err == nil {
-			progress = viewer.Progress(ro)
+		ro, err := viewer.Get(id)
+		if err != nil {
+			continue
+		}
+
+		one := viewer.Progress(ro)
+		progress.Processed += one.Processed
+		progress.Failed += one.Failed
+		progress.Pending += one.Pending
+		if one.Pending > 0 && one.State != model.RolloutStopped {
+			progress.State = model.RolloutRunning
 		}
 	}
 
@@ -81,9 +91,9 @@ func rolloutProgress(c *call, view *state.View, epoch uint64, id string) (progre
 
 // awaitReplayedRollout is awaitRollout for a response that is replayed for an idempotency key. The client never
 // received the first response, so it still wants to wait.
-func awaitReplayedRollout(c *call, id string, index uint64) {
-	setRolloutHeader(c, id)
-	if id != "" && c.wait > 0 && c.endpoint.after == nil {
-		awaitRollout(c, id, index)
+func awaitReplayedRollout(c *call, ids []string, index uint64) {
+	setRolloutHeader(c, ids)
+	if len(ids) > 0 && c.wait > 0 && c.endpoint.after == nil {
+		awaitRollout(c, ids, index)
 	}
 }

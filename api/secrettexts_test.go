@@ -148,7 +148,7 @@ func transcript(t *testing.T, secret string) []string {
 	s.carryOut("", false)
 	var out []string
 	ids := regexp.MustCompile(
-		`[0-9A-F]{32}|"dryRun":true,"id":"\w+"|("rollout":"|"id":"|rollouts/)[0-9a-f]{12}\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
+		`[0-9A-F]{32}|"dryRun":true,"id":"\w+"|("rollout":"|"id":"|rollouts/)([0-9a-f]{12}|[a-z][2-7][a-z2-7]{6})\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
 	note := func(who, method, path, body string) {
 		a := s.act(who, method, path, body)
 		out = append(out, ids.ReplaceAllString(fmt.Sprintf("%s %s %s: %d %s", who, method, path, a.status, a.body), "ID"))

@@ -263,7 +263,7 @@ func runApproved(c *call) (any, error) {
 		}
 
 		if tried || !gate.IsDue(view, row) {
-			setRolloutHeader(c, row.Rollout)
+			setRolloutHeader(c, row.Rollouts)
 			c.setStateHeaders(view.Epoch(), view.Index())
 			return describeRequest(c, view, at, row), nil
 		}

@@ -39,6 +39,8 @@ type writeState struct {
 	selection    model.Plan // the parts of a dry run's plan that only the handler knows
 
 	repeatedRollout string // ID of the open rollout that is already delivering what the request writes
+	// alsoFollowed has the IDs of the other rollouts that the handler has started or continued. Clients wait for them too.
+	alsoFollowed []string
 
 	revision  *model.RevisionRow // nil if the transaction does not change the desired state
 	awaitedBy []string           // names of the environments that get the revision only by promotion
@@ -89,11 +91,11 @@ func runWrite(c *call) (reply, error) {
 	c.setStateHeaders(result.epoch, result.index)
 	if c.key != nil && c.key.replayed {
 		c.header.Set(spec.HeaderReplayed, "true")
-		awaitReplayedRollout(c, c.key.rollout, result.index)
+		awaitReplayedRollout(c, c.key.rollouts, result.index)
 		return result.response, nil
 	}
 
-	setRolloutHeader(c, rolloutID(c))
+	setRolloutHeader(c, rolloutIDs(c))
 	setRevisionHeader(c, result.index)
 	for _, warning := range c.warnings {
 		c.header.Add(spec.HeaderWarning, warning)
@@ -179,7 +181,7 @@ func afterWrite(c *call, result writeResult) (reply, error) {
 	}
 
 	if c.wait > 0 {
-		awaitRollout(c, rolloutID(c), result.index)
+		awaitRollout(c, rolloutIDs(c), result.index)
 	}
 
 	return result.response, nil
@@ -227,6 +229,7 @@ func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
 	}
 
 	c.showsSecret = false // an earlier run may have set it
+	c.alsoFollowed = nil
 	at, value, err := checkedWrite(c, tx, write)
 	if err != nil {
 		return reply{}, err

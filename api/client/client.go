@@ -371,9 +371,9 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		c.planUsed.Store(true)
 	}
 
-	if err == nil {
-		// track does nothing unless the client tracks rollouts.
-		c.rollout.track(op.Params["org"], resp.header.Get(spec.HeaderRollout))
+	if ids := resp.header.Get(spec.HeaderRollout); err == nil && ids != "" {
+		// Add does nothing unless the client tracks rollouts.
+		c.rollout.Add(op.Params["org"], strings.Split(ids, ",")...)
 	}
 
 	c.reportRevision(resp.header)

@@ -3830,7 +3830,6 @@ func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) 
 // Options:
 //   - [WithState]: Only rollouts in this state.
 //   - [WithEnvironment]: Only rollouts that have a host in this environment.
-//   - [WithUnfinishedSite]: Only the rollouts of this site that are open, that were canceled but are still on a host, or in which a host has failed its health check and has not passed a later rollout of the site.
 //   - [WithActor]: Only rollouts of this user or key.
 //   - [WithSince]: Start of the period: a time such as 2026-01-31T12:00:00Z, a day, or an age such as 24h.
 //   - [WithUntil]: End of the period, in the same form as since.
@@ -3957,11 +3956,22 @@ func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]m
 	return items[model.Site](ctx, c.request("sites.list", "", opts, org))
 }
 
-// ListUndeliveredLists returns the host lists whose current members have not reached all the hosts that read them.
+// GetOutcome returns whether hosts have a change: running, succeeded, failed or blocked, with the reasons.
 //
-//	GET /organizations/{org}/undelivered-lists
-func (c *Client) ListUndeliveredLists(ctx context.Context, org string, opts ...Option) ([]spec.UndeliveredList, error) {
-	return items[spec.UndeliveredList](ctx, c.request("hostlists.undelivered.list", "", opts, org))
+//	GET /organizations/{org}/outcome
+//
+// Options:
+//   - [WithRollout]: ID of a rollout that must succeed. It may be repeated.
+//   - [WithHostLists]: Also judge the readers of the host lists that these rollouts have changed.
+//   - [WithSite]: Also judge what this site assigns, and what its earlier applies have delivered.
+//   - [WithOnly]: Limit the site to this path, such as applications/web. It may be repeated.
+//   - [WithMachine]: A host for which the site creates a machine, as ENVIRONMENT/HOST. It may be repeated.
+//   - [WithEnvironment]: Also judge this environment as after a promotion or, with site, after a hotfix.
+//   - [WithOf]: Also judge all hosts of this object: organization, environment:NAME, role:NAME, application:NAME, platform:NAME or distribution:NAME.
+//   - [WithQ]: Also judge the hosts that this selector matches, unless the rollouts have edited them.
+//   - [WithDriftBefore]: Drift that was first seen after this time is only named in the notes.
+func (c *Client) GetOutcome(ctx context.Context, org string, opts ...Option) (model.Outcome, error) {
+	return result[model.Outcome](ctx, c.request("outcome.show", "", opts, org))
 }
 
 // ListActions returns the actions that rollouts can run on hosts.
@@ -4284,16 +4294,6 @@ func (c *Client) SelectHosts(ctx context.Context, org string, opts ...Option) (s
 //   - [WithQ]: The selector so far.
 func (c *Client) SuggestSelector(ctx context.Context, org string, opts ...Option) ([]model.Suggestion, error) {
 	return items[model.Suggestion](ctx, c.request("fleet.suggest", "", opts, org))
-}
-
-// GetHiddenHosts returns whether the hosts that the caller may not read are in their desired state.
-//
-//	GET /organizations/{org}/hosts/_hidden
-//
-// Options:
-//   - [WithOf]: Only the hosts of this object, such as environment:Prod, role:web, application:nginx, platform:kvm or distribution:debian. Repeat it for the hosts of any of several objects.
-func (c *Client) GetHiddenHosts(ctx context.Context, org string, opts ...Option) (spec.HiddenHosts, error) {
-	return result[spec.HiddenHosts](ctx, c.request("fleet.hidden.show", "", opts, org))
 }
 
 // ListHostCounts returns how many hosts had each status over time.
@@ -5333,6 +5333,9 @@ func WithDescending(value bool) Option { return withQuery("descending", value) }
 // WithDiff sets the query parameter diff.
 func WithDiff(value bool) Option { return withQuery("diff", value) }
 
+// WithDriftBefore sets the query parameter drift_before.
+func WithDriftBefore(value string) Option { return withQuery("drift_before", value) }
+
 // WithEffects sets the query parameter effects.
 func WithEffects(value bool) Option { return withQuery("effects", value) }
 
@@ -5375,6 +5378,9 @@ func WithHost(value string) Option { return withQuery("host", value) }
 // WithHostId sets the query parameter host_id.
 func WithHostId(value string) Option { return withQuery("host_id", value) }
 
+// WithHostLists sets the query parameter host_lists.
+func WithHostLists(value bool) Option { return withQuery("host_lists", value) }
+
 // WithIndex sets the query parameter index.
 func WithIndex(value string) Option { return withQuery("index", value) }
 
@@ -5398,6 +5404,9 @@ func WithLibrary(value bool) Option { return withQuery("library", value) }
 
 // WithLimit sets the query parameter limit.
 func WithLimit(value int) Option { return withQuery("limit", value) }
+
+// WithMachine sets the query parameter machine.
+func WithMachine(value string) Option { return withQuery("machine", value) }
 
 // WithMaxFailures sets the query parameter max_failures.
 func WithMaxFailures(value int) Option { return withQuery("max_failures", value) }
@@ -5425,6 +5434,9 @@ func WithOffset(value int) Option { return withQuery("offset", value) }
 
 // WithOlderThan sets the query parameter older_than.
 func WithOlderThan(value string) Option { return withQuery("older_than", value) }
+
+// WithOnly sets the query parameter only.
+func WithOnly(value string) Option { return withQuery("only", value) }
 
 // WithOpen sets the query parameter open.
 func WithOpen(value bool) Option { return withQuery("open", value) }
@@ -5498,6 +5510,9 @@ func WithResources(value bool) Option { return withQuery("resources", value) }
 // WithReveal sets the query parameter reveal.
 func WithReveal(value bool) Option { return withQuery("reveal", value) }
 
+// WithRollout sets the query parameter rollout.
+func WithRollout(value string) Option { return withQuery("rollout", value) }
+
 // WithSchedule sets the query parameter schedule.
 func WithSchedule(value string) Option { return withQuery("schedule", value) }
 
@@ -5570,9 +5585,6 @@ func WithTriggerApplicationHandler(value bool) Option {
 func WithTriggerOrchestrationHandler(value bool) Option {
 	return withQuery("trigger_orchestration_handler", value)
 }
-
-// WithUnfinishedSite sets the query parameter unfinished_site.
-func WithUnfinishedSite(value string) Option { return withQuery("unfinished_site", value) }
 
 // WithUntil sets the query parameter until.
 func WithUntil(value string) Option { return withQuery("until", value) }

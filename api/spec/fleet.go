@@ -27,19 +27,6 @@ func fleet() []Section {
 				Doc:      "returns the words that could complete a selector.",
 			},
 			{
-				Name:     "fleet.hidden.show",
-				Method:   GET,
-				Path:     "{O}/hosts/_hidden",
-				Status:   200,
-				Response: jsonOf[HiddenHosts](),
-				Query: []Param{
-					param[string]("of", "Only the hosts of this object, such as environment:Prod, role:web, application:nginx, "+
-						"platform:kvm or distribution:debian. Repeat it for the hosts of any of several objects."),
-				},
-				Func: "GetHiddenHosts",
-				Doc:  "returns whether the hosts that the caller may not read are in their desired state.",
-			},
-			{
 				Name:     "fleet.history",
 				Method:   GET,
 				Path:     "{O}/hosts/_history",
@@ -95,14 +82,6 @@ func fleet() []Section {
 		}},
 		{Own, "Roles", typeRows("role", objects{create: []Param{libraryParam()}, update: []Param{libraryParam()}})},
 	}
-}
-
-// HiddenHosts is the combined status of hosts that the caller may not read. It reveals neither their names nor their
-// number. An environment with promoteFrom counts only if the request names it.
-type HiddenHosts struct {
-	Updating bool `json:"updating"` // one of them has a change that has not ended
-	Behind   bool `json:"behind"`   // one of them has failed, or lacks a change
-	Drifted  bool `json:"drifted"`  // one of them has drifted
 }
 
 // HostList is a page of the hosts that a selector matches.

@@ -16,9 +16,6 @@ func rollouts() []Section {
 				param[string]("state", "Only rollouts in this state.", "open", "running", "paused", "stopped",
 					"succeeded", "failed", "canceled", "reverted", "replaced"),
 				param[string]("environment", "Only rollouts that have a host in this environment."),
-				param[string]("unfinished_site",
-					"Only the rollouts of this site that are open, that were canceled but are still on a host, or in "+
-						"which a host has failed its health check and has not passed a later rollout of the site."),
 				param[string]("actor", "Only rollouts of this user or key."))...),
 			Func: "ListRollouts",
 			Doc:  "returns an organization's rollouts, newest first.",
@@ -147,13 +144,25 @@ func rollouts() []Section {
 			Doc:      "returns each site with the objects that it owns and its last apply.",
 		},
 		{
-			Name:     "hostlists.undelivered.list",
+			Name:     "outcome.show",
 			Method:   GET,
-			Path:     "{O}/undelivered-lists/",
+			Path:     "{O}/outcome",
 			Status:   200,
-			Response: unpagedListOf[UndeliveredList](),
-			Func:     "ListUndeliveredLists",
-			Doc:      "returns the host lists whose current members have not reached all the hosts that read them.",
+			Response: jsonOf[model.Outcome](),
+			Query: []Param{
+				param[string]("rollout", "ID of a rollout that must succeed. It may be repeated."),
+				param[bool]("host_lists", "Also judge the readers of the host lists that these rollouts have changed."),
+				param[string]("site", "Also judge what this site assigns, and what its earlier applies have delivered."),
+				param[string]("only", "Limit the site to this path, such as applications/web. It may be repeated."),
+				param[string]("machine", "A host for which the site creates a machine, as ENVIRONMENT/HOST. It may be repeated."),
+				param[string]("environment", "Also judge this environment as after a promotion or, with site, after a hotfix."),
+				param[string]("of", "Also judge all hosts of this object: organization, environment:NAME, role:NAME, "+
+					"application:NAME, platform:NAME or distribution:NAME."),
+				param[string]("q", "Also judge the hosts that this selector matches, unless the rollouts have edited them."),
+				param[string]("drift_before", "Drift that was first seen after this time is only named in the notes."),
+			},
+			Func: "GetOutcome",
+			Doc:  "returns whether hosts have a change: running, succeeded, failed or blocked, with the reasons.",
 		},
 		{
 			Name:     "actions.list",
@@ -285,30 +294,6 @@ func rollouts() []Section {
 			Doc:  "returns the latest entries in a host's timeline, oldest first. The host may have been deleted.",
 		},
 	}}}
-}
-
-// UndeliveredList is a host list whose current members have not reached all the hosts that read it.
-type UndeliveredList struct {
-	Key     string       `json:"key,omitempty"` // key of its setting; missing if the caller may not see the setting
-	Members []HostOfList `json:"members"`       // hosts that are in the list, or are about to be
-	Readers []ListReader `json:"readers"`       // hosts that read the list, and may lack its current members
-	// Hidden is the combined state of such hosts that the caller may not read, if there are any.
-	Hidden model.RolloutState `json:"hidden,omitempty"`
-}
-
-// HostOfList identifies a host that is in a host list, or reads one.
-type HostOfList struct {
-	UUID        string `json:"uuid"`
-	Environment string `json:"environment"`
-	Host        string `json:"host"`
-}
-
-// ListReader is a host that may lack the current members of a host list.
-type ListReader struct {
-	HostOfList
-	// State is running if the list is on its way to the host, pending if it cannot advance for now, or failed.
-	State  model.RolloutState `json:"state"`
-	Reason string             `json:"reason,omitempty"` // why the host lacks the list
 }
 
 // The kinds of entries in the timeline of a host.

@@ -123,7 +123,7 @@ const (
 	HeaderAge       = "X-Muster-Age-Ms"
 	HeaderReplayed  = "Idempotency-Replayed"
 	HeaderBatch     = "X-Muster-Batch"    // wave size, if the rollout proceeds in waves
-	HeaderRollout   = "X-Muster-Rollout"  // ID of the resulting rollout, for GET {O}/rollouts/{rollout}
+	HeaderRollout   = "X-Muster-Rollout"  // IDs of the resulting rollouts, separated by commas
 	HeaderRevision  = "X-Muster-Revision" // number of the resulting revision, for GET {O}/revisions/{revision}
 	HeaderDeleting  = "X-Muster-Deleting" // "under way" if a deletion continues after the response
 	HeaderWarning   = "X-Muster-Warning"  // one per warning about the body, the changes or a selector

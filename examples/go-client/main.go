@@ -75,20 +75,21 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 		return fmt.Errorf("set %s: %w", key, err)
 	}
 
-	// Poll every 200 ms, without a progress callback.
-	progress, err := rollout.Wait(ctx, 200*time.Millisecond, nil)
+	// Poll every 200 ms.
+	outcome, err := rollout.Wait(ctx, 200*time.Millisecond)
 	if err != nil {
 		return fmt.Errorf("wait for the rollout: %w", err)
 	}
 
-	for _, f := range progress.Failures {
-		fmt.Fprintf(out, "%s failed: %s\n", f.Host, f.Error)
+	if outcome.State != model.OutcomeSucceeded {
+		return fmt.Errorf("%s: %s", outcome.State, outcome.Reasons[0].Message)
 	}
 
-	if progress.Failed > 0 {
-		return fmt.Errorf("the rollout failed on %d hosts", progress.Failed)
+	changed := 0
+	for _, progress := range outcome.Rollouts {
+		changed += progress.Processed
 	}
 
-	fmt.Fprintln(out, "hosts changed:", progress.Processed)
+	fmt.Fprintln(out, "hosts changed:", changed)
 	return nil
 }

@@ -9,12 +9,12 @@ import (
 // is not stored. Only a client that has the key can find the row, decrypt the response, and check whether a request is
 // the same.
 type RequestRow struct {
-	ID      string `json:"id"`                // derived from the sender and the key
-	Digest  string `json:"digest"`            // HMAC of the request with the key
-	Status  int    `json:"status"`            // HTTP status of the response
-	Answer  []byte `json:"answer,omitempty"`  // encrypted with the key; absent if it is too large
-	Large   bool   `json:"large,omitempty"`   // the response was too large to be stored
-	Rollout string `json:"rollout,omitempty"` // token of the changes that it caused
+	ID       string   `json:"id"`                 // derived from the sender and the key
+	Digest   string   `json:"digest"`             // HMAC of the request with the key
+	Status   int      `json:"status"`             // HTTP status of the response
+	Answer   []byte   `json:"answer,omitempty"`   // encrypted with the key; absent if it is too large
+	Large    bool     `json:"large,omitempty"`    // the response was too large to be stored
+	Rollouts []string `json:"rollouts,omitempty"` // IDs of the rollouts that it started or continued
 	// OrgID is the request's organization. It is empty for requests about the cluster or the sender's own account.
 	OrgID  string    `json:"orgId,omitempty"`
 	Rights string    `json:"rights,omitempty"` // digest of the sender's groups there

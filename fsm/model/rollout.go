@@ -322,6 +322,8 @@ type Rollout struct {
 
 	Revisions []int `json:"revisions,omitempty"` // numbers of the revisions that it delivers
 	Released  bool  `json:"released,omitempty"`  // its revisions are the state for new hosts
+	// CatchingUp is true if it is released, and is running only because some of its hosts are offline.
+	CatchingUp bool `json:"catchingUp,omitempty"`
 }
 
 // RolloutCounts counts hosts by state.
@@ -361,6 +363,16 @@ type RolloutHost struct {
 	OpenUpdates []string `json:"openUpdates,omitempty"`
 	// ServicesUnchecked means that the services were not checked after a patch or reboot, because that requires systemd.
 	ServicesUnchecked bool `json:"servicesUnchecked,omitempty"`
+}
+
+// ErrorText returns the error of a host that has a Failure. If the error is hidden from the caller, it says so.
+func (h RolloutHost) ErrorText() string {
+	text := cmp.Or(h.Failure.Error, h.Error)
+	if h.RetryAt != "" {
+		text += " (Muster will retry at " + h.RetryAt + ")"
+	}
+
+	return text
 }
 
 // HostEffects lists the tasks that have changed a machine. It is empty if the machine needed no change.

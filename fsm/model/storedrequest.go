@@ -59,7 +59,7 @@ type StoredRequestRow struct {
 	ApproverID string    `json:"approverId,omitempty"`
 	Ended      time.Time `json:"ended,omitzero"`
 	Error      string    `json:"error,omitempty"`
-	Rollout    string    `json:"rollout,omitempty"`
+	Rollouts   []string  `json:"rollouts,omitempty"`
 	Pipeline   string    `json:"pipeline,omitempty"`
 	Run        string    `json:"run,omitempty"`
 
@@ -108,7 +108,7 @@ type StoredRequest struct {
 	Approver     string       `json:"approver,omitempty"` // who approved it
 	Ended        string       `json:"ended,omitempty"`
 	Error        string       `json:"error,omitempty"`    // why it failed, or was rejected
-	Rollout      string       `json:"rollout,omitempty"`  // id of the rollout that the write began
+	Rollouts     []string     `json:"rollouts,omitempty"` // IDs of the rollouts that it started or continued
 	Pipeline     string       `json:"pipeline,omitempty"` // name of the pipeline that the write ran or continued
 	Run          string       `json:"run,omitempty"`      // id of that run
 	Actions      []string     `json:"actions"`            // what the reader can do now: approve, reject, withdraw

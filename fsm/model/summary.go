@@ -127,9 +127,3 @@ func (c *HostCountsRow) Ranges() []string { return []string{ObjectsOf(c.OrgID)} 
 
 // Parent returns the organization.
 func (c *HostCountsRow) Parent() (table, key string) { return "organization", c.OrgID }
-
-// IsUpdating reports whether the host has a change that has not ended.
-func (h *HostSummary) IsUpdating() bool { return h.Status == StatusUpdating || h.Sync == SyncPending }
-
-// LacksChange reports whether a change of the host's desired state has failed, or won't be applied without help.
-func (h *HostSummary) LacksChange() bool { return h.Status == StatusFailed || h.Sync == SyncNotApplied }

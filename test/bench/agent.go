@@ -189,13 +189,13 @@ func (h *managedHost) change(ctx context.Context, operation string, body any) er
 		return err
 	}
 
-	progress, err := rollout.Wait(ctx, time.Second, nil)
+	outcome, err := rollout.Wait(ctx, time.Second)
 	if err != nil {
 		return err
 	}
 
-	if progress.Processed != 1 || progress.Failed > 0 {
-		return fmt.Errorf("%s: %+v", operation, progress)
+	if outcome.State != model.OutcomeSucceeded || len(outcome.Rollouts) != 1 || outcome.Rollouts[0].Processed != 1 {
+		return fmt.Errorf("%s: %+v", operation, outcome)
 	}
 
 	return nil

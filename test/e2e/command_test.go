@@ -135,7 +135,7 @@ func (p *running) ends(status int, wanted ...string) string {
 }
 
 func rolloutIn(text string) string {
-	return regexp.MustCompile(`[Rr]ollout (?:[a-z]+ )?([0-9a-f]{12})`).FindStringSubmatch(text)[1]
+	return regexp.MustCompile(`[Rr]ollout (?:[a-z]+ )?([a-z][2-7][a-z2-7]{6})`).FindStringSubmatch(text)[1]
 }
 
 // untilGo is a line of sh that waits for the file go.

@@ -56,7 +56,7 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 
 		r.call(client.Op{Name: "rollouts.list", Params: r.params()}, &rollouts)
 		return slices.ContainsFunc(rollouts.Items, func(ro model.Rollout) bool {
-			return ro.ID == req.Rollout && ro.State == model.RolloutSucceeded
+			return slices.Contains(req.Rollouts, ro.ID) && ro.State == model.RolloutSucceeded
 		})
 	})
 

@@ -8,7 +8,7 @@ import (
 
 // Patterns for the parts of an output that differ from one run to the next.
 const (
-	idPattern = `[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-Za-z]{20,}|[0-9a-fA-F]{12,}`
+	idPattern = `[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-Za-z]{20,}|[0-9a-fA-F]{12,}|[a-z][2-7][a-z2-7]{6}`
 
 	datePattern     = `(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) )?\d{4}-\d\d-\d\d(?:T[\d:.]+(?:Z|\+0000))?`
 	timePattern     = `\d\d:\d\d(?::\d\d)?`

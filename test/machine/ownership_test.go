@@ -25,8 +25,9 @@ func (r *rig) predicted(verb string, args ...string) string {
 	r.t.Helper()
 	var out string
 	r.wait("the agent's response", func() error { // a busy machine may miss the deadline
-		out = r.muster(append([]string{"app", verb, "--host", host, "--dry-run"}, args...)...)
-		if strings.Contains(out, "warning:") {
+		var err error
+		out, err = r.tryMuster(append([]string{"app", verb, "--host", host, "--dry-run"}, args...)...)
+		if strings.Contains(out, "warning:") || (err != nil) != strings.Contains(out, "would fail on") {
 			return errors.New(out)
 		}
 

@@ -116,8 +116,8 @@ func TestHeldAndCanceledValuesNeverReachOtherMachines(t *testing.T) {
 		t.Fatalf("the bad value did not stop at the canary: %v\n%s", err, out)
 	}
 
-	revision := regexp.MustCompile(`Rollout (\d+) to`).FindStringSubmatch(out)[1]
-	rollout := strings.TrimSpace(w.muster("rollout", "show", revision, "-o", "name"))
+	revision := regexp.MustCompile(`Revision (\d+)`).FindStringSubmatch(out)[1]
+	rollout := regexp.MustCompile(`Rollout (\w+) to`).FindStringSubmatch(out)[1]
 	w.muster("setting", "set", "text", "news", "--env", "Prod")
 	w.enroll("p3")
 	w.expectHost("p1", "T1 bad w0", "news", 2)

@@ -32,7 +32,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.expect(observe, untouched)
 	r.contains(r.muster("rollout", "show", "--change", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
 
-	r.muster("revert", regexp.MustCompile(`Rollout (\d+) to`).FindStringSubmatch(out)[1], "--yes")
+	r.muster("revert", regexp.MustCompile(`Rollout (\w+) to`).FindStringSubmatch(out)[1], "--yes")
 	canary.expect("systemctl is-active shop", "active")
 	r.expect(observe, untouched)
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")

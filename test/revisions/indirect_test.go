@@ -396,7 +396,7 @@ func TestRolloutPausesWhenItsApproverLosesAccess(t *testing.T) {
 			s.write("PUT", prod, object{"gates": object{"approvalAbove": 0, "windows": []string{nightWindow}}})
 			stored := s.propose("pat", r)
 			s.approve("max", stored)
-			id := get[model.StoredRequest](s.cluster, stored).Rollout
+			id := get[model.StoredRequest](s.cluster, stored).Rollouts[0]
 
 			s.write("PUT", "/users/max", object{"disabled": true})
 			s.openWindow()

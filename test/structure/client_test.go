@@ -22,8 +22,8 @@ func untypedCallers() []string {
 		// These send only some fields of an object.
 		"createSiteOrganization", "discovery", "environmentGates", "hostLabel",
 
-		// These repeat a query parameter.
-		"promote", "surveyHidden",
+		// This repeats a query parameter.
+		"promote",
 
 		// This shares its code with commands that declare the route.
 		"warnOverridden",

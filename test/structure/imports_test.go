@@ -174,7 +174,7 @@ func coreLayers() [][]string {
 		{"drift", "gate", "machines"},
 		{"access"},
 		{"enrollment", "offboard", "rollout"},
-		{"jobs"},
+		{"jobs", "outcome"},
 		{"workflow"},
 		{"coretest"},
 	}

@@ -3,6 +3,7 @@ package delivery
 import (
 	"bytes"
 	"maps"
+	"slices"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/document"
@@ -30,8 +31,11 @@ type ListReader struct {
 	Reason string
 }
 
-// Undelivered returns the host lists that have yet to be stored, or applied by a machine that reads them.
-func (o *Roster) Undelivered() (deliveries []ListDelivery) {
+// Undelivered returns the host lists that have yet to be stored, or applied by a machine that reads them. isIdle
+// reports whether a host is known to have neither open nor failed changes. counts selects among the rollouts of lists.
+func (o *Roster) Undelivered(
+	isIdle func(hostID string) bool, counts func(*model.RolloutRow) bool,
+) (deliveries []ListDelivery) {
 	for _, list := range o.hostLists() {
 		matching, err := fleet.ListHosts(o.r, o.orgID, list.selector)
 		current := o.members(list, matching)
@@ -43,7 +47,7 @@ func (o *Roster) Undelivered() (deliveries []ListDelivery) {
 		for _, id := range hostIDs {
 			reader := ListReader{HostID: id}
 			switch {
-			case !HasMachine(o.r, id):
+			case isStored && isIdle(id), !HasMachine(o.r, id):
 			case isBroken:
 				reader.State = model.RolloutFailed
 				reader.Reason = "the list cannot be updated, and its setting says why"
@@ -51,7 +55,7 @@ func (o *Roster) Undelivered() (deliveries []ListDelivery) {
 				reader.State = model.RolloutRunning
 				reader.Reason = "the list is about to be updated"
 			default:
-				reader.State, reader.Reason = o.progressOfReader(id, appIDs)
+				reader.State, reader.Reason = o.progressOfReader(id, appIDs, counts)
 			}
 
 			if reader.State != "" {
@@ -77,18 +81,34 @@ func (o *Roster) findReaders(list *hostList) (hostIDs, appIDs []string) {
 }
 
 // progressOfReader returns how far a host is from having the stored value of a list that some applications read. The
-// state is "" if it has the value. A change that was sent no longer says what has caused it, so any open change counts.
-func (o *Roster) progressOfReader(hostID string, appIDs []string) (_ model.RolloutState, reason string) {
-	first := agents.FirstOpen(o.r, hostID)
-	switch {
-	case len(document.UpcomingChanges(o.r, o.orgID, hostID)) > 0:
+// state is "" if it has the value.
+func (o *Roster) progressOfReader(
+	hostID string, appIDs []string, counts func(*model.RolloutRow) bool,
+) (_ model.RolloutState, reason string) {
+	if len(document.UpcomingChanges(o.r, o.orgID, hostID)) > 0 {
 		return model.RolloutRunning, "its change is being planned"
-	case first == nil && hasFailedIn(o.r, hostID, appIDs):
-		return model.RolloutFailed, "an application that reads the list has failed tasks"
-	case first == nil:
+	}
+
+	deliversList := func(change *model.Change) bool {
+		return slices.ContainsFunc(change.Rollouts(), func(key string) bool {
+			ro, ok := state.Get[model.RolloutRow](o.r, key)
+			return ok && ro.HostList != "" && counts(ro)
+		})
+	}
+
+	if !slices.ContainsFunc(state.List[model.Change](o.r, model.OpenChangesOf(hostID)), deliversList) {
+		machine, _ := state.Get[model.MachineRow](o.r, hostID) // the caller has checked that it exists
+		for _, failure := range plan.Failures(o.r, machine) {
+			change, ok := state.Find[model.Change](o.r, model.ChangeNumbered(hostID, failure.Num))
+			if ok && slices.Contains(appIDs, failure.AppID) && deliversList(change) {
+				return model.RolloutFailed, "an application that reads the list has failed tasks"
+			}
+		}
+
 		return "", ""
 	}
 
+	first := agents.FirstOpen(o.r, hostID)
 	reason = agents.ChangeWaitReason(o.r, nil, first)
 	if IsUnreachable(o.r, hostID) || first.Waits != "" || agents.HaltedHolder(o.r, first, nil) != nil {
 		return model.RolloutPending, reason

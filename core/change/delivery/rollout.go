@@ -2,11 +2,13 @@ package delivery
 
 import (
 	"cmp"
+	"crypto/rand"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
@@ -21,11 +23,29 @@ const defaultBatch = "10%"
 // NewRollout returns the row of a rollout that begins now. It does not store it.
 func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
 	return &model.RolloutRow{
-		ID:      strings.ToLower(model.NewID()[:12]),
+		ID:      NewRolloutID(tx, orgID),
 		OrgID:   orgID,
 		Created: tx.Now(),
 		Actor:   tx.Actor(),
 		Epoch:   tx.Epoch(),
+	}
+}
+
+// NewRolloutID returns an unused ID for a rollout or for a run with stages, such as "k7qd2mxa". It starts with a letter
+// and a digit, so it is neither a revision's number nor a word. A counter would make all concurrent requests conflict.
+func NewRolloutID(tx *state.Tx, orgID string) string {
+	const length = 8
+	for {
+		id := strings.ToLower(rand.Text()[:length])
+		if !unicode.IsLetter(rune(id[0])) || !unicode.IsDigit(rune(id[1])) {
+			continue
+		}
+
+		_, isRollout := state.Get[model.RolloutRow](tx.Untracked(), model.RolloutKey(orgID, id))
+		_, isRun := state.Get[model.PipelineRunRow](tx.Untracked(), model.RolloutKey(orgID, id))
+		if !isRollout && !isRun {
+			return id
+		}
 	}
 }
 

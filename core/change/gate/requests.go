@@ -272,7 +272,7 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 // transaction that performs the request's write, so that the request runs only once. run is the pipeline run that the
 // write continues, or nil. It returns an Unavailable error if the request is not due, and a Conflict error if the write
 // would now do something different, or its API key has changed hands.
-func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) error {
+func Finish(tx *state.Tx, key string, rolloutIDs []string, run *model.PipelineRunRow) error {
 	row, due := editDue(tx, key)
 	if !due {
 		return model.Errorf(model.Unavailable, "the request is not due")
@@ -292,7 +292,7 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 		return ErrOutdated()
 	}
 
-	row.Rollout = rolloutID
+	row.Rollouts = rolloutIDs
 
 	// If the write started a pipeline run, the request refers to that one.
 	for _, started := range state.Created[model.PipelineRunRow](tx) {
@@ -353,7 +353,7 @@ func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 		At:           model.FormatTime(row.At),
 		Approver:     row.Approver,
 		Ended:        model.FormatTime(row.Ended),
-		Rollout:      row.Rollout,
+		Rollouts:     row.Rollouts,
 		Pipeline:     row.Pipeline,
 		Run:          row.Run,
 		Actions:      []string{},

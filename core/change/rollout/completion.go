@@ -1,9 +1,9 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 
-	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/agents"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -138,80 +138,88 @@ func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (orderNum int, r
 	return 0, ""
 }
 
-// maxSiteHistory is how many of a site's finished rollouts are searched for failed health checks.
-const maxSiteHistory = 20
+// maxCheckHistory is how many rollouts FailedChecks searches.
+const maxCheckHistory = 20
 
-// unfinishedOfSite returns the rollouts that keep a site from being fully applied, newest first. These are its open
-// rollouts, its canceled ones that a host still has, and those in which a host has failed its health check and has not
-// passed a later rollout of the site. Other failures need no such search, because they show in the host's status.
-func unfinishedOfSite(r state.Reader, orgID, site string) []*model.RolloutRow {
-	unfinished := canceledOfSite(r, orgID, site)
-	for _, ro := range mayBeOpen(r, orgID) {
-		if isOfSite(r, ro, site) && load(r, ro).state().Open() {
-			unfinished = append(unfinished, ro)
+// FailedChecks returns, by host ID, the rollout whose health check each host is still failing. It searches the newest
+// rollouts whose key isIncluded accepts. A failure ends when the host succeeds in a later one of those, or passes a
+// later check. Other failures need no such search, because they show in the host's status.
+func FailedChecks(r state.Reader, orgID string, isIncluded func(key string) bool) map[string]*model.RolloutRow {
+	failing := map[string]*model.RolloutRow{}
+	var later []string
+	searched := 0
+	for ro := range newest(r, orgID, "") {
+		switch {
+		case searched == maxCheckHistory:
+			return failing
+		case ro.Outcome == "" && isIncluded(ro.Key()):
+			for _, row := range state.List[model.RolloutHostRow](r, model.FailedHostsOf(ro.Key())) {
+				if row.Check == model.CheckFailed && !hasSucceededIn(r, row.HostID, later) {
+					failing[row.HostID] = cmp.Or(failing[row.HostID], ro)
+				}
+			}
+
+			searched++
+			later = append(later, ro.Key())
+		case ro.Waves.Verifies():
+			later = append(later, ro.Key())
 		}
 	}
 
-	passed := map[string]bool{} // by host ID
-	searched := 0
-	for ro := range newest(r, orgID, "") {
-		if ro.Outcome != "" || !isOfSite(r, ro, site) {
+	return failing
+}
+
+// hasSucceededIn reports whether a host has succeeded in one of the rollouts with some keys.
+func hasSucceededIn(r state.Reader, hostID string, keys []string) bool {
+	return slices.ContainsFunc(keys, func(key string) bool {
+		row, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, hostID))
+		return ok && row.State == model.RolloutSucceeded
+	})
+}
+
+// Unfinished is an open rollout with the hosts that have not finished it.
+type Unfinished struct {
+	*model.RolloutRow
+	State     model.RolloutState
+	IsBlocked bool                // see model.RolloutProgress.Blocked
+	Waiting   []model.RolloutHost // only the hosts of a blocked rollout have more than their ID
+}
+
+// ListUnfinished returns the open rollouts that change hosts, newest first. Unlike the other methods, it includes the
+// hosts that the caller may not read.
+func (v Viewer) ListUnfinished() (all []Unfinished) {
+	for _, ro := range mayBeOpen(v.State, v.OrgID) {
+		s := v.load(ro)
+		if !s.state().Open() || s.action.executes() {
 			continue
 		}
 
-		s := load(r, ro)
-		isFailing := func(row *model.RolloutHostRow) bool {
-			_, exists := state.Get[model.HostRow](r, row.HostID)
-			return exists && row.Check == model.CheckFailed && !passed[row.HostID]
+		open := Unfinished{RolloutRow: ro, State: s.state(), IsBlocked: v.isBlocked(s, s.holdingUp(v.State))}
+		rows := append(s.in(model.RolloutPending), s.in(model.RolloutRunning)...)
+		if open.IsBlocked {
+			open.Waiting = v.hosts(s, rows)
+		} else {
+			for _, row := range rows {
+				open.Waiting = append(open.Waiting, model.RolloutHost{UUID: row.HostID})
+			}
 		}
 
-		if !s.state().Open() && slices.ContainsFunc(s.in(model.RolloutFailed), isFailing) {
-			unfinished = append(unfinished, ro)
-		}
-
-		for _, row := range s.in(model.RolloutSucceeded) {
-			passed[row.HostID] = true
-		}
-
-		searched++
-		if searched == maxSiteHistory {
-			break
-		}
+		all = append(all, open)
 	}
 
-	// A canceled rollout is also open until its last host has finished.
-	return slices.CompactFunc(newestFirst(unfinished), func(a, b *model.RolloutRow) bool { return a.ID == b.ID })
+	return all
 }
 
-// canceledOfSite returns the rollouts of a site whose canceled revisions are still on some host. It omits the ones
-// that an open rollout of the site is about to take off those hosts.
-func canceledOfSite(r state.Reader, orgID, site string) (canceled []*model.RolloutRow) {
-	var replaced []string
-	for _, u := range revision.ListUnreleased(r, orgID) {
-		ro, ok := state.Get[model.RolloutRow](r, u.Key())
-		switch {
-		case !ok || !isOfSite(r, ro, site):
-		case u.Open:
-			replaced = append(replaced, u.Replaces...)
-		case state.Any[model.PositionRow](r, model.AheadWith(u.Rollout)):
-			canceled = append(canceled, ro)
-		}
-	}
-
-	return slices.DeleteFunc(canceled, func(ro *model.RolloutRow) bool { return slices.Contains(replaced, ro.ID) })
-}
-
-// isOfSite reports whether a rollout delivers an apply of the named site, which may have joined it, or its revert.
-func isOfSite(r state.Reader, ro *model.RolloutRow, site string) bool {
-	return slices.ContainsFunc(ro.Revisions, func(id string) bool {
-		row, ok := state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, id))
-
-		// A revert has no source of its own.
-		for ok && row.Reverts != "" {
-			row, ok = state.Get[model.RevisionRow](r, model.RevisionKey(ro.OrgID, row.Reverts))
+// isCatchingUp returns model.Rollout.CatchingUp for an open rollout.
+func (s status) isCatchingUp(r state.Reader) bool {
+	isDelivering := s.isReleased() && s.Halt == "" && !s.planning
+	return isDelivering && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		if !s.stateOf(row).Open() {
+			return false
 		}
 
-		return ok && row.Source.Site == site
+		agent, ok := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
+		return !ok || !agents.IsOffline(r, agent)
 	})
 }
 

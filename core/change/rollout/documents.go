@@ -271,6 +271,7 @@ func (v Viewer) describe(all, visible status) model.Rollout {
 
 	if doc.State.Open() {
 		doc.Reason = v.openReason(all, visible, doc.State)
+		doc.CatchingUp = visible.isCatchingUp(v.State)
 		return doc
 	}
 
@@ -413,8 +414,6 @@ type Filter struct {
 	Actor        string
 	EnvID        string // only rollouts with a visible host in this environment
 	Since, Until time.Time
-	// UnfinishedSite selects the rollouts that keep the site with this name from being fully applied.
-	UnfinishedSite string
 }
 
 // List returns up to limit visible rollouts that match f, newest first. after is "" for the first page. If there are
@@ -422,9 +421,7 @@ type Filter struct {
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
 	v.index = v.revisionIndex()
 	rollouts := newest(v.State, v.OrgID, after)
-	if f.UnfinishedSite != "" {
-		rollouts = slices.Values(unfinishedOfSite(v.State, v.OrgID, f.UnfinishedSite))
-	} else if f.selectsOnlyOpen() { // avoid reading thousands of finished rollouts
+	if f.selectsOnlyOpen() { // avoid reading thousands of finished rollouts
 		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
 	}
 

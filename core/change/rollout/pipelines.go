@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/core/change/delivery"
 	"github.com/muster-hq/muster/core/change/gate"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -34,7 +34,7 @@ func (w World) StartPipeline(
 ) (*model.PipelineRunRow, model.Plan, error) {
 	pipeline := req.Pipeline
 	run := &model.PipelineRunRow{
-		ID:         strings.ToLower(model.NewID()[:12]),
+		ID:         delivery.NewRolloutID(tx, pipeline.OrgID),
 		OrgID:      pipeline.OrgID,
 		PipelineID: pipeline.ID,
 		Name:       pipeline.Name,

@@ -73,6 +73,9 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	return f
 }
 
+// All returns every host, whoever may read it. Do not change the result.
+func (f *Fleet) All() []*Host { return f.hosts }
+
 // Organizations with more than warmFrom hosts are refreshed every warmInterval.
 const (
 	warmFrom     = 200

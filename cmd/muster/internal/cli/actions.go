@@ -178,7 +178,7 @@ func (s *session) onSelection(action string, complete actionFunc) error {
 	}
 
 	if slices.Contains([]string{"set", "unset", "install", "remove", "configure", "label", "move"}, action) {
-		s.edit = &selectionEdit{org: op.Params["org"], selector: req.Q, action: action, plan: plan}
+		s.expect(op.Params["org"], model.OutcomeScope{Selector: req.Q, DriftBefore: model.IgnoreDrift()})
 	}
 
 	if action == "pause" {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -82,7 +83,7 @@ func applyDirectory(s *session) error {
 
 	s.review.isManual = true // checkPlan shows the differences along with the plan
 	all, err := applyDifferences(s, dir)
-	if err == nil && s.expected != nil && s.expected.hasPostponed {
+	if err == nil && s.hasPostponed {
 		err = prunePostponed(s, dir)
 	}
 
@@ -112,7 +113,7 @@ func applyDifferences(s *session, dir string) ([]sitedir.Difference, error) {
 				"into the site, set them with muster secret set, or remove them", strings.Join(c.missing, ", "))
 	}
 
-	s.expectDirectory(c.local)
+	s.expectSite(c.local.Organization, c.local.Site)
 	return applySite(s, c)
 }
 
@@ -264,8 +265,8 @@ func applySite(s *session, c comparison) ([]sitedir.Difference, error) {
 	// Select drops the deletions unless --prune is set, and returns the secrets that would be deleted.
 	prunedSecrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
-	s.expected.machines = c.site.Machines()
-	s.expected.hasPostponed = c.site.HasPostponed
+	s.expectMachines(c.site.Machines())
+	s.hasPostponed = c.site.HasPostponed
 	if s.on("dry-run") || s.out.IsDocument() {
 		if err := s.printDifferences(all); err != nil {
 			return nil, err
@@ -308,12 +309,7 @@ func checkLeftovers(s *session, site *siteComparison) error {
 		return nil //nolint:nilerr // the caller reports the refusal
 	}
 
-	unfinished, err := s.unfinishedRollouts()
-	if err != nil {
-		return err
-	}
-
-	open, err := s.revisionsInState(unfinished, model.RevisionOpen)
+	open, err := openRevisions(s)
 	if err != nil {
 		return err
 	}
@@ -333,6 +329,29 @@ func checkLeftovers(s *session, site *siteComparison) error {
 	}
 
 	return nil
+}
+
+// openRevisions returns the revisions of the expected site that are not released yet.
+func openRevisions(s *session) (open []model.RevisionDetails, err error) {
+	all, err := s.cl.ListRevisions(s.ctx, s.org)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, rev := range all {
+		if rev.State != model.RevisionOpen || rev.Site != s.expected.Site {
+			continue
+		}
+
+		details, err := s.cl.GetRevision(s.ctx, s.org, strconv.Itoa(rev.Number))
+		if err != nil {
+			return nil, err
+		}
+
+		open = append(open, details)
+	}
+
+	return open, nil
 }
 
 // createSiteOrganization creates the organization of a site, and compares the site with it.
@@ -385,7 +404,6 @@ func sendSite(s *session, c comparison, prunedSecrets []string) ([]sitedir.Diffe
 	}
 
 	s.revisions.known = model.Revision{Site: doc.Site, Commit: doc.Commit, Author: doc.Author, Message: doc.Message}
-	s.release = &release{org: c.local.Organization, rollout: s.rollout.Last()}
 	return all, s.printApplied(all)
 }
 

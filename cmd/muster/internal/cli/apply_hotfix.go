@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -35,11 +34,7 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 		return nil, err
 	}
 
-	s.expected = &expectation{
-		org:      local.Organization,
-		concerns: func(h model.HostSummary) bool { return h.Environment == env && local.Concerns(h) },
-	}
-
+	s.expectSite(local.Organization, local.Site)
 	s.noteWarnings(c.site.Warnings)
 	if c.site.Refusal == nil {
 		c.site.Refusal = checkHotfixIsComplete(s, c.site)
@@ -68,10 +63,6 @@ func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
 			lackingText(c.site), env, model.ShellWord(env))
 	case s.peek("plan") != "":
 		return nil, model.Errorf(model.Conflict, "the plan has changed: %s has this hotfix already; nothing was done", env)
-	}
-
-	if err := checkNoneCanceled(s, latest, local, env); err != nil {
-		return nil, err
 	}
 
 	s.note("%s", output.OneLine(env+" has this hotfix already"))
@@ -103,28 +94,6 @@ func checkHotfixIsComplete(s *session, site *siteComparison) error {
 func lackingText(site *siteComparison) string {
 	return site.hotfix + " differs from this checkout in objects that the hotfix does not edit: " +
 		strings.Join(site.lacking, ", ")
-}
-
-// checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
-func checkNoneCanceled(s *session, cl *client.Client, local *sitedir.Tree, env string) error {
-	revisions, err := cl.ListRevisions(s.ctx, local.Organization)
-	if err != nil {
-		return err
-	}
-
-	var canceled model.Rollout
-	for _, rev := range revisions {
-		if rev.Environment == env && rev.State == model.RevisionCanceled {
-			canceled.Revisions = append(canceled.Revisions, rev.Number)
-		}
-	}
-
-	reason, err := s.hostsAheadReason([]model.Rollout{canceled})
-	if err != nil || reason == "" {
-		return err
-	}
-
-	return &statusError{status: exitTasksFailed, err: errors.New(reason)}
 }
 
 // compareHotfix compares a site with an environment's version of the desired state, and keeps only the differences that

@@ -3,12 +3,10 @@ package cli
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/client/sitedir"
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // provisionTimeout is the default of --timeout for commands that wait for new machines.
@@ -34,7 +32,19 @@ func destructionText(machines []sitedir.MachineWait) string {
 }
 
 // awaitsMachines reports whether the command applies a site with machines that are being created or destroyed.
-func (s *session) awaitsMachines() bool { return s.expected != nil && len(s.expected.machines) > 0 }
+func (s *session) awaitsMachines() bool { return len(s.expected.Machines)+len(s.destroyed) > 0 }
+
+// expectMachines makes the wait include the machines that the expected site creates or destroys.
+func (s *session) expectMachines(machines []sitedir.MachineWait) {
+	s.destroyed = nil
+	for _, m := range machines {
+		if m.IsDestroyed {
+			s.destroyed = append(s.destroyed, m)
+		} else {
+			s.expected.Machines = append(s.expected.Machines, m.Environment+"/"+m.Host)
+		}
+	}
+}
 
 // prunePostponed applies the site in dir once more after its machines have been destroyed, to delete what those
 // machines needed. A plan's ID covers only one request, so with --plan that is left to the next apply.
@@ -44,13 +54,10 @@ func prunePostponed(s *session, dir string) error {
 		return nil
 	}
 
-	// The second comparison finds the new machines again.
-	isNew := func(m sitedir.MachineWait) bool { return !m.IsDestroyed }
-	s.expected.machines = slices.DeleteFunc(s.expected.machines, isNew)
 	r := s.newReport()
 	err := s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {
 		defer r.line.clear()
-		return s.waitForMachines(ctx, r)
+		return s.waitForDestructions(ctx, r)
 	})
 	if err != nil {
 		return err
@@ -61,26 +68,14 @@ func prunePostponed(s *session, dir string) error {
 	return err
 }
 
-// waitForMachines waits until the expected site's machines are ready or destroyed, and prints a line for each. The
-// platforms work on all of them concurrently, so following one at a time takes no longer.
-func (s *session) waitForMachines(ctx context.Context, r *report) error {
-	if !s.awaitsMachines() {
-		return nil
-	}
-
-	var first error
-	for _, m := range s.expected.machines {
+// waitForDestructions waits until the machines that the site no longer has are destroyed, and prints a line for each.
+// The platforms work on all of them concurrently, so following one at a time takes no longer.
+func (s *session) waitForDestructions(ctx context.Context, r *report) (first error) {
+	for _, m := range s.destroyed {
 		name := m.Environment + "/" + m.Host
-		host := map[string]string{"org": s.expected.org, "env": m.Environment, "host": m.Host}
-		outcome := "machine created"
-		var err error
-		if m.IsDestroyed {
-			r.showProgress(name + ": destroying its machine")
-			outcome, err = s.waitForDestruction(ctx, host, m.MachineID)
-		} else {
-			err = waitForCreation(ctx, s, r, host)
-		}
-
+		host := map[string]string{"org": s.org, "env": m.Environment, "host": m.Host}
+		r.showProgress(name + ": destroying its machine")
+		outcome, err := s.waitForDestruction(ctx, host, m.MachineID)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -94,24 +89,4 @@ func (s *session) waitForMachines(ctx context.Context, r *report) error {
 	}
 
 	return first
-}
-
-// waitForCreation waits until a host's new machine has enrolled and has tried to install its applications.
-func waitForCreation(ctx context.Context, s *session, r *report, host map[string]string) error {
-	name := host["env"] + "/" + host["host"]
-	return pollUntil(ctx, func() (bool, error) {
-		m, err := s.machine(ctx, host)
-		switch {
-		case err != nil:
-			return false, err
-		case !m.exists:
-			return true, failedf("the machine of %s was removed in the meantime", name)
-		case m.failure() != nil:
-			return true, failedf("the machine of %s was not created: %s; see muster host timeline %s, and apply again",
-				name, m.failure(), model.ShellWord(name))
-		}
-
-		r.showProgress(name + ": " + cmp.Or(m.machine.Waiting, "installing its applications"))
-		return m.host.State != model.HostProvisioning && !m.isBusy(), nil
-	})
 }

@@ -99,10 +99,10 @@ func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
 	sh.ok("rollout cancel --detach")
 	e.edit("applications/web/files/motd", "broken", "hello")
 	site.Settle()
-	e.expect(upload+" --timeout 1m", exitTasksFailed, "Dev/h00 is failed")
+	e.expect(upload+" --timeout 1m", exitTasksFailed, "is still on Dev/h00")
 	e.expect("setting set greeting --timeout 1m -f "+sh.file("same.yaml", "value: hello"),
-		exitTasksFailed, "Dev/h00 is failed")
-	e.expect("setting set greeting hello --timeout 1m", exitTasksFailed, "Dev/h00 is failed")
+		exitTasksFailed, "is still on Dev/h00")
+	e.expect("setting set greeting hello --timeout 1m", exitTasksFailed, "is still on Dev/h00")
 }
 
 // ids returns the ids of the organization and the environment of seed.

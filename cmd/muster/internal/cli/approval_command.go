@@ -161,7 +161,7 @@ func requestDetails(req *model.StoredRequest) string {
 	}
 
 	add("approved by: ", req.Approver)
-	add("rollout: ", req.Rollout)
+	add("rollout: ", strings.Join(req.Rollouts, ", "))
 	add("", req.Error)
 	add("no plan: ", req.PlanError)
 	if req.State.Open() {
@@ -295,9 +295,11 @@ func printRequest(s *session, req model.StoredRequest) error {
 	}
 
 	s.note("%s", output.OneLine(fmt.Sprintf("Request %s (%s): %s", req.ID, req.Description, result)))
-	if req.Rollout != "" && !s.isWaiting {
+	if !s.isWaiting {
 		s.namedRollout = true
-		s.note("  to follow its hosts: muster rollout show %s --follow", req.Rollout)
+		for _, id := range req.Rollouts {
+			s.note("  to follow its hosts: muster rollout show %s --follow", id)
+		}
 	}
 
 	return nil
@@ -326,11 +328,11 @@ func followRequest(s *session, org string, req model.StoredRequest) error {
 		return (&runFollower{s: s, org: org, name: req.Pipeline, id: req.Run}).follow()
 	}
 
-	if err := printRequest(s, req); err != nil || req.Rollout == "" {
+	if err := printRequest(s, req); err != nil || len(req.Rollouts) == 0 {
 		return err
 	}
 
-	s.rollout.Add(org, req.Rollout)
+	s.rollout.Add(org, req.Rollouts...)
 	return s.waitForHosts()
 }
 

@@ -219,7 +219,7 @@ func (c command) execute(s *session) error {
 			err = waitErr
 		}
 	} else {
-		s.noteRevisions("")
+		s.noteRevisions()
 		s.noteUnfollowed()
 	}
 

@@ -204,8 +204,7 @@ func commandLines(file string) map[string]string {
 	siteLines(lines, file)
 	inventoryLines(lines)
 	detachLines(lines)
-	lines["fleet.hidden.show"] = "setting set k v --yes"
-	lines["hostlists.undelivered.list"] = "promote e --yes"
+	lines["outcome.show"] = "promote e --yes"
 	return lines
 }
 

@@ -113,3 +113,15 @@ func TestApplyFailsIfAHiddenReaderOfAHostListFails(t *testing.T) {
 	ray := e.newUser("ray", "users", model.GroupNoAccess+" --host h00")
 	ray.expectWhile(settle, "setting set note 1 --host h02", exitTasksFailed, hiddenHost+" lacks the host list backends")
 }
+
+func TestRevertIgnoresAnEarlierFailureOfAHostListsReader(t *testing.T) {
+	t.Parallel()
+	e, hosts, settle := balancedShop(t, false)
+	hosts.Failing = []string{"h00"}
+	e.ok("apply " + e.folder + " --detach")
+	settle()
+
+	number := revise(e.shell, "setting set greeting own --host h01 --detach")
+	settle()
+	e.expectWhile(settle, "revert --yes "+number, exitDone, "1 changed, 0 failed")
+}

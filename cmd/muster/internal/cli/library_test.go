@@ -36,7 +36,7 @@ func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 
 func TestInstallAddsAnApplicationThatOnlyTheLibraryHas(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("app install node-exporter web1 --env Dev --dry-run")
+	sh.expect("app install node-exporter web1 --env Dev --dry-run", exitTasksFailed, "not reported its operating system")
 	sh.prints("app install node-exporter -l name:web1 --detach", exitFailed, "muster library add node-exporter")
 	sh.ok("app install node-exporter web1 --env Dev --detach")
 	sh.prints("app list --host web1 --env Dev", 0, "node-exporter")

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,7 +31,7 @@ func hostOutcome(h model.RolloutHost) string {
 func workOutcome(h model.RolloutHost) string {
 	switch {
 	case h.State == model.RolloutFailed && h.Failure != nil:
-		return h.Failure.Summary + " failed: " + hostError(h)
+		return h.Failure.Summary + " failed: " + h.ErrorText()
 	case h.State == model.RolloutFailed:
 		return "failed: " + h.Error
 	case h.State.Open():
@@ -61,20 +60,6 @@ func workOutcome(h model.RolloutHost) string {
 	}
 
 	return strings.Join(effects, ", ")
-}
-
-// hostError returns why a host has failed. If the error is hidden from the user, it says so.
-func hostError(h model.RolloutHost) string {
-	if h.Failure == nil {
-		return h.Error
-	}
-
-	text := cmp.Or(h.Failure.Error, h.Error)
-	if h.RetryAt != "" {
-		text += " (Muster will retry at " + h.RetryAt + ")"
-	}
-
-	return text
 }
 
 // effectText turns the description of a task into what the task has done, such as "reloaded nginx".
@@ -142,21 +127,33 @@ func groupHosts(hosts []model.RolloutHost, isIncluded func(model.RolloutHost) bo
 	return groups
 }
 
-// failureCauses groups the failed hosts by cause, with the most frequent first.
-func failureCauses(hosts []model.RolloutHost) []hostGroup {
-	return groupHosts(hosts, func(h model.RolloutHost) bool { return h.State == model.RolloutFailed })
-}
-
-// failureText says what has failed on a group of failed hosts, with the error of the first.
-func (g hostGroup) failureText() string {
-	names := make([]string, len(g))
-	for i, host := range g {
-		names[i] = fullHostName(host)
+// releaseOutcome describes the hosts of a rollout in one environment, such as "released to 11 hosts; web7 will catch
+// up".
+func releaseOutcome(hosts []model.RolloutHost, isReleased bool) string {
+	names := map[model.RolloutState][]string{}
+	for _, host := range hosts {
+		names[host.State] = append(names[host.State], host.Host)
 	}
 
-	if g[0].Failure == nil {
-		return someHosts(names) + " failed: " + g[0].Error
+	succeeded := len(names[model.RolloutSucceeded])
+	parts := []string{fmt.Sprintf("not released; applied on %d of %s", succeeded, hostCount(len(hosts)))}
+	if isReleased {
+		parts[0] = "released to " + hostCount(succeeded)
 	}
 
-	return fmt.Sprintf("%s failed on %s: %s", g[0].Failure.Summary, someHosts(names), hostError(g[0]))
+	add := func(format string, hosts ...[]string) {
+		if all := slices.Concat(hosts...); len(all) > 0 {
+			parts = append(parts, fmt.Sprintf(format, someHosts(all)))
+		}
+	}
+
+	add("failed on %s", names[model.RolloutFailed])
+	add("no change needed on %s", names[model.RolloutSkipped])
+	if isReleased {
+		add("%s will catch up", names[model.RolloutRunning], names[model.RolloutPending])
+	}
+
+	return strings.Join(parts, "; ")
 }
+
+func hostCount(n int) string { return model.Quantity(n, "host") }

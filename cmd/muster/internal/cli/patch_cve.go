@@ -114,10 +114,6 @@ func (s *session) checkCVEPatch(outcome error) error {
 		s.note("  %s/%s  %s", host.Environment, host.Host, output.OneLine(strings.Join(reasons[host], "; ")))
 	}
 
-	if outcome != nil {
-		return outcome
-	}
-
 	return failedf("%s is not fixed on %s", doc.ID, someHosts(names))
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // printPlan prints the plan of a dry run, which the client returns as a PlanError. It returns any other error
-// unchanged, and an error of its own if an action would fail on some of its hosts, or skip some that need it. Because
+// unchanged, and an error of its own if a request would fail on some of its hosts, or skip some that need it. Because
 // the plan is an error, a command that sends several requests stops after the first, whose result the others would
 // need.
 func (s *session) printPlan(err error) error {
@@ -31,6 +31,8 @@ func (s *session) printPlan(err error) error {
 	switch plan := dryRun.Plan; {
 	case plan.Selected != nil && len(plan.Refused) > 0:
 		return failedf("this would fail on %s: %s", someHosts(plan.Refused[0].Hosts), output.OneLine(plan.Refused[0].Reason))
+	case firstFailure(&plan) != "":
+		return failedf("%s", output.OneLine(firstFailure(&plan)))
 	case len(plan.Missed) > 0:
 		return wouldSkipError(plan.Missed[0].Hosts, plan.Missed[0].Reason)
 	}
@@ -124,14 +126,7 @@ func planIDText(p *model.Plan) string {
 }
 
 // someHosts names the first hosts of a list.
-func someHosts(hosts []string) string {
-	const named = 5
-	if len(hosts) <= named {
-		return output.OneLine(strings.Join(hosts, ", "))
-	}
-
-	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
-}
+func someHosts(hosts []string) string { return output.OneLine(model.SomeNames(hosts)) }
 
 // writePlanHosts formats the part of a dry run's plan that concerns hosts: the waves in which they would be changed,
 // the gates (approvals and maintenance windows) that would delay the request, the changes, and the hosts that would be

@@ -88,7 +88,7 @@ func planDirectory(s *session) error {
 	case differs:
 		return errDifferences
 	default:
-		return s.checkSiteApplied(c.local)
+		return s.checkSiteApplied(c.local.Organization, c.local.Site)
 	}
 
 	return nil

@@ -70,6 +70,7 @@ func promote(s *session) error {
 		op.Query.Add("override", strconv.Itoa(number))
 	}
 
+	s.expect(op.Params["org"], model.OutcomeScope{Environment: op.Params["env"]})
 	s.review.question = "This promotes to " + s.args[0] + "."
 	return s.callTrackChange(op)
 }
@@ -81,7 +82,7 @@ func (s *session) callTrackChange(op client.Op) error {
 		return err
 	}
 
-	s.release = &release{org: op.Params["org"], rollout: change.Rollout}
+	s.expected.HostLists = true
 	if !s.out.IsTabular() {
 		return s.out.PrintOne(model.ToJSON(change), output.Columns("ROLLOUT", "rollout", "TITLE", "title"))
 	}

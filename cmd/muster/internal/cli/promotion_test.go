@@ -185,7 +185,8 @@ func TestHotfixThatRevertsACanceledOneNamesItsCanary(t *testing.T) {
 
 	e.edit("muster.yaml", "broken", "hello")
 	e.commit("Restore the greeting")
-	e.expect(hotfix, exitTasksFailed, "is still on Alpha/h00: run muster revert "+canceled)
+	e.expectWhile(hosts.Settle, strings.TrimSuffix(hotfix, " --detach"), exitTasksFailed,
+		"is still on Alpha/h00; next: muster revert "+e.newestRollout())
 	e.ok("revert --yes " + canceled + " --detach")
 	hosts.Settle()
 	e.expect(hotfix, exitDone, "Alpha has this hotfix already")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -32,12 +33,11 @@ type report struct {
 	line  statusLine
 	start time.Time
 
-	progress model.RolloutProgress // result of the last poll
-	hosts    []model.RolloutHost   // result of the last readHosts
-	offline  []string              // offline hosts that the command concerns, although they have nothing to do
-	observed []string              // observed hosts that the command concerns
-	// unchecked is the ID of a rollout that the wait could not follow, or "".
-	unchecked string
+	outcome model.Outcome // result of the last poll
+
+	// The other fields describe one rollout: the first during the wait, and then each of the others.
+	progress model.RolloutProgress
+	hosts    []model.RolloutHost // result of the last readHosts
 
 	announced     string                     // ID of the rollout in the last heading
 	printed       map[string]bool            // IDs of the hosts that have a line
@@ -69,41 +69,55 @@ func (r *report) note(format string, args ...any) {
 }
 
 // update takes the result of a poll.
-func (r *report) update(p model.RolloutProgress) {
+func (r *report) update(outcome model.Outcome) {
+	r.outcome = outcome
+	if len(outcome.Rollouts) > 0 {
+		r.updateRollout(outcome.Rollouts[0])
+	}
+
+	for _, p := range outcome.Rollouts {
+		if p.Pending > 0 {
+			r.showProgress(progressText(p.Rollout) + activityText(p))
+			return
+		}
+	}
+
+	// The reasons that are still running come last.
+	if n := len(outcome.Reasons); n > 0 {
+		r.showProgress(outcome.Reasons[n-1].Message)
+	}
+}
+
+// updateRollout prints the heading of a rollout and, from time to time, the hosts that have finished.
+func (r *report) updateRollout(p model.RolloutProgress) {
 	r.progress = p
 	if !p.Planning {
 		r.announce()
 	}
 
-	if p.Pending == 0 {
-		return
-	}
-
 	// Reading the hosts is expensive, so stop once no more lines can follow.
 	hasRoom := r.lineCounts[model.RolloutSucceeded] < maxHostLines ||
 		r.lineCounts[model.RolloutFailed] < min(p.Failed, maxHostLines)
-	if hasRoom && p.Processed > r.batchFinished && time.Since(r.batchTime) >= reportInterval {
+	if hasRoom && p.Pending > 0 && p.Processed > r.batchFinished && time.Since(r.batchTime) >= reportInterval {
 		r.batchTime = time.Now()
 		r.batchFinished = p.Processed
 		r.readHosts()
 		r.printHosts(model.RolloutSucceeded, model.RolloutFailed)
 	}
-
-	text := progressText(p.Rollout)
-	if len(p.Waiting) > 0 {
-		text += "; " + activityText(p.Waiting[0])
-	}
-
-	r.showProgress(text)
 }
 
-// activityText says what a host is doing or waiting for.
-func activityText(w model.RolloutWait) string {
-	if w.Step == "" {
-		return w.Host + ": " + w.Waiting
+// activityText returns "; " and what one of a rollout's hosts is doing or waiting for, or "".
+func activityText(p model.RolloutProgress) string {
+	if len(p.Waiting) == 0 {
+		return ""
 	}
 
-	return fmt.Sprintf("%s is at step %s: %s", w.Host, w.Step, w.Waiting)
+	w := p.Waiting[0]
+	if w.Step == "" {
+		return "; " + w.Host + ": " + w.Waiting
+	}
+
+	return fmt.Sprintf("; %s is at step %s: %s", w.Host, w.Step, w.Waiting)
 }
 
 // showProgress sets the status line. Without a terminal, it prints the text at most once per reportInterval.
@@ -128,34 +142,37 @@ func (r *report) announce() {
 		r.note("%s", ro.Description)
 	}
 
-	r.s.noteRevisions(rolloutName(ro))
-	for id, successor := range r.s.rollout.Successors() {
-		if successor == ro.ID {
-			r.note("Rollout %s was replaced by rollout %s, which includes a later change.", id, rolloutName(ro))
-		}
+	// A host can be in several rollouts, and gets a line in each.
+	if r.announced != "" {
+		clear(r.printed)
+		clear(r.lineCounts)
 	}
 
+	r.s.noteRevisions()
 	r.announced = ro.ID
-	r.note("Rollout %s to %s", rolloutName(ro), hostCount(ro.Hosts))
+	r.note("Rollout %s to %s", ro.ID, hostCount(ro.Hosts))
 }
 
 // continuation says how the work continues after the wait was cut short.
 func (r *report) continuation() string {
-	name := cmp.Or(rolloutName(r.progress.Rollout), r.s.rollout.Last())
 	if r.s.awaitsMachines() {
 		return "the work continues: run muster apply again to keep waiting"
 	}
 
-	if name == "" {
+	_, ids := r.s.rollout.Current()
+	if len(ids) != 1 {
 		return "the work continues: see muster rollout list --state open"
 	}
 
-	return fmt.Sprintf("rollout %s continues: follow it with muster rollout show %[1]s --follow", name)
+	return fmt.Sprintf("rollout %s continues: follow it with muster rollout show %[1]s --follow", ids[0])
 }
 
-// readHosts reads the hosts of the command's rollouts, and finds out whether one of those rollouts is hidden from the
-// user. The outcome doesn't depend on the hosts, so it only warns of errors.
+// readHosts reads the hosts of the current rollout. The outcome doesn't depend on them, so it only warns of errors.
 func (r *report) readHosts() {
+	if r.progress.ID == "" {
+		return
+	}
+
 	ctx := r.s.ctx
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
@@ -163,45 +180,11 @@ func (r *report) readHosts() {
 		defer cancel()
 	}
 
-	r.hosts = nil
-	r.unchecked = ""
-	positions := map[string]int{}
-	org, ids := r.s.rollout.Current()
-	for _, id := range ids {
-		// The rollout is not found if the user may read none of its hosts.
-		hosts, err := r.s.cl.ListRolloutHosts(ctx, org, id, client.WithEffects(true))
-		isHidden := model.CodeOf(err) == model.NotFound
-		if err != nil && !isHidden {
-			r.note("warning: cannot list the hosts of rollout %s: %s", id, err)
-		}
-
-		// The polls skip hidden rollouts, so their result proves nothing about those.
-		hasNoEvidence := err != nil && r.progress.ID == ""
-		if hasNoEvidence || (isHidden && id != r.progress.ID) {
-			r.unchecked = id
-		}
-
-		// A host in several rollouts is listed once, and a problem takes precedence.
-		for _, host := range hosts {
-			switch i, isKnown := positions[host.UUID]; {
-			case !isKnown:
-				positions[host.UUID] = len(r.hosts)
-				r.hosts = append(r.hosts, host)
-			case host.State.Open() || host.State == model.RolloutFailed:
-				r.hosts[i] = host
-			}
-		}
+	org, _ := r.s.rollout.Current()
+	var err error
+	if r.hosts, err = r.s.cl.ListRolloutHosts(ctx, org, r.progress.ID, client.WithEffects(true)); err != nil {
+		r.note("warning: cannot list the hosts of rollout %s: %s", r.progress.ID, err)
 	}
-}
-
-// uncheckedError returns an error if the outcome of one of the command's rollouts is unknown.
-func (r *report) uncheckedError() error {
-	if r.unchecked == "" {
-		return nil
-	}
-
-	return unfinishedf("the result is unknown, because you may not see the hosts of this change: "+
-		"ask someone who may to run muster rollout show %s, or pass --detach next time", output.OneLine(r.unchecked))
 }
 
 // nameFunc returns the function that names the report's hosts. It omits the environment if they all have the same.
@@ -247,33 +230,109 @@ func (r *report) printRemainingHosts() {
 	}
 
 	if len(r.printed) < len(r.hosts) {
-		r.note("  to list all hosts: muster rollout hosts %s", rolloutName(r.progress.Rollout))
+		r.note("  to list all hosts: muster rollout hosts %s", r.progress.ID)
 	}
 }
 
-// finish prints the remaining hosts, the summary, and what to do next. outcome is the result of the wait.
-func (r *report) finish(outcome error) {
+// finish prints the remaining hosts of each rollout, the summary, and what to do next. result is the result of the
+// wait.
+func (r *report) finish(result error) {
 	r.announce()
 	r.line.clear()
-	r.s.noteRevisions("")
+	r.s.noteRevisions()
 	r.printRemainingHosts()
-	r.s.noteRelease()
-	if len(r.offline) > 0 {
-		r.note("warning: offline, so known only from their last report: %s", someHosts(r.offline))
+	for _, name := range r.outcome.Machines {
+		r.note("  %s  machine created", name)
 	}
 
-	if len(r.observed) > 0 {
-		r.note("%s%s", observedNote, someHosts(r.observed))
+	r.noteRelease()
+	r.printOtherRollouts()
+	for _, note := range r.outcome.Notes {
+		r.note("%s", note)
 	}
 
 	switch {
 	case r.progress.ID != "":
-		r.note("%s", r.summary(outcome))
+		r.note("%s", r.summary(result))
 		r.noteNextSteps()
-	case outcome != nil, r.s.rollout.HasChanges(), len(r.s.paused)+len(r.observed) > 0, r.s.awaitsMachines():
+	case result != nil, r.s.rollout.HasChanges(), len(r.s.paused)+len(r.outcome.Notes) > 0, r.s.awaitsMachines():
 	case r.s.verb != "create" && r.s.verb != "delete" && r.s.verb != "forget":
 		r.note("No host needed a change.")
 	}
+
+	// The error itself has the first reason, unless something else has ended the wait.
+	for _, reason := range r.outcome.Reasons {
+		if text := output.OneLine(reason.String()); result != nil && text != result.Error() {
+			r.note("%s", text)
+		}
+	}
+}
+
+// printOtherRollouts prints the rollouts after the first. It leaves the hosts of all rollouts in r.hosts for the
+// summary. A host counts once there, with a problem if it has one, and otherwise with a change.
+func (r *report) printOtherRollouts() {
+	if len(r.outcome.Rollouts) < 2 {
+		return
+	}
+
+	all := r.hosts
+	for _, progress := range r.outcome.Rollouts[1:] {
+		r.noteRolloutSteps()
+		r.progress = progress
+		r.announce()
+		r.readHosts()
+		r.printRemainingHosts()
+		all = append(all, r.hosts...)
+	}
+
+	order := []string{"failed", "waiting", "canceled", "changed", "succeeded", "unchanged", "skipped"}
+	slices.SortFunc(all, func(a, b model.RolloutHost) int {
+		return cmp.Or(cmp.Compare(fullHostName(a), fullHostName(b)),
+			slices.Index(order, countedAs(a))-slices.Index(order, countedAs(b)))
+	})
+	r.hosts = slices.CompactFunc(all, func(a, b model.RolloutHost) bool { return a.UUID == b.UUID })
+}
+
+// isRelease reports whether the command applies a site, promotes or reverts.
+func (s *session) isRelease() bool {
+	return slices.Contains([]string{"apply", "promote", "revert"}, s.cmd.Name())
+}
+
+// noteRelease prints how far the command's revision has come in each environment. It prints nothing in an organization
+// without promoteFrom, where the rollout's own result says the same.
+func (r *report) noteRelease() {
+	if !r.s.isRelease() || !r.s.out.IsTabular() {
+		return
+	}
+
+	org, _ := r.s.rollout.Current()
+	byEnvironment := map[string][]model.RolloutHost{}
+	if len(r.progress.Revisions) > 0 && hasTracks(r.s, org) {
+		for _, host := range r.hosts {
+			byEnvironment[host.Environment] = append(byEnvironment[host.Environment], host)
+		}
+	}
+
+	names := slices.Concat(slices.Sorted(maps.Keys(byEnvironment)), r.s.awaiting)
+	width := 0
+	for _, name := range names {
+		width = max(width, len(name))
+	}
+
+	for i, name := range names {
+		text := "waiting for promotion: muster promote " + model.ShellWord(name)
+		if i < len(byEnvironment) {
+			text = releaseOutcome(byEnvironment[name], r.progress.Released)
+		}
+
+		r.note("%-*s  %s", width, name, text)
+	}
+}
+
+// hasTracks reports whether an organization is known to have an environment with promoteFrom.
+func hasTracks(s *session, org string) bool {
+	tracks, err := s.cl.ListTracks(s.ctx, org)
+	return err == nil && len(tracks) > 0
 }
 
 // summary returns a line such as "Done in 4s: 2 changed, 0 failed."
@@ -297,12 +356,13 @@ func (r *report) summary(outcome error) string {
 
 // noteNextSteps says where to find the whole error of a failed host, and what can be done about the rollout.
 func (r *report) noteNextSteps() {
-	if causes := failureCauses(r.hosts); len(causes) > 0 {
+	hasFailed := func(h model.RolloutHost) bool { return h.State == model.RolloutFailed }
+	if causes := groupHosts(r.hosts, hasFailed); len(causes) > 0 {
 		host := causes[0][0]
 		name := model.ShellWord(fullHostName(host))
 		if host.Failure != nil {
 			r.note("  to see the whole error: muster host show %s", name)
-		} else if host.Check != "" {
+		} else if host.Check != "" && r.progress.Failed > 0 {
 			r.note("  to see the output of the check: muster rollout output %s --host %s", r.progress.ID, name)
 		}
 	}
@@ -327,17 +387,10 @@ func countsText(hosts []model.RolloutHost, nameOf func(model.RolloutHost) string
 	counts := map[string]int{}
 	var offline []string
 	for _, host := range hosts {
-		switch {
-		case host.Offline:
+		if host.Offline {
 			offline = append(offline, nameOf(host))
-		case host.State.Open():
-			counts["waiting"]++
-		case host.State != model.RolloutSucceeded || host.Effects == nil:
-			counts[string(host.State)]++
-		case len(host.Effects.Tasks) == 0:
-			counts["unchanged"]++
-		default:
-			counts["changed"]++
+		} else {
+			counts[countedAs(host)]++
 		}
 	}
 
@@ -354,4 +407,18 @@ func countsText(hosts []model.RolloutHost, nameOf func(model.RolloutHost) string
 	}
 
 	return strings.Join(parts, ", ")
+}
+
+// countedAs returns the word with which the summary counts a host.
+func countedAs(host model.RolloutHost) string {
+	switch {
+	case host.State.Open():
+		return "waiting"
+	case host.State != model.RolloutSucceeded || host.Effects == nil:
+		return string(host.State)
+	case len(host.Effects.Tasks) == 0:
+		return "unchanged"
+	}
+
+	return "changed"
 }

@@ -40,11 +40,12 @@ func nginxShop(t *testing.T) (exported, *coretest.Site) {
 	return e, site
 }
 
-// expectTranscript compares the output of a command. In want, 57 stands for any rollout, and 4s for any duration.
+// expectTranscript compares the output of a command. In want, 57 stands for any revision, k7qd2mxa for any rollout,
+// and 4s for any duration.
 func expectTranscript(t *testing.T, got, want string) {
 	t.Helper()
 	got = regexp.MustCompile(`(?m)^  \.\.\. .*\n`).ReplaceAllString(got, "") // only a slow test prints progress
-	pattern := strings.NewReplacer("57", `[0-9]+`, "4s", `[0-9]+s`).Replace(regexp.QuoteMeta(want))
+	pattern := strings.NewReplacer("57", `[0-9]+`, "k7qd2mxa", `[a-z][0-9]\w{6}`, "4s", `[0-9]+s`).Replace(regexp.QuoteMeta(want))
 	if !regexp.MustCompile("^" + pattern + "$").MatchString(got) {
 		t.Errorf("the output is\n%s\nwant\n%s", got, want)
 	}
@@ -56,14 +57,15 @@ func TestSettingPrintsItsChangeEachHostAndASummary(t *testing.T) {
 	e.asks = true
 	got := e.expectWhile(site.Settle, "setting set port=8443 --role web", exitDone, "")
 	expectTranscript(t, got, `Set port on role web: 8080 -> 8443
-Rollout 57 to 2 hosts
+Revision 57
+Rollout k7qd2mxa to 2 hosts
   web1  updated /etc/nginx/nginx.conf, reloaded nginx
   web2  updated /etc/nginx/nginx.conf, reloaded nginx
 Done in 4s: 2 changed, 0 failed.
 `)
 
-	number := regexp.MustCompile(`Rollout (\d+)`).FindStringSubmatch(got)[1]
-	expectPrinted(e.shell, "rollout hosts "+number, "web1", "succeeded")
+	id := regexp.MustCompile(`Rollout (\w+)`).FindStringSubmatch(got)[1]
+	expectPrinted(e.shell, "rollout hosts "+id, "web1", "succeeded")
 	expectTranscript(t, e.expectWhile(site.Settle, "setting set port=8443 --role web", exitDone, ""),
 		"Set port on role web: 8443\nNo host needed a change.\n")
 }
@@ -77,7 +79,7 @@ func TestReportNamesTheCauseAndTheOfflineHosts(t *testing.T) {
 		"  web1  service nginx of application nginx failed: nginx does not start\n",
 		"  web2  waiting: agent offline",
 		": 0 changed, 1 failed, 1 offline (web2).\n",
-		"service nginx of application nginx failed on Dev/web1: nginx does not start\n",
+		"service nginx of application nginx failed on Dev/web1: nginx does not start; next: muster rollout retry ",
 		"  to undo it: muster revert ",
 	} {
 		if !strings.Contains(got, want) {
@@ -240,14 +242,14 @@ func TestProgressWithoutATerminalIsPrintedAsLines(t *testing.T) {
 		Waiting: []model.RolloutWait{{Host: "web1", Step: "1 of 2: Install package nginx (web)", Waiting: "running"}},
 	}
 
-	r.update(progress)
+	r.update(model.Outcome{Rollouts: []model.RolloutProgress{progress}})
 	if stderr.Len() > 0 {
 		t.Errorf("short work prints %q", &stderr)
 	}
 
 	for range 2 {
 		r.progressTime = r.progressTime.Add(-reportInterval)
-		r.update(progress)
+		r.update(model.Outcome{Rollouts: []model.RolloutProgress{progress}})
 	}
 
 	if got := stderr.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "web1 is at step 1 of 2: Install") {

@@ -367,9 +367,8 @@ func (c *createdRevisions) take() (numbers []int, awaiting []string) {
 	return numbers, awaiting
 }
 
-// noteRevisions prints the numbers of the revisions that the command has created so far. rollout is the name
-// of the rollout that is printed next, or "". A line that would only repeat this name is omitted.
-func (s *session) noteRevisions(rollout string) {
+// noteRevisions prints the numbers of the revisions that the command has created so far.
+func (s *session) noteRevisions() {
 	const maxListed = 5
 	numbers, awaiting := s.revisions.take()
 	if !s.out.IsTabular() {
@@ -378,7 +377,6 @@ func (s *session) noteRevisions(rollout string) {
 
 	switch {
 	case len(numbers) == 0:
-	case len(numbers) == 1 && revisionHeading(numbers[0], s.revisions.known) == "Revision "+rollout:
 	case len(numbers) == 1:
 		s.note("%s", output.OneLine(revisionHeading(numbers[0], s.revisions.known)))
 	case len(numbers) <= maxListed:
@@ -388,8 +386,8 @@ func (s *session) noteRevisions(rollout string) {
 	}
 
 	// After the wait, noteRelease lists these environments with the others.
-	if s.release != nil && s.isWaiting {
-		s.release.awaiting = model.Union(s.release.awaiting, awaiting)
+	if s.isRelease() && s.isWaiting {
+		s.awaiting = model.Union(s.awaiting, awaiting)
 		return
 	}
 

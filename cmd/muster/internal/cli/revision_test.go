@@ -55,7 +55,7 @@ func TestCanceledRevisionIsShownAndReverted(t *testing.T) {
 
 	bad := revise(sh, "setting set greeting broken --env Dev --canary h00 --detach")
 	hosts.Settle()
-	expectPrinted(sh, "rollout show", "revisions: "+bad+" (not released)", "next: correct the mistake")
+	expectPrinted(sh, "rollout show", "revisions: "+bad+" (not released)", "if the change is wrong, correct")
 	expectPrinted(sh, "revision list --limit 1", "open", "Change setting greeting of environment Dev", "the newest 1")
 	expectPrinted(sh, "revision show "+bad, "Revision "+bad+": Change setting greeting", "updated setting greeting",
 		"Hosts that have it (1):\n  Dev/h00: failed", "waiting for it (1):\n  Dev/h01: the rollout is stopped")

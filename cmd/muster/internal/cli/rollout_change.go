@@ -110,13 +110,10 @@ func changeColumns() []output.Column {
 	return output.Columns("NUMBER", "orderNum", "DESCRIPTION", "description")
 }
 
-// rolloutIDLength is the length of a rollout's ID, which may happen to consist of digits.
-const rolloutIDLength = 12
-
 // isNumber reports whether an argument is the number of a revision, and not the ID of a rollout.
 func isNumber(argument string) bool {
 	_, err := strconv.Atoi(argument)
-	return err == nil && len(argument) < rolloutIDLength
+	return err == nil
 }
 
 // changeNumber returns the number in --change. Otherwise it picks the newest change of --host that belongs to the
@@ -139,11 +136,6 @@ func changeNumber(s *session, adjective string, isCandidate func(model.ChangeVie
 		return "", err
 	}
 
-	id, err := rolloutID(s, name)
-	if err != nil {
-		return "", err
-	}
-
 	op.Query.Set("show_processed", "true")
 	changes, err := client.List[model.ChangeView](s.ctx, s.cl.Direct(), op)
 	if err != nil {
@@ -151,7 +143,7 @@ func changeNumber(s *session, adjective string, isCandidate func(model.ChangeVie
 	}
 
 	for _, change := range slices.Backward(changes) {
-		if (id == "" || change.Rollout == id) && (isCandidate == nil || isCandidate(change)) {
+		if (name == "" || change.Rollout == name) && (isCandidate == nil || isCandidate(change)) {
 			return strconv.Itoa(change.OrderNum), nil
 		}
 	}

@@ -174,8 +174,7 @@ func chosenRollout(s *session, verb string) (org, id string, err error) {
 	}
 
 	if len(s.args) > 0 {
-		id, err = rolloutID(s, s.args[0])
-		return org, id, err
+		return org, s.args[0], nil
 	}
 
 	recent, err := s.cl.ListRollouts(s.ctx, org, client.WithLimit(recentRollouts))
@@ -200,39 +199,6 @@ func chosenRollout(s *session, verb string) (org, id string, err error) {
 	return org, recent[0].ID, nil
 }
 
-// rolloutName returns what messages call a rollout: the number of its revision, which is easy to type, or its ID if it
-// doesn't deliver exactly one.
-func rolloutName(ro model.Rollout) string {
-	if len(ro.Revisions) == 1 && ro.Selector == "" {
-		return strconv.Itoa(ro.Revisions[0])
-	}
-
-	return output.OneLine(ro.ID)
-}
-
-// rolloutID is the inverse of rolloutName. For the number of a revision, it returns the rollout that delivers it now.
-func rolloutID(s *session, name string) (string, error) {
-	if !isNumber(name) {
-		return name, nil
-	}
-
-	org, err := s.organization()
-	if err != nil {
-		return "", err
-	}
-
-	rev, err := s.cl.Direct().GetRevision(s.ctx, org, name)
-	if err != nil {
-		return "", err
-	}
-
-	if rev.Rollout == "" {
-		return "", model.Errorf(model.NotFound, "revision %s has no rollout, because it changed no host", name)
-	}
-
-	return rev.Rollout, nil
-}
-
 func controlRollout(s *session, verb string) error {
 	op, err := rolloutOp(s, "rollouts."+verb, verb)
 	if err != nil {
@@ -251,7 +217,7 @@ func (s *session) callRollout(op client.Op) error {
 
 	s.namedRollout = true
 	if op.Name == "revisions.revert" || op.Name == "rollouts.revert" {
-		s.release = &release{org: op.Params["org"], rollout: ro.ID}
+		s.expected.HostLists = true
 	}
 
 	continuesRun := ro.Workflow != "" && (op.Name == "rollouts.retry" || op.Name == "rollouts.resume")
@@ -264,7 +230,7 @@ func (s *session) callRollout(op client.Op) error {
 			output.Columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
 
-	heading := fmt.Sprintf("Rollout %s (%s): ", rolloutName(ro), ro.Description)
+	heading := fmt.Sprintf("Rollout %s (%s): ", ro.ID, ro.Description)
 	switch {
 	case op.Name == "rollouts.cancel":
 		// The rollout stays open until the leader has canceled each of its hosts.
@@ -275,7 +241,7 @@ func (s *session) callRollout(op client.Op) error {
 	default:
 		s.note("%s", output.OneLine(heading+progressText(ro)))
 		if ro.State == model.RolloutRunning {
-			s.note("To follow the hosts: muster rollout show %s --follow", rolloutName(ro))
+			s.note("To follow the hosts: muster rollout show %s --follow", ro.ID)
 		}
 	}
 
@@ -337,25 +303,26 @@ func progressText(ro model.Rollout) string {
 	return strings.TrimSuffix(text+"; "+ro.Reason, "; ")
 }
 
-// noteNextSteps says what can be done about a rollout that needs attention.
+// noteNextSteps says what can be done about a rollout that needs attention. The outcome says how to retry it, because
+// that depends on where it came from.
 func (s *session) noteNextSteps(ro model.Rollout) {
+	if !ro.State.Open() && ro.Counts.Failed == 0 {
+		return
+	}
+
 	// A correction joins a rollout only until its revisions are released.
-	isCorrectable := len(ro.Revisions) > 0 && !ro.Released && slices.Contains(ro.Actions, "revert")
-	name := rolloutName(ro)
+	mayRevert := slices.Contains(ro.Actions, "revert")
+	isCorrectable := len(ro.Revisions) > 0 && !ro.Released && mayRevert
+	verbs := slices.DeleteFunc(slices.Clone(ro.Actions), func(v string) bool { return v == "revert" || v == "retry" })
 	switch {
 	case ro.State == model.RolloutStopped && ro.Counts.Failed > 0 && isCorrectable:
-		s.note("  next: correct the mistake in the same setting or application; the failed hosts get the correction first")
-		s.note("  to undo it instead: muster revert %s", name)
-		s.note("  if the cause was on the hosts: muster rollout retry %s, and then muster rollout resume %[1]s", name)
-	case len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0):
-		verbs := slices.DeleteFunc(slices.Clone(ro.Actions), func(verb string) bool { return verb == "revert" })
-		if len(verbs) > 0 {
-			s.note("  next: muster rollout %s %s", strings.Join(verbs, "|"), name)
-		}
+		s.note("  if the change is wrong, correct the same setting or application; the failed hosts get that first")
+	case len(verbs) > 0:
+		s.note("  to control the rollout: muster rollout %s %s", strings.Join(verbs, "|"), ro.ID)
+	}
 
-		if len(verbs) < len(ro.Actions) {
-			s.note("  to undo it: muster revert %s", name)
-		}
+	if mayRevert {
+		s.note("  to undo it: muster revert %s", ro.ID)
 	}
 }
 
@@ -382,6 +349,11 @@ func showRollout(s *session) error {
 
 	var outcome error
 	if s.isWaiting {
+		// The outcome of a mistyped ID would only be unknown.
+		if _, err := s.cl.GetRollout(s.ctx, org, id); model.CodeOf(err) == model.NotFound {
+			return err
+		}
+
 		s.rollout.Add(org, id)
 		outcome = s.waitForHosts()
 	}
@@ -405,15 +377,12 @@ func showRollout(s *session) error {
 		return outcome
 	}
 
-	var failed []model.RolloutHost
-	if progress.Failed > 0 {
-		failed, err = s.cl.ListRolloutHosts(s.ctx, org, progress.ID, client.WithState("failed"))
-		if err != nil {
-			return err
-		}
+	result, err := s.cl.GetOutcome(s.ctx, org, client.WithRollout(id))
+	if err != nil {
+		return err
 	}
 
-	for _, line := range rolloutDetails(progress, failed) {
+	for _, line := range rolloutDetails(progress, result.Reasons) {
 		if _, err := fmt.Fprintln(s.out.W, output.OneLine(line)); err != nil {
 			return err
 		}
@@ -425,7 +394,7 @@ func showRollout(s *session) error {
 
 // rolloutDetails returns the lines to print below a rollout's table: its progress, its waves (how many hosts are
 // changed together), each cause of failures with its hosts, and what it is waiting for.
-func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []string {
+func rolloutDetails(p model.RolloutProgress, reasons []model.OutcomeReason) []string {
 	lines := []string{"", progressText(p.Rollout)}
 	if len(p.Revisions) > 0 {
 		lines = append(lines, "revisions: "+rolloutRevisionsText(p.Rollout))
@@ -435,9 +404,10 @@ func rolloutDetails(p model.RolloutProgress, failed []model.RolloutHost) []strin
 		lines = append(lines, wavesText(p.Waves, p.ByEnvironment))
 	}
 
-	causes := failureCauses(failed)
-	for _, hosts := range causes[:min(len(causes), maxHostLines)] {
-		lines = append(lines, hosts.failureText())
+	for _, reason := range reasons {
+		if reason.State == model.OutcomeFailed {
+			lines = append(lines, reason.String())
+		}
 	}
 
 	if p.State == model.RolloutRunning {

@@ -40,8 +40,8 @@ permission.
 The cluster stores 64 KiB for each host. To retrieve up to 16 MiB from a host that is online, add
 --full.`,
 		example: "  muster rollout output\n" +
-			"  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow\n" +
-			"  muster rollout output 3f9a1c07b2e4 --host web1 --full > web1.log",
+			"  muster rollout output k7qd2mxa --host web1\n  muster rollout output --follow\n" +
+			"  muster rollout output k7qd2mxa --host web1 --full > web1.log",
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "show only the output from this `HOST`")
 			f.Bool("full", false, "print only the output of one host, and retrieve any omitted part from the host")
@@ -474,9 +474,14 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 // finish prints the hosts that have no result yet and a summary of the rollout. For formats other than tables, it
 // prints the whole output now. It returns the rollout's outcome.
 func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGroup) error {
-	progress, err := f.s.cl.GetRollout(ctx, f.org, f.id)
+	result, err := f.s.cl.GetOutcome(ctx, f.org, client.WithRollout(f.id))
 	if err != nil {
 		return err
+	}
+
+	outcome := outcomeError(result)
+	if len(result.Rollouts) == 0 {
+		return outcome
 	}
 
 	if !f.s.out.IsTabular() {
@@ -498,9 +503,8 @@ func (f *outputFollower) finish(ctx context.Context, unfinished []model.OutputGr
 		f.s.note("%s", f.heading(g))
 	}
 
-	outcome := f.s.rolloutError(progress, nil)
-
 	// Nothing has failed, but we stopped waiting for hosts that are offline.
+	progress := result.Rollouts[0]
 	isHealthy := progress.State == model.RolloutRunning || progress.State == model.RolloutSucceeded
 	if len(unfinished) > 0 && isHealthy && progress.Failed == 0 {
 		outcome = unfinishedf("some hosts are offline, and will run the command if they reconnect in time: see "+

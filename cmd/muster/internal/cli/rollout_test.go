@@ -15,11 +15,11 @@ import (
 // A command waits for the changes of a write on many hosts, with any node, and the exit status has their result.
 func TestWaitForRollout(t *testing.T) {
 	const (
-		pending = `{"processed": 1, "failed": 0, "pending": 2, "failures": []}`
-		well    = `{"processed": 3, "failed": 0, "pending": 0, "failures": []}`
-		waiting = `{"processed": 0, "failed": 0, "pending": 1, "failures": [], "waiting": [{"environment": "Dev", "host": "web1", "orderNum": 4, "waiting": "agent offline"}]}`
-		badly   = `{"processed": 3, "failed": 1, "pending": 0, "failures": [{"environment": "Dev", "host": "web1", "orderNum": 4, "description": "Apply", "error": "task 0, x: no"}]}`
-		hosts   = `{"items": [{"uuid": "1", "environment": "Dev", "host": "web1", "state": "failed", "error": "no"},
+		rollouts = `"rollouts": [{"id": "r"}]}`
+		pending  = `{"state": "running", "reasons": [{"state": "running"}], ` + rollouts
+		well     = `{"state": "succeeded", ` + rollouts
+		badly    = `{"state": "failed", "reasons": [{"state": "failed", "message": "Dev/web1 failed: no"}], ` + rollouts
+		hosts    = `{"items": [{"uuid": "1", "environment": "Dev", "host": "web1", "state": "failed", "error": "no"},
 			{"uuid": "2", "environment": "Dev", "host": "web2", "state": "pending", "reason": "agent offline"}]}`
 		none   = "" // no leader
 		signal = "the user interrupts"
@@ -40,12 +40,12 @@ func TestWaitForRollout(t *testing.T) {
 		says       string
 	}{
 		{"setting set port 81 --env e --detach", "c1", []string{well}, exitDone, ""},
-		{"setting set port 81 --env e", "c1.i2", []string{pending, none, well}, exitDone, ""},
+		{"setting set port 81 --env e", "c1,i2", []string{pending, none, well}, exitDone, ""},
 		{"setting delete port --yes", "i2", []string{badly}, exitTasksFailed, "Dev/web1 failed: no"},
 		{"app edit web -f " + doc, "c1.c2", []string{none, badly}, exitTasksFailed, "Dev/web1 failed: no"},
 		{"app edit web -f " + doc + " --timeout 1ms", "c1.c2",
 			[]string{pending}, exitWaitOver, "not done after 1ms"},
-		{"app edit web -f " + doc + " --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver,
+		{"app edit web -f " + doc + " --timeout 700ms", "c1.c2", []string{pending}, exitWaitOver,
 			"web2  waiting: agent offline"},
 		{"app edit web -f " + doc, "c1.c2", []string{pending, signal}, exitWaitOver,
 			"interrupted while waiting; rollout c1.c2 continues"},
@@ -57,7 +57,7 @@ func TestWaitForRollout(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		asked := 0
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if !strings.Contains(r.URL.Path, "/rollouts/") {
+			if !strings.Contains(r.URL.Path, "/rollouts/") && !r.URL.Query().Has("rollout") {
 				if c.plan != "" && r.Method != http.MethodGet {
 					w.Header().Set(spec.HeaderRollout, c.plan)
 				}
@@ -71,7 +71,7 @@ func TestWaitForRollout(t *testing.T) {
 				return
 			}
 
-			if !strings.HasSuffix(r.URL.Path, "/organizations/o/rollouts/"+c.plan) {
+			if !strings.HasSuffix(r.URL.Path, "/o/outcome") || strings.Join(r.URL.Query()["rollout"], ",") != c.plan {
 				t.Errorf("asked for %s", r.URL.Path)
 			}
 

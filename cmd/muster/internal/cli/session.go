@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
@@ -34,9 +35,11 @@ type session struct {
 	hosts   map[string]model.HostSummary // caches the results of lookUpHost
 
 	isWaiting bool                // the command waits for the work that it starts or shows
-	expected  *expectation        // what the wait checks besides these changes; may be nil
-	edit      *selectionEdit      // the command's action, if it edits the desired state of a selection
+	expected  model.OutcomeScope  // what the wait judges besides these changes
 	paused    []map[string]string // path parameters of the hosts whose agents must confirm a pause
+
+	destroyed    []sitedir.MachineWait // the site's machines that are being destroyed
+	hasPostponed bool                  // see sitedir.SiteComparison.HasPostponed
 
 	application *appyaml.Application // the application that the command has read from text, or nil
 
@@ -48,7 +51,7 @@ type session struct {
 	review review // decides whether the user must confirm a request
 
 	revisions createdRevisions
-	release   *release // nil unless the command has applied a site, promoted or reverted
+	awaiting  []string // names of the environments that get a release only by promotion
 
 	isCompletion         bool // the shell asks for completions, so the user must not be prompted
 	namedRollout         bool // the command has printed the id of its rollout

@@ -342,7 +342,7 @@ func TestWaitFailsForAHostThatOnlyARoleOfTheSiteConcerns(t *testing.T) {
 	e.remove("applications/web.yaml")
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.expect("apply "+e.folder, exitTasksFailed, "Dev/h00 is failed")
+	e.expect("apply "+e.folder, exitTasksFailed, "failed on Dev/h00")
 }
 
 func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {

@@ -53,7 +53,7 @@ func TestSiteIsNotAppliedWhileAHostHasItsCanceledRevision(t *testing.T) {
 	e.ok("rollout cancel --detach")
 	site.Settle()
 	e.edit("muster.yaml", "bad", "hello")
-	advice := "is still on Dev/h00: run muster revert " + number
+	advice := "is still on Dev/h00; next: muster revert " + e.newestRollout()
 	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, advice)
 	e.expect("apply "+e.folder, exitTasksFailed, advice)
 

@@ -14,8 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const statusHelp = `Show hosts by status, open rollouts, requests that wait for approval, revisions that wait for
-promotion, and cluster problems, each with the command to run next. Only cluster administrators see cluster problems.
+const statusHelp = `Show hosts by status, why hosts have failed or are waiting, open rollouts, requests that wait
+for approval, revisions that wait for promotion, and cluster problems, each with the command to run next. Only cluster
+administrators see cluster problems.
 
 A selector limits the hosts that are counted, and --env also limits the other sections. With --by, or with -o csv or
 -o name, the command only counts hosts.`

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +14,8 @@ import (
 
 // statusOverview is what "muster status" shows. Its JSON form has an empty list for each section that has no entries.
 type statusOverview struct {
-	Hosts           []*model.HostCount    `json:"hosts"` // by status, the most urgent first
+	Hosts           []*model.HostCount    `json:"hosts"`  // by status, the most urgent first
+	Causes          []model.OutcomeReason `json:"causes"` // why hosts have failed or are blocked
 	Rollouts        []model.Rollout       `json:"rollouts"`
 	Approvals       []model.StoredRequest `json:"approvals"`
 	Promotions      []model.Track         `json:"promotions"`
@@ -66,6 +68,15 @@ func readOverview(s *session) (*statusOverview, error) {
 		}
 	}
 
+	outcome, err := s.cl.GetOutcome(s.ctx, org, client.WithQ(cmp.Or(o.selector, "*")))
+	if err != nil {
+		return nil, err
+	}
+
+	o.Causes = slices.DeleteFunc(outcome.Reasons, func(reason model.OutcomeReason) bool {
+		return reason.State == model.OutcomeRunning
+	})
+
 	env := s.text("env")
 	open := []client.Option{client.WithState("open"), client.WithLimit(recentRollouts)}
 	if env != "" {
@@ -85,6 +96,8 @@ func readOverview(s *session) (*statusOverview, error) {
 		return nil, err
 	}
 
+	// An offline host is listed once among the causes, however many rollouts it lacks.
+	o.Rollouts = slices.DeleteFunc(o.Rollouts, func(ro model.Rollout) bool { return ro.CatchingUp })
 	o.Approvals = slices.DeleteFunc(o.Approvals, func(request model.StoredRequest) bool {
 		return env != "" && !slices.Contains(request.Environments, env)
 	})
@@ -113,10 +126,11 @@ type statusEntry struct {
 func (o *statusOverview) text() string {
 	var b strings.Builder
 	o.writeSection(&b, "Hosts", o.hostEntries(), "")
+	o.writeSection(&b, "Needs attention", entriesOf(o.Causes, causeEntry), "status --by reason")
 	o.writeSection(&b, "Open rollouts", entriesOf(o.Rollouts, rolloutEntry), "rollout list --state open")
 	o.writeSection(&b, "Waiting for approval", entriesOf(o.Approvals, approvalEntry), "approval list --state waiting")
 	o.writeSection(&b, "Waiting for promotion", entriesOf(o.Promotions, promotionEntry), "promote")
-	if len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
+	if len(o.Causes)+len(o.Rollouts)+len(o.Approvals)+len(o.Promotions) == 0 {
 		b.WriteString("No rollout is open, and nothing is waiting for approval or promotion.\n\n")
 	}
 
@@ -184,15 +198,11 @@ func (o *statusOverview) hostEntries() (entries []statusEntry) {
 			entry.details += fmt.Sprintf(" and %d more", more)
 		}
 
-		selector := model.ShellWord(bothSelectors(o.selector, group.Selector))
+		// Failed hosts and hosts that lack a change have a cause, which names their command.
 		switch model.HostStatus(group.Value) {
-		case model.StatusDrifted:
-			entry.next = "drift list -l " + selector
-		case model.StatusNotApplied:
-			entry.next = "host reapply -l " + selector + " --dry-run"
-		case model.StatusFailed, model.StatusOffline, model.StatusUpdating, model.StatusNotProvisioned:
-			entry.next = "host list " + selector
-		default: // these hosts need no attention
+		case model.StatusOffline, model.StatusUpdating, model.StatusNotProvisioned:
+			entry.next = "host list " + model.ShellWord(bothSelectors(o.selector, group.Selector))
+		default:
 		}
 
 		entries = append(entries, entry)
@@ -206,6 +216,10 @@ func (o *statusOverview) hostEntries() (entries []statusEntry) {
 	}
 
 	return []statusEntry{{subject: "There are no hosts yet.", next: "token create"}}
+}
+
+func causeEntry(reason model.OutcomeReason) statusEntry {
+	return statusEntry{subject: reason.Message, next: strings.TrimPrefix(reason.Next, "muster ")}
 }
 
 func rolloutEntry(ro model.Rollout) statusEntry {

@@ -102,11 +102,11 @@ func helpTopics() []*cobra.Command {
    1   failed: the server refused the request, or the object does not exist
    2   done, and there are differences (only with --detailed-exitcode)
    3   some hosts lack the change: a host failed or had to be skipped, even one that you may not see, or the
-       rollout was stopped or canceled; for a dry run, hosts would be skipped or refuse the action;
+       rollout was stopped or canceled; for a dry run, hosts would fail or be skipped;
        for cluster commands, part of the cluster is unhealthy
    4   not done yet: the change is waiting for offline or paused hosts, a maintenance window, an approval or its
-       scheduled time, or --timeout or Ctrl-C ended the wait, or you may not see the hosts; the work continues on
-       the server
+       scheduled time, or for a decision that the message names; or --timeout or Ctrl-C ended the wait, or you may
+       not see the hosts; work that has started continues on the server
    6   conflict: the name is taken, the object is in use or in the wrong state, or someone else changed it
   64   usage: the command line or a file is invalid
   69   unreachable: the server does not respond, or the cluster has no leader

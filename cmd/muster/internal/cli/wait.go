@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"strings"
+	"slices"
 	"time"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -59,34 +60,63 @@ func (s *session) waitUntil(until func(ctx context.Context) error, continuation 
 	return err
 }
 
+// expect makes the wait judge the present state of some hosts, besides the command's own rollouts. Repeating a command
+// that has failed may start no rollout.
+func (s *session) expect(org string, scope model.OutcomeScope) {
+	s.org = org
+	s.expected = scope
+}
+
+// expectSite makes the wait judge the part of a site that --only selects, or its hotfix.
+func (s *session) expectSite(org, site string) {
+	s.expect(org, model.OutcomeScope{Site: site, Only: s.list("only"), Environment: s.peek("hotfix"), HostLists: true})
+}
+
+// expectDesiredState makes the wait judge the hosts of the object that op changes.
+func (s *session) expectDesiredState(op client.Op) {
+	scope := model.OutcomeScope{Of: "organization", DriftBefore: model.IgnoreDrift()}
+	for _, param := range []string{"env", "role", "app", "plat", "dist"} {
+		if name := op.Params[param]; name != "" {
+			scope.Of = syntax.KindOfParam(param).Name + ":" + name
+		}
+	}
+
+	if host := op.Params["host"]; host != "" {
+		scope.Of = ""
+		scope.Selector = model.Term("env", op.Params["env"]) + " " + model.Term("name", host)
+	}
+
+	s.expect(op.Params["org"], scope)
+}
+
+// editsHosts reports whether op updates an object that is part of the desired state of hosts.
+func editsHosts(op client.Op) bool {
+	return slices.Contains([]string{
+		"applications.update", "roles.update", "hosts.update", "host.applications.update",
+	}, op.Name)
+}
+
+// expectIfUnchanged is called after an update. If the update has changed nothing, it makes the wait check the affected
+// hosts anyway, because the same update may have failed on them before.
+func (s *session) expectIfUnchanged(op client.Op, before editable) {
+	if !s.isWaiting || !editsHosts(op) || s.rollout.HasChanges() {
+		return
+	}
+
+	if len(editedFields(before, s.readEditable(op))) == 0 {
+		s.expectDesiredState(op)
+	}
+}
+
 // waitForHosts waits until the hosts have what the command has changed, and reports what happened on them. Every
 // command that changes hosts ends here. It returns nil only if they have the change.
 func (s *session) waitForHosts() error {
 	r := s.newReport()
 	err := s.waitUntil(func(ctx context.Context) error {
-		if err := s.waitForRollout(ctx, r); err != nil {
-			return err
-		}
-
-		if s.edit != nil {
-			s.expectUnchangedHosts(s.edit, r.hosts)
-		}
-
-		// This comes second, because the command's own rollout may correct the earlier ones.
-		if err := s.waitForSite(ctx, r); err != nil {
-			return err
-		}
-
-		// A new machine may have been waiting for one of those rollouts.
-		if err := s.waitForMachines(ctx, r); err != nil {
-			return err
-		}
-
-		if err := s.waitForExpected(ctx, r); err != nil {
-			return err
-		}
-
-		if err := s.waitForHostLists(ctx, r); err != nil {
+		// This comes first, because it changes host lists.
+		destructionErr := s.waitForDestructions(ctx, r)
+		outcomeErr := s.waitForOutcome(ctx, r)
+		if err := cmp.Or(destructionErr, outcomeErr); err != nil {
 			return err
 		}
 
@@ -94,91 +124,82 @@ func (s *session) waitForHosts() error {
 			return err
 		}
 
-		if err := s.unrefreshedError(r.hosts); err != nil {
-			return err
-		}
-
-		// This comes last, because a known failure says more.
-		return r.uncheckedError()
+		return s.unrefreshedError(r.hosts)
 	}, r.continuation)
 
 	r.finish(err)
 	return s.checkCVEPatch(err)
 }
 
-// waitForRollout waits for the command's rollouts, and returns their outcome.
-func (s *session) waitForRollout(ctx context.Context, r *report) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+// waitForOutcome waits until the server has decided the outcome of the command, and returns it as an error.
+func (s *session) waitForOutcome(ctx context.Context, r *report) error {
+	org, ids := s.rollout.Current()
+	scope := s.expected
+	scope.Rollouts = ids
+	if len(ids) == 0 && !scope.HasHosts() {
+		return nil
+	}
+
+	defer r.readHosts()
 
 	var watch blockedWatch
-	end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
-		r.update(p)
-		if watch.givesUp(p.Blocked) {
-			cancel(blockedError(p))
+	err := pollUntil(ctx, func() (bool, error) {
+		outcome, err := s.cl.GetOutcome(ctx, cmp.Or(org, s.org), client.InScope(scope))
+		if err != nil {
+			return false, err
 		}
+
+		r.update(outcome)
+		isBlocked := outcome.State == model.OutcomeBlocked
+		return watch.givesUp(isBlocked) || (!isBlocked && outcome.State != model.OutcomeRunning), nil
 	})
-
-	r.readHosts()
-
-	// A failure takes precedence over the hosts that will catch up later.
-	if err != nil && (!end.Blocked || (end.Failed == 0 && end.Hidden != model.RolloutFailed)) {
+	if err != nil {
 		return err
 	}
 
-	return s.rolloutError(end, r.hosts)
-}
-
-// rolloutError decides the exit status of every command that waits for a rollout or for a run of a workflow. It returns
-// nil only if no host lacks the change, or if the command has canceled the rollout. hosts supplies the causes of
-// failures, and may be nil.
-func (s *session) rolloutError(end model.RolloutProgress, hosts []model.RolloutHost) error {
-	// A retry may repair the last hosts of a stopped rollout.
-	isRepaired := s.cmd.Name() == "retry" && end.State == model.RolloutStopped && end.Pending == 0
-	isComplete := end.State == "" || end.State == model.RolloutSucceeded || isRepaired
-	name := rolloutName(end.Rollout)
-
-	switch {
-	case s.cmd.Name() == "cancel":
+	// Whoever cancels a rollout wants it to miss its hosts.
+	if s.cmd.Name() == "cancel" && r.outcome.State == model.OutcomeFailed {
 		return nil
-	case end.Failed > 0:
-		return hostsFailedError(end.Failed, hosts)
-	case (end.State == model.RolloutFailed || end.State == model.RolloutReplaced) && end.Reason != "":
-		return failedf("%s", output.OneLine(end.Reason))
-	case end.State == model.RolloutReverted:
-		return failedf("rollout %s was reverted", name)
-	case end.Hidden == model.RolloutFailed:
-		return failedf("the change has failed on a host that you may not see, or has not reached it: "+
-			"ask an administrator to run muster rollout show %s", name)
-	case end.State == model.RolloutStopped && !isRepaired:
-		return failedf("the rollout has not reached all its hosts: to continue it, run muster rollout resume %s", name)
-	case (end.State.Open() && !isRepaired) || end.Hidden.Open():
-		return unfinishedf("rollout %s has not finished: see muster rollout show %[1]s", name)
-	case !isComplete || end.Counts.Canceled > 0:
-		return failedf("the rollout has not reached all its hosts")
-	case len(end.Conflicts) > 0 && s.cvePatch == nil: // checkCVEPatch asks the hosts again, and names all of them
-		return failedf("not in the desired state: %s", hostsWithReason(end.Conflicts))
-	case len(end.Missed) > 0:
-		return failedf("skipped %s", hostsWithReason(end.Missed))
 	}
 
-	return nil
+	return outcomeError(r.outcome)
 }
 
-// hostsFailedError names the most frequent cause among the failed hosts. failed is their number, in case hosts could
-// not be read.
-func hostsFailedError(failed int, hosts []model.RolloutHost) error {
-	causes := failureCauses(hosts)
-	if len(causes) == 0 {
-		return failedError(failed, "host")
+// outcomeError turns an outcome into an exit status, with its first reason as the message.
+func outcomeError(outcome model.Outcome) error {
+	switch {
+	case len(outcome.Reasons) == 0:
+		return nil
+	case outcome.Reasons[0].State == model.OutcomeFailed:
+		return failedf("%s", output.OneLine(outcome.Reasons[0].String()))
 	}
 
-	text := causes[0].failureText()
-	if others := failed - len(causes[0]); others > 0 {
-		text += fmt.Sprintf(" (and %s for other reasons)", hostCount(others))
+	return unfinishedf("%s", output.OneLine(outcome.Reasons[0].String()))
+}
+
+// checkSiteApplied returns errDifferences, after printing the reasons, unless the hosts match a site that equals the
+// server's desired state. It does not wait.
+func (s *session) checkSiteApplied(org, site string) error {
+	s.expectSite(org, site)
+	outcome, err := s.cl.GetOutcome(s.ctx, org, client.InScope(s.expected))
+	if err != nil {
+		return err
 	}
 
-	return failedf("%s", output.OneLine(text))
+	for _, note := range outcome.Notes {
+		s.note("%s", output.OneLine(note))
+	}
+
+	if outcome.State == model.OutcomeSucceeded {
+		return nil
+	}
+
+	s.note("not all hosts have applied the site:")
+	for _, reason := range outcome.Reasons {
+		s.note("  %s", output.OneLine(reason.String()))
+	}
+
+	return errDifferences
 }
 
 // sleep waits for a duration, and returns false if ctx ends first.
@@ -211,16 +232,6 @@ func pollUntil(ctx context.Context, check func() (done bool, err error)) error {
 	}
 }
 
-// hostsWithReason names some hosts, followed by the error of the first.
-func hostsWithReason(failures []model.RolloutFailure) string {
-	var hosts []string
-	for _, failure := range failures {
-		hosts = append(hosts, failure.Environment+"/"+failure.Host)
-	}
-
-	return someHosts(hosts) + ": " + output.OneLine(failures[0].Error)
-}
-
 // blockedGrace is how long a rollout must stay blocked before a wait ends. Agents disconnect for a moment when they
 // restart or move to another node.
 const blockedGrace = 5 * time.Second
@@ -240,30 +251,6 @@ func (w *blockedWatch) givesUp(blocked bool) bool {
 	}
 
 	return blocked && time.Since(w.since) >= blockedGrace
-}
-
-// blockedError ends the wait for a blocked rollout. It names the hosts that the rollout waits for, and the reason.
-func blockedError(p model.RolloutProgress) error {
-	var hosts []string
-	for _, w := range p.Waiting {
-		hosts = append(hosts, w.Environment+"/"+w.Host)
-	}
-
-	if more := p.Pending - len(hosts); more > 0 && len(hosts) > 0 {
-		hosts = append(hosts, fmt.Sprintf("and %d more", more))
-	}
-
-	text := "not released yet: " + cmp.Or(p.Reason, "the rollout is "+string(p.State))
-	switch {
-	case len(hosts) > 0:
-		text = fmt.Sprintf("not applied yet on %s (%s: %s)", strings.Join(hosts, ", "), p.Waiting[0].Host,
-			p.Waiting[0].Waiting)
-	case p.Hidden.Open():
-		text = "not applied yet on " + hiddenHost
-	}
-
-	return unfinishedf("%s; rollout %s continues later: see muster rollout show %[2]s", output.OneLine(text),
-		rolloutName(p.Rollout))
 }
 
 // noteUnfollowed says how to follow the rollouts that the command has started without waiting for them.

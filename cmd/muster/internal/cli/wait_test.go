@@ -76,11 +76,15 @@ func TestWaitNamesOfflineAndPausedHosts(t *testing.T) {
 			site.SetOnline("h01", false)
 			e.ok("host pause Dev/h02 --detach")
 			e.edit("muster.yaml", "hello", "hi")
-			const says = "not applied yet on Dev/h01, Dev/h02"
-			e.expectWhile(site.Settle, "apply "+e.folder+flags, exitWaitOver, says)
-			site.ExpectFiles("h00", "hi v1 80")
+			for _, line := range []string{"apply " + e.folder + flags, "apply " + e.folder} {
+				got := e.expectWhile(site.Settle, line, exitWaitOver, "not applied yet on Dev/h01")
+				if !strings.Contains(got, "next: muster host resume 'Dev/h02'") {
+					t.Errorf("the paused host is missing in\n%s", got)
+				}
 
-			e.expectWhile(site.Settle, "apply "+e.folder, exitWaitOver, says)
+				site.ExpectFiles("h00", "hi v1 80")
+			}
+
 			e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "not all hosts have applied the site")
 
 			site.SetOnline("h01", true)
@@ -244,7 +248,7 @@ func TestDiffFailsWhileHostHasFailed(t *testing.T) {
 	e.edit("muster.yaml", "hello", "broken")
 	e.ok("apply " + e.folder + " --detach")
 	site.Settle()
-	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "Dev/h00 is failed")
+	e.expect("plan --detailed-exitcode "+e.folder, exitDifferences, "failed on Dev/h00")
 }
 
 func TestWaitFailsIfTwoApplicationsDeclareOneFile(t *testing.T) {
@@ -284,36 +288,33 @@ func TestRetryFailsUntilTheRolloutHasReachedAllHosts(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
 	site.Failing = []string{"h00"}
-	number := revise(e.shell, "setting set greeting hi --canary h00 --detach")
+	e.ok("setting set greeting hi --canary h00 --detach")
+	id := e.newestRollout()
 	site.Settle()
 	site.Failing = nil
 
-	e.expectWhile(site.Settle, "rollout retry", exitTasksFailed, "run muster rollout resume "+number)
+	e.expectWhile(site.Settle, "rollout retry", exitTasksFailed, "muster rollout resume "+id)
 	site.ExpectFiles("h00", "hi v1 80")
 	site.ExpectFiles("h01")
-	e.expectWhile(site.Settle, "rollout resume "+number, exitDone, "")
+	e.expectWhile(site.Settle, "rollout resume "+id, exitDone, "")
 	site.ExpectFiles("h01", "hi v1 80")
 }
 
-func TestNumberNamesTheRolloutEvenWithAHost(t *testing.T) {
+func TestIDNamesTheRolloutEvenWithAHost(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 1)
-	e.ok("setting set unused 1 --detach") // makes the numbers of revisions and changes differ
 	site.Failing = []string{"h00"}
-	number := revise(e.shell, "setting set greeting hi --detach")
+	e.ok("setting set greeting hi --detach")
+	id := e.newestRollout()
 	site.Settle()
 	site.Failing = nil
 
-	change := strings.TrimSpace(e.ok("rollout show " + number + " --host h00 -o name"))
-	if change == number {
-		t.Fatalf("rollout %s was taken for a change", number)
-	}
-
+	change := strings.TrimSpace(e.ok("rollout show " + id + " --host h00 -o name"))
 	expectPrinted(e.shell, "rollout show --host h00 --change "+change, "ERROR")
 	e.expect("rollout show --host h00 --follow --change "+change, exitTasksFailed, "failed")
-	e.expect("rollout retry "+number+" --host h00 --change "+change, exitUsage, "not both")
+	e.expect("rollout retry "+id+" --host h00 --change "+change, exitUsage, "not both")
 	e.expect("rollout retry --change "+change, exitUsage, "requires --host")
-	e.expectWhile(site.Settle, "rollout retry "+number+" --host h00", exitDone, "Rollout "+number+" to 1 host")
+	e.expectWhile(site.Settle, "rollout retry "+id+" --host h00", exitDone, "Rollout "+id+" to 1 host")
 }
 
 func TestFollowingARevertedRolloutFails(t *testing.T) {
@@ -330,10 +331,8 @@ func TestResultOnHiddenHostsIsUnknown(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// This is how the server answers a user who may read none of a rollout's hosts.
-		if strings.Contains(r.URL.Path, "/rollouts/") {
-			w.Header().Set("Content-Type", "application/problem+json")
-			w.WriteHeader(http.StatusNotFound)
-			_, _ = io.WriteString(w, `{"status": 404, "error": ["there is no such rollout"]}`)
+		if r.URL.Query().Get("rollout") == "hidden" {
+			_, _ = io.WriteString(w, `{"state": "blocked", "reasons": [{"message": "the result is unknown"}]}`)
 			return
 		}
 

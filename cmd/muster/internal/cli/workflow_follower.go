@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -224,12 +225,15 @@ func (f *runFollower) finish(ctx context.Context, run model.WorkflowRun) error {
 		}
 	}
 
-	progress, err := f.s.cl.GetRollout(ctx, f.org, f.id)
+	// A canceled run ends here, although its rollout lets the steps finish that have started.
+	if run.State == model.RolloutCanceled {
+		return failedf("the rollout has not reached all its hosts")
+	}
+
+	outcome, err := f.s.cl.GetOutcome(ctx, f.org, client.WithRollout(f.id))
 	if err != nil {
 		return err
 	}
 
-	// A canceled run ends here, although its rollout lets the steps finish that have started.
-	progress.State = run.State
-	return f.s.rolloutError(progress, nil)
+	return outcomeError(outcome)
 }

@@ -1,0 +1,81 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// OutcomeState says whether hosts have a change.
+type OutcomeState string
+
+// The states of an outcome.
+const (
+	OutcomeRunning   OutcomeState = "running"
+	OutcomeSucceeded OutcomeState = "succeeded"
+	OutcomeFailed    OutcomeState = "failed"
+	OutcomeBlocked   OutcomeState = "blocked" // it waits for a person, a host or a maintenance window
+)
+
+// OutcomeScope says what an outcome covers. Site and Environment, Of, and Selector are three ways to add the present
+// state of hosts, and exclude each other.
+type OutcomeScope struct {
+	Rollouts []string // IDs of the rollouts that a command has started or continued
+	// HostLists adds the readers of the host lists that those rollouts have changed.
+	HostLists bool
+
+	Site     string   // name of a site, whose applications must match it
+	Only     []string // paths that limit the site
+	Machines []string // hosts for which the site creates a machine, as ENVIRONMENT/HOST
+	// Environment is the name of the environment of a promotion or, with Site, of a hotfix.
+	Environment string
+
+	// Of is "organization", or an object such as "role:web". Its hosts count, including the hidden ones.
+	Of string
+	// Selector selects among the hosts that the caller may read. Hosts that Rollouts have edited don't count again.
+	Selector string
+
+	// DriftBefore, unless it is zero, makes drift that was first seen later a note instead of a failure.
+	DriftBefore time.Time
+}
+
+// IgnoreDrift returns the value of OutcomeScope.DriftBefore with which no drift is a failure.
+func IgnoreDrift() time.Time { return time.Unix(0, 0) }
+
+// HasHosts reports whether the scope includes the present state of hosts.
+func (s OutcomeScope) HasHosts() bool { return s.Site+s.Environment+s.Of+s.Selector != "" }
+
+// Outcome says whether hosts have a change, and why not.
+type Outcome struct {
+	State OutcomeState `json:"state" enum:"running,succeeded,failed,blocked"`
+	// Reasons has the first 50 reasons why the change has not succeeded, starting with the failures.
+	Reasons []OutcomeReason `json:"reasons"`
+	// Notes names the first 50 exceptions that don't affect the state, such as waived drift.
+	Notes []string `json:"notes,omitempty"`
+	// Rollouts has the progress of the requested rollouts, or of the rollouts that have replaced them.
+	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
+	// Machines names the requested hosts whose new machine is ready.
+	Machines []string `json:"machines,omitempty"`
+}
+
+// OutcomeReason is one cause that keeps hosts from having a change.
+type OutcomeReason struct {
+	State   OutcomeState `json:"state" enum:"running,failed,blocked"`
+	Message string       `json:"message"`        // the cause and its first hosts
+	Next    string       `json:"next,omitempty"` // the command that resolves it, or that shows more
+}
+
+// String returns the message, followed by the next command.
+func (r OutcomeReason) String() string {
+	return strings.TrimSuffix(r.Message+"; next: "+r.Next, "; next: ")
+}
+
+// SomeNames lists the first names, and counts the others.
+func SomeNames(names []string) string {
+	const named = 5
+	if len(names) <= named {
+		return strings.Join(names, ", ")
+	}
+
+	return fmt.Sprintf("%s and %d more", SomeNames(names[:named]), len(names)-named)
+}
