@@ -25,6 +25,7 @@ export const changeKind = (state) =>
     missed: "error",
     running: "running",
     paused: "unapplied",
+    blocked: "unapplied",
     pending: "pending",
   })[state] ?? "none";
 
@@ -45,6 +46,14 @@ export function updatesText(updates) {
 /** The options of useData for lists of hosts, and of changes. */
 export const onHosts = { on: ["host", "environment", "drift", "setting", "role", "hostgroup", "group"] };
 export const onChanges = { on: ["change", "rollout", "host", "presence"] };
+
+/** useOutcome reads whether the hosts of a rollout have its change, as the command line does. */
+export const useOutcome = (org, rollout) =>
+  useData(rollout && withQuery(orgPath(org, "outcome"), { rollout }), onChanges).data;
+
+/** shownState returns the state of a rollout. It has succeeded only if its outcome agrees. */
+export const shownState = (rollout, outcome) =>
+  rollout?.state === "succeeded" ? (outcome?.state ?? rollout.state) : rollout?.state;
 
 /** fleetPath returns the path that lists the hosts of an organization. */
 export const fleetPath = (org, query) => withQuery(orgPath(org, "hosts", ""), query);

@@ -1,6 +1,6 @@
 import { html, signal, useEffect, useState } from "../vendor/preact.js";
 import { ApiError, orgPath, send } from "../api.js";
-import { finished, inWords, onChanges } from "../fleet.js";
+import { finished, inWords, onChanges, shownState, useOutcome } from "../fleet.js";
 import { useData } from "../live.js";
 import { navigate, orgURL, pathname } from "../router.js";
 import { count, number, sentence } from "../text.js";
@@ -54,8 +54,7 @@ export async function write(request, title = "") {
     navigate(orgURL(org, "approvals", answer.data.id));
     throw new ApiError(202, ["nothing has changed yet"]);
   }
-  const rollout = answer.headers.get("X-Muster-Rollout");
-  if (rollout) notify(title, org, rollout);
+  for (const id of answer.headers.get("X-Muster-Rollout")?.split(",") ?? []) notify(title, org, id);
   const awaitedBy = answer.headers.get("X-Muster-Awaited-By")?.split(/, */).map(decodeURIComponent);
   if (awaitedBy) notify(`This change is waiting for promotion to ${awaitedBy.join(", ")}.`);
   return answer;
@@ -64,10 +63,11 @@ export async function write(request, title = "") {
 function Notification({ note }) {
   const { text, org, id } = note;
   const { data: rollout, error } = useData(id && orgPath(org, "rollouts", id), onChanges);
+  const state = shownState(rollout, useOutcome(org, id));
   const [inUse, setInUse] = useState(false);
   const url = orgURL(org, "rollouts", id);
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
-  const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "canceled"].includes(rollout?.state));
+  const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "canceled"].includes(state));
   useProgressAnnouncement(rollout);
   const onItsScreen = id && pathname.value.endsWith(`/${id}`); // the rollout, or the run of its workflow
   useEffect(() => {
@@ -92,7 +92,7 @@ function Notification({ note }) {
         html`
           <${ProgressBar} rollout=${rollout} />
           <div class="row small muted">
-            <span>${sentence(rollout.state)}: ${number(finished(rollout))} of ${count(rollout.hosts, "host")}</span>
+            <span>${sentence(state)}: ${number(finished(rollout))} of ${count(rollout.hosts, "host")}</span>
             ${
               rollout.counts.failed > 0 &&
               html`<span class="status error">${number(rollout.counts.failed)} failed</span>`

@@ -126,7 +126,7 @@ function One({ org, id }) {
     ["Approved by", request.approver],
     [
       "Result",
-      request.rollout && html`<a class="link" href=${orgURL(org, "rollouts", request.rollout)}>View rollout</a>`,
+      request.rollouts?.map((id) => html`<a class="link" href=${orgURL(org, "rollouts", id)}>View rollout ${id}</a> `),
     ],
   ];
   return html`

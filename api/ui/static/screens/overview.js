@@ -232,7 +232,8 @@ function Environments({ org, environments }) {
 }
 
 function OpenRollouts({ org }) {
-  const rollouts = useOpenRollouts(org).data?.items;
+  // An offline host is counted once as offline, however many rollouts it lacks.
+  const rollouts = useOpenRollouts(org).data?.items.filter((rollout) => !rollout.catchingUp);
   const halt = ({ state, reason }) => sentence(state) + (reason ? `: ${reason}` : "");
   const entry = (rollout) => html`
     <a key=${rollout.id} class="rollout" href=${orgURL(org, "rollouts", rollout.id)}>

@@ -1,6 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { hostPath, orgPath, withQuery } from "../api.js";
-import { changeKind, failureText, finished, hostsURL, inWords, onChanges } from "../fleet.js";
+import { changeKind, failureText, finished, hostsURL, inWords, onChanges, shownState, useOutcome } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, navigate, orgURL, param, setParams, urlWith } from "../router.js";
 import { may } from "../session.js";
@@ -86,6 +86,7 @@ function Origin({ org, rollout }) {
   const audit = withQuery(orgURL(org, "audit"), { q: rollout.request });
   return html`
     <div class="meta">
+      <span>rollout <b class="mono">${rollout.id}</b></span>
       ${
         revisions &&
         html`
@@ -298,10 +299,24 @@ function HostSteps({ org, row, groups }) {
   `;
 }
 
+/** Reasons lists the first causes that keep hosts from having the change. */
+function Reasons({ reasons }) {
+  const shown = reasons.filter(({ state }) => state !== "running").slice(0, 3);
+  return shown.map(
+    ({ state, message }) => html`
+      <p key=${message} class="notice anywhere ${state === "failed" ? "error" : "drift"}">
+        <b>${sentence(state)}:</b> ${message}
+      </p>
+    `,
+  );
+}
+
 /** Rollout follows one rollout on all of its hosts. */
 export default function Rollout({ org, rollout: id }) {
   const { data: rollout, error } = useData(orgPath(org, "rollouts", id), onChanges);
   const hosts = useData(orgPath(org, "rollouts", id, "hosts", ""), onChanges).data?.items ?? [];
+  const result = useOutcome(org, rollout?.id);
+  const state = shownState(rollout, result);
   useProgressAnnouncement(rollout);
   const output = useOutput(org, rollout, hosts);
   const kills =
@@ -319,7 +334,7 @@ export default function Rollout({ org, rollout: id }) {
       ${verb}
     </button>
   `;
-  const note = rollout && html`<${StatusTag} kind=${changeKind(rollout.state)}>${sentence(rollout.state)}<//>`;
+  const note = rollout && html`<${StatusTag} kind=${changeKind(state)}>${sentence(state)}<//>`;
   return html`
     <${Page}
       title=${inWords(rollout?.description) || "Rollout"}
@@ -335,7 +350,7 @@ export default function Rollout({ org, rollout: id }) {
       rollout.state !== "running" &&
       html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`
     }
-    ${rollout?.conflicts?.slice(0, 3).map(({ host, error }) => html`<p class="notice drift">${host}: ${error}</p>`)}
+    <${Reasons} reasons=${result?.reasons ?? []} />
     ${
       rollout &&
       html`

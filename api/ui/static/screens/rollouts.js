@@ -42,6 +42,7 @@ const columnsOf = (org) => [
     value: (rollout) => inWords(rollout.description),
     href: (rollout) => orgURL(org, "rollouts", rollout.id),
   },
+  { title: "ID", class: "mono muted optional", width: 96, value: (rollout) => rollout.id },
   { title: "Revision", class: "muted truncate optional", width: 84, value: (rollout) => rollout.revisions?.join(", ") },
   { title: "Hosts", class: "muted nowrap optional", width: 180, value: (rollout) => rollout.hosts, cell: Result },
   {
