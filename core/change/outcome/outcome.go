@@ -59,8 +59,12 @@ type finding struct {
 }
 
 // Get returns the outcome of a scope. It returns a Forbidden error unless the caller may read the objects that the
-// scope names, and an Invalid error for an invalid scope.
+// scope names, and an Invalid error for an invalid scope. An empty scope has all hosts that the caller may read.
 func Get(caller Caller, scope model.OutcomeScope) (model.Outcome, error) {
+	if len(scope.Rollouts) == 0 && !scope.HasHosts() {
+		scope.Selector = "*"
+	}
+
 	j := &judge{
 		Caller:    caller,
 		scope:     scope,

@@ -34,8 +34,6 @@ func (j *judge) checkScope() error {
 	switch {
 	case max(len(s.Rollouts), len(s.Only)) > maxNamed:
 		return model.Errorf(model.Invalid, "specify at most %d rollouts and %[1]d paths", maxNamed)
-	case len(s.Rollouts) == 0 && !s.HasHosts():
-		return model.Errorf(model.Invalid, "specify rollout, site, environment, of or q")
 	case (s.Of != "" && s.Selector != "") || (s.Of+s.Selector != "" && j.isDeployment()):
 		return model.Errorf(model.Invalid, "of and q cannot be combined with each other, or with site or environment")
 	case s.Site == "" && len(s.Only)+len(s.Machines) > 0:

@@ -181,7 +181,7 @@ func TestPatchDoesNotTrustTheLastReportOfAnOfflineHost(t *testing.T) {
 func TestOutcomeRefusesParametersWithoutEffect(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 0)
-	for _, query := range []string{"", "of=host:a", "of=role:", "of=role:missing", "site=shop&q=a", "q=a&only=roles"} {
+	for _, query := range []string{"of=host:a", "of=role:", "of=role:missing", "site=shop&q=a", "q=a&only=roles"} {
 		e.expect("api GET organizations/{org}/outcome?"+query, exitFailed, "")
 	}
 

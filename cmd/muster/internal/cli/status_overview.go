@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +67,7 @@ func readOverview(s *session) (*statusOverview, error) {
 		}
 	}
 
-	outcome, err := s.cl.GetOutcome(s.ctx, org, client.WithQ(cmp.Or(o.selector, "*")))
+	outcome, err := s.cl.GetOutcome(s.ctx, org, client.WithQ(o.selector))
 	if err != nil {
 		return nil, err
 	}
