@@ -35,7 +35,11 @@ func startRepairs(c *call, tx *state.Tx, at scope, req rollout.RepairRequest) er
 	}
 
 	c.repairs = rollout.FindRepairs(c.rolloutViewer(tx.Untracked(), at), req)
-	_, err = c.repairs.Start(tx, waves)
+	started, err := c.repairs.Start(tx, waves)
+	for _, ro := range started {
+		c.alsoFollowed = append(c.alsoFollowed, ro.ID)
+	}
+
 	return err
 }
 

@@ -26,8 +26,8 @@ type PlanRepair struct {
 
 // Repair is the part of a RolloutRow that only a rollout of repairs has.
 type Repair struct {
-	Scope string `json:"scope"` // name of the site or ID of the environment that it repairs
-	Work  string `json:"work"`  // digest of a JSON object with the work for each host, by ID
+	Track TrackID `json:"track,omitempty"` // the environment, if a promotion has started it
+	Work  string  `json:"work"`            // digest of a JSON object with the work for each host, by ID
 }
 
 // PlanTimeSuffix returns the end of the ID of a plan that repairs the trouble up to a time. It is "" for a plan without

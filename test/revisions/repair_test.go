@@ -143,6 +143,22 @@ func TestRebuiltCanaryTriesTheCorrection(t *testing.T) {
 	s.expectFile("web", "T1 v2 w2", s.prodHosts()...)
 }
 
+func TestApplyRepeatsTheCheckOfARolloutThatHasEnded(t *testing.T) {
+	s := newShop(t)
+	s.setOffline(s.p1, true)
+	id := s.do(apply(set(prod, "v", "v2")).with("check=true"))
+	s.p1.files["/var/health"] = sick
+	s.reconnect(s.p1)
+	s.do(apply())
+	s.expectState(id, model.RolloutFailed)
+
+	delete(s.p1.files, "/var/health")
+	s.forget()
+	s.do(apply())
+	s.expectEvents(s.p1, "execute")
+	s.expectRepairs(apply())
+}
+
 func TestApplyDoesNotEndAPause(t *testing.T) {
 	s := newShop(t)
 	id := s.hold(apply(set(prod, "v", "v2")))

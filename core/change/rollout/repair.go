@@ -94,7 +94,8 @@ func (p *Repairs) newRollout(tx *state.Tx, waves model.Waves) (_ *model.RolloutR
 	ro := delivery.NewRollout(tx, p.OrgID)
 	ro.Title = "Repair the hosts of " + cmp.Or(p.Site, environmentName(tx, p.EnvID))
 	ro.Action = &model.HostAction{Action: actionRepair}
-	ro.Repair.Scope = p.name()
+	ro.Site = p.Site
+	ro.Repair.Track = model.TrackID(p.EnvID)
 
 	// Only a rollout in waves lets a host wait until it is online and idle.
 	ro.Paced = true

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -27,8 +28,6 @@ type RepairRequest struct {
 	Author access.Grants     // only the hosts to which the author may deploy are repaired
 	Until  time.Time         // if not zero, trouble that began later is left alone
 }
-
-func (q RepairRequest) name() string { return cmp.Or(q.Site, q.EnvID) }
 
 // Repairs is what it takes to bring hosts to their desired state, apart from the edits of a request.
 type Repairs struct {
@@ -58,6 +57,7 @@ func FindRepairs(v Viewer, req RepairRequest) Repairs {
 		}
 	}
 
+	p.addFailedChecks()
 	hosts := model.HostsOfOrganization(v.OrgID)
 	if req.EnvID != "" {
 		hosts = model.ObjectsOf(req.EnvID)
@@ -78,20 +78,13 @@ func (p *Repairs) isOwn(ro *model.RolloutRow) bool {
 	switch {
 	case p.IsPartial:
 		return false
-	case isRepair(ro):
-		return ro.Repair.Scope == p.name()
 	case ro.HostList != "":
 		return slices.ContainsFunc(load(p.State, ro).rows, func(row *model.RolloutHostRow) bool {
 			return len(p.applicationsOn(row.HostID)) > 0
 		})
-	case p.Site != "":
-		return isOfSite(p.State, ro, p.Site)
 	}
 
-	return slices.ContainsFunc(ro.Revisions, func(id string) bool {
-		row, ok := state.Get[model.RevisionRow](p.State, model.RevisionKey(ro.OrgID, id))
-		return ok && row.Track == model.TrackID(p.EnvID)
-	})
+	return OriginOf(p.State, ro).Includes(p.Site, p.EnvID)
 }
 
 // applicationsOn returns the IDs of the applications that the request repairs on a host.
@@ -165,6 +158,32 @@ func (p *Repairs) addRetry(s status) {
 	if isRepair(s.RolloutRow) {
 		p.underWay = append(p.underWay, s.RolloutRow)
 	}
+}
+
+// addFailedChecks retries the ended rollouts whose health check a host has yet to pass, because only they have that
+// check. If the edits change the host, they take its place.
+func (p *Repairs) addFailedChecks() {
+	failing := FailedChecks(state.Committed(p.State), p.OrgID, p.isOwn)
+	seen := map[string]bool{}
+	for _, hostID := range slices.Sorted(maps.Keys(failing)) {
+		ro := failing[hostID]
+		if seen[ro.ID] || ro.Active || p.isEdited(hostID) || !delivery.HasMachine(p.State, hostID) {
+			continue
+		}
+
+		seen[ro.ID] = true
+		p.addRetry(load(p.State, ro))
+	}
+}
+
+// isEdited reports whether the rollout of the edits has a host, or may yet list it.
+func (p *Repairs) isEdited(hostID string) bool {
+	if p.Edits == nil {
+		return false
+	}
+
+	_, isListed := state.Get[model.RolloutHostRow](p.State, model.RolloutHostKey(p.Edits.Key(), hostID))
+	return isListed || isPlanning(p.State, p.Edits)
 }
 
 // admitRow is like admit, for a failed or pending host of a rollout.
