@@ -130,3 +130,8 @@ type MonitoringAlert struct {
 
 // Title returns the path of a file or directory, and the name of any other resource.
 func (d *DriftRow) Title() string { return cmp.Or(d.Path, d.Name) }
+
+// IsOf reports whether the drift concerns the resource of a task.
+func (c *DriftRow) IsOf(task *Task) bool {
+	return task.AppID == c.AppID && task.Origin.Type == c.Type && task.Origin.Name == c.Name
+}

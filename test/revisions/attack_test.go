@@ -278,7 +278,10 @@ func wordsWithoutIDs(s string) []string {
 	words := strings.FieldsFunc(s, func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
 	return slices.DeleteFunc(words, func(word string) bool {
 		switch len(word) {
-		case 8, 12, 16, 32:
+		case 8:
+			isRollout := unicode.IsLower(rune(word[0])) && unicode.IsDigit(rune(word[1]))
+			return isRollout || strings.Trim(word, "0123456789abcdefABCDEF") == ""
+		case 12, 16, 32:
 			return strings.Trim(word, "0123456789abcdefABCDEF") == ""
 		case 26: // from rand.Text
 			return word == strings.ToUpper(word)

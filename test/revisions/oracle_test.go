@@ -300,7 +300,8 @@ func (o *oracle) join(t, old *trackedRollout) {
 	old.isOver = true
 	t.isJoined = true
 	for _, host := range slices.Sorted(maps.Keys(old.hosts)) {
-		if old.hosts[host] == model.RolloutFailed {
+		awaitsRetry := old.hosts[host] == model.RolloutPending && old.revisions[len(old.revisions)-1].turns[host]
+		if old.hosts[host] == model.RolloutFailed || awaitsRetry {
 			t.failedBefore = append(t.failedBefore, host)
 		}
 	}

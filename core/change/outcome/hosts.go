@@ -3,6 +3,7 @@ package outcome
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/core/change/plan"
 	"github.com/muster-hq/muster/core/change/revision"
@@ -333,6 +334,8 @@ func (j *judge) judgeDrift(h *host) {
 			j.noteException(h, what, j.exclusionReason(h))
 		case hasLimit && (!h.isVisible || row.Since.After(j.scope.DriftBefore)):
 			j.noteException(h, what, "not part of this change")
+		case j.isJustRestored(row):
+			j.addHost(h, running("waiting for the next report of "), "")
 		default:
 			j.addRepair(h, failed(what+" on ", j.repairCommand(h, row.AppID, "drift reapply")), "")
 		}
@@ -346,4 +349,23 @@ func (j *judge) judgeDrift(h *host) {
 	default:
 		j.addRepair(h, failed("unlisted resources drifted on ", hostCommand("host reapply")), "")
 	}
+}
+
+// reportDelay is how long an agent may take to report the end of drift, after the result of the change that ended it.
+const reportDelay = 10 * time.Second
+
+// isJustRestored reports whether a change has applied a drifted resource too recently for its row to be trusted.
+func (j *judge) isJustRestored(drift *model.DriftRow) bool {
+	restores := func(task model.Task) bool { return task.Status == model.TaskOK && drift.IsOf(&task) }
+	for change := range agents.NewestChanges(j.State, drift.HostID, 0) {
+		if j.State.Now().Sub(change.Ended) > reportDelay || change.Ended.Before(drift.Since) {
+			break
+		}
+
+		if slices.ContainsFunc(lookup.WithTasks(j.State, change).Tasks, restores) {
+			return true
+		}
+	}
+
+	return false
 }

@@ -145,8 +145,8 @@ func (v Viewer) conflictOf(s status, row *model.RolloutHostRow) (orderNum int, r
 // maxCheckHistory is how many rollouts FailedChecks searches.
 const maxCheckHistory = 20
 
-// FailedChecks returns, by host ID, the rollout whose health check each failed host has yet to pass. It searches the newest
-// rollouts that isIncluded accepts. A failure ends when the host succeeds in a later one of those, or passes a
+// FailedChecks returns, by host ID, the rollout whose health check each failed host has yet to pass. It searches the
+// newest rollouts that isIncluded accepts. A failure ends when the host succeeds in a later one of those, or passes a
 // later check. Other failures need no such search, because they show in the host's status.
 func FailedChecks(r state.Reader, orgID string, isIncluded func(*model.RolloutRow) bool) map[string]*model.RolloutRow {
 	failing := map[string]*model.RolloutRow{}

@@ -157,8 +157,7 @@ func repairHost(tx *state.Tx, ro *model.RolloutRow, host *model.HostRow) error {
 	failed := plan.FailedWork(revision.ViewOf(tx, host.ID), host, work.Failed)
 	err := restoreDrift(tx, host, func(drift *model.DriftRow) bool {
 		return work.hasDrift(drift) && !slices.ContainsFunc(failed.Tasks, func(task model.Task) bool {
-			isSame := task.AppID == drift.AppID && task.Origin.Type == drift.Type && task.Origin.Name == drift.Name
-			return isSame && task.Verb == plan.VerbApply
+			return drift.IsOf(&task) && task.Verb == plan.VerbApply
 		})
 	})
 	if err != nil {
