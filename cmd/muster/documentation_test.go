@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
-	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
+	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/check"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/appyaml"
 	"github.com/muster-hq/muster/test/pages"
@@ -129,11 +129,11 @@ func validateDocument(ctx context.Context, dir, text string) error {
 			text += "site: example\n"
 		}
 
-		if err := os.WriteFile(filepath.Join(dir, sitedir.SiteFile), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, site.SiteFile), []byte(text), 0o600); err != nil {
 			return err
 		}
 
-		report, err := sitecheck.Check(ctx, dir)
+		report, err := check.Check(ctx, dir)
 		if findings := slices.Concat(report.Mistakes, report.Warnings); len(findings) > 0 {
 			return errors.New(strings.Join(findings, "\n"))
 		}

@@ -20,7 +20,7 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"agent/resource/users/removal.go",         // disables the crontab of a removed user
 		"agent/store.go",                          // sets a damaged file aside
 		"agent/upgrade/upgrade.go",                // installs a binary after its trial
-		"api/client/sitedir/gitsource.go",         // directories
+		"core/site/gitsource.go",                  // directories
 		"cluster/keys.go",                         // sets a damaged file aside
 		"cluster/storage/sink.go",                 // directories
 		"cluster/storage/walsegment.go",           // a file that raft-wal has created

@@ -38,7 +38,7 @@ func slowPart() part {
 
 			// These render the whole library for every system.
 			untagged("./library", "TestEveryApplicationExpandsOnEachOfItsSystems"),
-			untagged("./cmd/muster/internal/sitecheck", "TestExamplesAndLibraryHaveNoFindings"),
+			untagged("./core/site/check", "TestExamplesAndLibraryHaveNoFindings"),
 
 			// These try every route or command in many ways, or reach a limit.
 			untagged("./api", "TestHostileInputOnEveryRoute", "TestRandomPlansMatchWrites", "TestProposedEditsReveal*",

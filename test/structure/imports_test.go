@@ -65,7 +65,7 @@ func rules() []rule {
 		{[]string{"internal/redact"}, nil, nil, "server, client, agent and drivers mask secrets in the same way"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
 		{[]string{"fsm"}, nil, nil, "if the state machine ran rules, nodes of two versions could apply an entry differently"},
-		{[]string{"core"}, nil, []string{"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln"},
+		{[]string{"core"}, []string{"core/site"}, []string{"fsm/model", "fsm/state", "internal/freemarker", "internal/vuln"},
 			"a rule is a function over a transaction"},
 		{[]string{"core/change/plan", "core/change/resolve"}, nil, []string{
 			"fsm/model", "fsm/state", "core/lookup", "core/change/revision", "internal/freemarker",
@@ -109,10 +109,9 @@ func rules() []rule {
 			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{
 			"api/archive", "api/client", "api/spec", "cluster", "fsm", "core", "internal/freemarker", "fsm/model/ordered", "library",
-			"cmd/muster/internal/sitecheck",
 			"api/answerfiles",
 		}, "client commands start no server"},
-		{[]string{"cmd/muster/internal/sitecheck"}, nil, []string{
+		{[]string{"core/site"}, nil, []string{
 			"api/answerfiles", "api/archive", "api/client", "api/spec", "fsm", "core", "internal/freemarker", "library",
 		}, "a site is checked without a server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{
@@ -176,7 +175,8 @@ func coreLayers() [][]string {
 		{"enrollment", "offboard", "rollout"},
 		{"jobs"},
 		{"workflow"},
-		{"coretest"},
+		{"site"},
+		{"check", "coretest"},
 	}
 }
 
@@ -242,6 +242,11 @@ func TestRulesCreateNoContextsOrBudgetsOfTheirOwn(t *testing.T) {
 	err := filepath.WalkDir("../../core", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
+		}
+
+		// Only the command line fetches from Git and checks a directory.
+		if under(filepath.ToSlash(path), "../../core/site/gitsource.go", "../../core/site/check") {
+			return nil
 		}
 
 		text, err := os.ReadFile(path)

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -94,7 +94,7 @@ func applyDirectory(s *session) error {
 }
 
 // applyDifferences applies the site in dir, and returns the differences that it set out to apply.
-func applyDifferences(s *session, dir string) ([]sitedir.Difference, error) {
+func applyDifferences(s *session, dir string) ([]site.Difference, error) {
 	if env := s.text("hotfix"); env != "" {
 		return applyHotfix(s, dir, env)
 	}
@@ -118,10 +118,10 @@ func applyDifferences(s *session, dir string) ([]sitedir.Difference, error) {
 
 // siteComparison is a site compared with the server.
 type siteComparison struct {
-	sitedir.SiteComparison
-	checkout *sitedir.Checkout
+	site.SiteComparison
+	checkout *site.Checkout
 	last     model.SiteApply // the site's last apply; zero if there is none
-	owners   sitedir.Owners
+	owners   site.Owners
 	hotfix   string   // name of the environment that alone receives the differences, or ""
 	lacking  []string // what that environment lacks of the site, and the hotfix does not deliver
 }
@@ -138,14 +138,14 @@ func (s *session) siteRecords(org string) ([]model.Site, error) {
 
 // compareSite compares a site with the server's version of the organization, which is nil if the organization does not
 // exist. records says what each site owns, and which apply came last.
-func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site) (*siteComparison, error) {
-	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
+func (s *session) compareSite(local, server *site.Tree, records []model.Site) (*siteComparison, error) {
+	checkout, err := site.OpenCheckout(s.ctx, local.Dir)
 	if err != nil {
 		return nil, err
 	}
 
 	c := &siteComparison{checkout: checkout}
-	owners := sitedir.Owners{Exported: checkout.Exported()}
+	owners := site.Owners{Exported: checkout.Exported()}
 	for _, record := range records {
 		if record.Name != local.Site {
 			owners.Others = append(owners.Others, record.Objects...)
@@ -158,7 +158,7 @@ func (s *session) compareSite(local, server *sitedir.Tree, records []model.Site)
 	}
 
 	c.owners = owners
-	c.SiteComparison = sitedir.CompareSite(local, server, owners)
+	c.SiteComparison = site.CompareSite(local, server, owners)
 	if s.peek("hotfix") != "" {
 		return c, nil // the rest concerns the site as a whole
 	}
@@ -203,7 +203,7 @@ func (s *session) siteRequest(c comparison) (model.SiteWrites, error) {
 }
 
 // rememberApply records in a site's directory that it includes an apply. A commit needs no such record.
-func rememberApply(s *session, checkout *sitedir.Checkout, id string) {
+func rememberApply(s *session, checkout *site.Checkout, id string) {
 	if checkout.IsCommitted() || s.on("dry-run") {
 		return
 	}
@@ -233,7 +233,7 @@ func (s *session) planSite(org string, doc model.SiteWrites) (*model.Plan, error
 
 // applySite applies a site to the server as one transaction, after creating its organization if necessary. It returns
 // the differences that it applied, or in a dry run would apply.
-func applySite(s *session, c comparison) ([]sitedir.Difference, error) {
+func applySite(s *session, c comparison) ([]site.Difference, error) {
 	hasPlanID := s.peek("plan") != ""
 	if c.newOrganization && hasPlanID {
 		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
@@ -243,7 +243,7 @@ func applySite(s *session, c comparison) ([]sitedir.Difference, error) {
 	// The transaction runs inside the organization, so that must be created separately. createSiteOrganization returns a
 	// new comparison. initial keeps the differences from before, to return if creating the organization was all there was
 	// to do.
-	var initial []sitedir.Difference
+	var initial []site.Difference
 	if c.newOrganization && !s.on("dry-run") {
 		initial = c.all
 		question := "This creates the organization " + c.local.Organization + "."
@@ -336,7 +336,7 @@ func checkLeftovers(s *session, site *siteComparison) error {
 }
 
 // createSiteOrganization creates the organization of a site, and compares the site with it.
-func createSiteOrganization(s *session, local *sitedir.Tree) (comparison, error) {
+func createSiteOrganization(s *session, local *site.Tree) (comparison, error) {
 	op := client.Op{Name: "organizations.create", Body: map[string]string{"name": local.Organization}}
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return comparison{}, err
@@ -347,7 +347,7 @@ func createSiteOrganization(s *session, local *sitedir.Tree) (comparison, error)
 }
 
 // sendSite checks the plan for a site's differences, and then applies them unless this is a dry run.
-func sendSite(s *session, c comparison, prunedSecrets []string) ([]sitedir.Difference, error) {
+func sendSite(s *session, c comparison, prunedSecrets []string) ([]site.Difference, error) {
 	all := c.site.Differences
 	doc, err := s.siteRequest(c)
 	if err != nil {
@@ -464,7 +464,7 @@ func confirmSite(s *session, c comparison, plan *model.Plan, prunedSecrets []str
 	return s.confirmPlan(b.String(), question, plan.ID)
 }
 
-func differencesText(all []sitedir.Difference) string {
+func differencesText(all []site.Difference) string {
 	var b strings.Builder
 	writeDifferences(&b, all)
 	return b.String()

@@ -7,14 +7,14 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 // applyHotfix implements "muster apply --hotfix". It sends the edits between the applied commit from which the checkout
 // has branched and the checkout itself, and they change only one environment.
-func applyHotfix(s *session, dir, env string) ([]sitedir.Difference, error) {
+func applyHotfix(s *session, dir, env string) ([]site.Difference, error) {
 	if name := s.firstPassed([]string{"only", "take-over", "base"}); name != "" {
 		return nil, usagef("--hotfix cannot be combined with --%s, because it sends only the edits since an applied "+
 			"commit: omit one of them", name)
@@ -106,7 +106,7 @@ func lackingText(site *siteComparison) string {
 }
 
 // checkNoneCanceled returns an error if a host still has a canceled hotfix or promotion of an environment.
-func checkNoneCanceled(s *session, cl *client.Client, local *sitedir.Tree, env string) error {
+func checkNoneCanceled(s *session, cl *client.Client, local *site.Tree, env string) error {
 	revisions, err := cl.ListRevisions(s.ctx, local.Organization)
 	if err != nil {
 		return err
@@ -129,8 +129,8 @@ func checkNoneCanceled(s *session, cl *client.Client, local *sitedir.Tree, env s
 
 // compareHotfix compares a site with an environment's version of the desired state, and keeps only the differences that
 // come from the hotfix. latest is a client that reads the latest state.
-func compareHotfix(s *session, latest *client.Client, local *sitedir.Tree, env string) (c comparison, err error) {
-	checkout, err := sitedir.OpenCheckout(s.ctx, local.Dir)
+func compareHotfix(s *session, latest *client.Client, local *site.Tree, env string) (c comparison, err error) {
+	checkout, err := site.OpenCheckout(s.ctx, local.Dir)
 	if err != nil {
 		return c, err
 	}
@@ -164,8 +164,8 @@ func compareHotfix(s *session, latest *client.Client, local *sitedir.Tree, env s
 		owners.Exported = c.server.DeclaredIDs(hotfix.Base)
 	}
 
-	before := sitedir.CompareSite(hotfix.Base, c.server, owners)
-	c.site.SiteComparison = sitedir.CompareSite(local, c.server, owners)
+	before := site.CompareSite(hotfix.Base, c.server, owners)
+	c.site.SiteComparison = site.CompareSite(local, c.server, owners)
 	c.site.lacking = hotfix.Restrict(&c.site.SiteComparison, before, env)
 	c.site.hotfix = env
 	return c, nil
@@ -183,7 +183,7 @@ func runsCommit(s *session, cl *client.Client, org, env, commit string) bool {
 // hotfixBase returns the newest commit in the checkout's history that was applied, either normally or as a hotfix that
 // the environment has.
 func hotfixBase(
-	s *session, cl *client.Client, local *sitedir.Tree, checkout *sitedir.Checkout, env string,
+	s *session, cl *client.Client, local *site.Tree, checkout *site.Checkout, env string,
 ) (string, error) {
 	revisions, err := cl.ListRevisions(s.ctx, local.Organization, client.WithSite(local.Site))
 	if err != nil {
@@ -223,8 +223,8 @@ func hotfixBase(
 }
 
 // readHotfix returns the edit from a commit to the checkout, whose content is local.
-func readHotfix(s *session, local *sitedir.Tree, checkout *sitedir.Checkout, commit string) (sitedir.Hotfix, error) {
-	hotfix := sitedir.Hotfix{Edited: local}
+func readHotfix(s *session, local *site.Tree, checkout *site.Checkout, commit string) (site.Hotfix, error) {
+	hotfix := site.Hotfix{Edited: local}
 	dir, err := os.MkdirTemp("", "muster-hotfix-")
 	if err != nil {
 		return hotfix, err
@@ -232,23 +232,23 @@ func readHotfix(s *session, local *sitedir.Tree, checkout *sitedir.Checkout, com
 
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	site, err := checkout.Extract(s.ctx, commit, dir)
+	extracted, err := checkout.Extract(s.ctx, commit, dir)
 	if err != nil {
 		return hotfix, err
 	}
 
 	// A file with a secret is usually not in Git. Both versions are then compared without their secrets.
-	if hotfix.Base, err = sitedir.ReadSite(site, sitedir.SiteOptions{Getenv: s.env}); err != nil {
-		if hotfix.Base, err = sitedir.ReadSite(site, sitedir.SiteOptions{}); err != nil {
+	if hotfix.Base, err = site.ReadSite(extracted, site.SiteOptions{Getenv: s.env}); err != nil {
+		if hotfix.Base, err = site.ReadSite(extracted, site.SiteOptions{}); err != nil {
 			return hotfix, usagef("the site cannot be read at commit %.7s, from which the hotfix starts: %v", commit, err)
 		}
 
-		if hotfix.Edited, err = sitedir.ReadSite(local.Dir, sitedir.SiteOptions{}); err != nil {
+		if hotfix.Edited, err = site.ReadSite(local.Dir, site.SiteOptions{}); err != nil {
 			return hotfix, usageError(err)
 		}
 	}
 
-	for _, tree := range []*sitedir.Tree{hotfix.Base, hotfix.Edited} {
+	for _, tree := range []*site.Tree{hotfix.Base, hotfix.Edited} {
 		if tree.Organization != local.Organization {
 			tree.Rename(local.Organization)
 		}

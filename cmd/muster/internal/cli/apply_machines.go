@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -15,7 +15,7 @@ import (
 const provisionTimeout = 2 * time.Hour
 
 // destructionText names every machine that applying a site destroys, or returns "" if there are none.
-func destructionText(machines []sitedir.MachineWait) string {
+func destructionText(machines []site.MachineWait) string {
 	var names []string
 	for _, m := range machines {
 		if m.IsDestroyed {
@@ -45,7 +45,7 @@ func prunePostponed(s *session, dir string) error {
 	}
 
 	// The second comparison finds the new machines again.
-	isNew := func(m sitedir.MachineWait) bool { return !m.IsDestroyed }
+	isNew := func(m site.MachineWait) bool { return !m.IsDestroyed }
 	s.expected.machines = slices.DeleteFunc(s.expected.machines, isNew)
 	r := s.newReport()
 	err := s.waitShownBy("muster machine list --operations", func(ctx context.Context) error {

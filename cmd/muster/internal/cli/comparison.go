@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -25,11 +25,11 @@ func onlyFlag(f *pflag.FlagSet) {
 // siteDirectory returns the directory of the site in the argument, or else the current directory.
 func (s *session) siteDirectory() (string, error) {
 	dir := cmp.Or(strings.Join(s.args, ""), ".")
-	if filepath.Base(dir) == sitedir.SiteFile {
+	if filepath.Base(dir) == site.SiteFile {
 		dir = filepath.Dir(dir)
 	}
 
-	if sitedir.IsSite(dir) {
+	if site.IsSite(dir) {
 		return dir, nil
 	}
 
@@ -40,17 +40,17 @@ func (s *session) siteDirectory() (string, error) {
 
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return "", usagef("%s is a file, but a site is a directory with a %s: specify the directory; for a single "+
-			"application, use muster app create -f %[1]s or muster app edit -f %[1]s", dir, sitedir.SiteFile)
+			"application, use muster app create -f %[1]s or muster app edit -f %[1]s", dir, site.SiteFile)
 	}
 
 	return "", usagef("%s is not a site, because it has no %s: specify the directory of a site, or create one with "+
-		"muster init", dir, sitedir.SiteFile)
+		"muster init", dir, site.SiteFile)
 }
 
 // readDirectory reads the site in dir, restricted to the paths in --only.
 //
 // The target organization is the one in --org, else the one that the directory names, else the default.
-func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
+func (s *session) readDirectory(dir string) (*site.Tree, error) {
 	tree, err := s.readSite(dir)
 	if err != nil {
 		return nil, err
@@ -75,9 +75,9 @@ func (s *session) readDirectory(dir string) (*sitedir.Tree, error) {
 
 // comparison is a directory compared with the server.
 type comparison struct {
-	local   *sitedir.Tree
-	server  *sitedir.Tree // nil if the organization does not exist
-	all     []sitedir.Difference
+	local   *site.Tree
+	server  *site.Tree // nil if the organization does not exist
+	all     []site.Difference
 	missing []string // secrets whose values neither has
 
 	site            *siteComparison
@@ -96,7 +96,7 @@ func (s *session) compare(dir string) (c comparison, err error) {
 // compareWithServer fetches an organization from the server and computes how the local configuration differs from it.
 // It fetches secret values only if the comparison needs them. A missing organization is not an error, and sets
 // newOrganization.
-func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
+func (s *session) compareWithServer(local *site.Tree) (c comparison, err error) {
 	c.local = local
 
 	// Read the records before the objects. An apply in between then makes the server refuse this one.
@@ -106,7 +106,7 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	}
 
 	server, err := s.fetchComparable(local, false)
-	if err == nil && sitedir.NeedsSecrets(c.local, server) {
+	if err == nil && site.NeedsSecrets(c.local, server) {
 		server, err = s.fetchComparable(local, true)
 	}
 
@@ -120,7 +120,7 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 	}
 
 	s.noteWarnings(local.IgnoredFiles())
-	c.missing = sitedir.MissingSecrets(c.local, server)
+	c.missing = site.MissingSecrets(c.local, server)
 	c.server = server
 	c.newOrganization = server == nil
 
@@ -133,8 +133,8 @@ func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err erro
 }
 
 // fetchComparable fetches the organization of a local tree. Objects that a site renames already have their new paths.
-func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.Tree, error) {
-	how := sitedir.FetchOptions{Secrets: secrets, SealedDigests: true}
+func (s *session) fetchComparable(local *site.Tree, secrets bool) (*site.Tree, error) {
+	how := site.FetchOptions{Secrets: secrets, SealedDigests: true}
 	server, err := s.fetchTree(local.Organization, how)
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func (s *session) fetchComparable(local *sitedir.Tree, secrets bool) (*sitedir.T
 }
 
 // checkOnly returns an error if a path in --only names nothing that the directory describes.
-func (s *session) checkOnly(tree *sitedir.Tree) error {
+func (s *session) checkOnly(tree *site.Tree) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {
@@ -157,11 +157,11 @@ func (s *session) checkOnly(tree *sitedir.Tree) error {
 	return nil
 }
 
-func (s *session) fetchTree(org string, how sitedir.FetchOptions) (*sitedir.Tree, error) {
+func (s *session) fetchTree(org string, how site.FetchOptions) (*site.Tree, error) {
 	line := s.statusLine()
 	defer line.clear()
 	how.Progress = func(n int) { line.set(fmt.Sprintf("%d objects read", n)) }
-	return sitedir.Fetch(s.ctx, s.cl, org, how)
+	return site.Fetch(s.ctx, s.cl, org, how)
 }
 
 func (s *session) noteMissing(secrets []string) {
@@ -171,7 +171,7 @@ func (s *session) noteMissing(secrets []string) {
 }
 
 // printApplied prints a line for each difference that was applied.
-func (s *session) printApplied(all []sitedir.Difference) error {
+func (s *session) printApplied(all []site.Difference) error {
 	for _, d := range all {
 		text := d.Path
 		if s.out.IsDocument() {
@@ -185,9 +185,9 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 			}
 
 			text = d.Title() + separator + map[string]string{
-				sitedir.Create: "created",
-				sitedir.Update: "updated",
-				sitedir.Delete: "deleted",
+				site.Create: "created",
+				site.Update: "updated",
+				site.Delete: "deleted",
 			}[d.Action] + changedSettings(d)
 		}
 
@@ -200,7 +200,7 @@ func (s *session) printApplied(all []sitedir.Difference) error {
 }
 
 // changedSettings returns the settings that a difference changes, as in ": settings/port, settings/level", or "".
-func changedSettings(d sitedir.Difference) string {
+func changedSettings(d site.Difference) string {
 	var names []string
 	for _, f := range d.Fields {
 		if strings.HasPrefix(f.Name, "settings/") {
@@ -216,7 +216,7 @@ func changedSettings(d sitedir.Difference) string {
 }
 
 // printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
-func (s *session) printDifferences(all []sitedir.Difference) error {
+func (s *session) printDifferences(all []site.Difference) error {
 	if s.out.IsDocument() || s.out.Format == "name" {
 		items := make([]json.RawMessage, 0, len(all))
 		for _, d := range all {
@@ -235,9 +235,9 @@ func (s *session) printDifferences(all []sitedir.Difference) error {
 	return err
 }
 
-func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
+func writeDifferences(b *strings.Builder, all []site.Difference) {
 	for _, d := range all {
-		sign := map[string]string{sitedir.Create: "+", sitedir.Update: "~", sitedir.Delete: "-"}[d.Action]
+		sign := map[string]string{site.Create: "+", site.Update: "~", site.Delete: "-"}[d.Action]
 		fmt.Fprintf(b, "%s %s\n", sign, output.OneLine(d.Title()))
 		for _, f := range d.Fields {
 			writeField(b, f)
@@ -246,7 +246,7 @@ func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
 }
 
 // writeField writes how a field differs: as a diff if there is one, or else as "server value -> local value".
-func writeField(b *strings.Builder, f sitedir.Field) {
+func writeField(b *strings.Builder, f site.Field) {
 	if f.Diff != "" {
 		fmt.Fprintf(b, "    %s:\n", output.OneLine(f.Name))
 		for line := range strings.Lines(f.Diff) {

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/syntax"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -35,8 +35,8 @@ type expectation struct {
 	mayBeHidden bool
 	owners      []string
 
-	machines     []sitedir.MachineWait // the site's machines that are being created or destroyed
-	hasPostponed bool                  // see sitedir.SiteComparison.HasPostponed
+	machines     []site.MachineWait // the site's machines that are being created or destroyed
+	hasPostponed bool               // see site.SiteComparison.HasPostponed
 
 	hostIDs map[string]bool // the hosts that the last survey has selected
 }
@@ -122,7 +122,7 @@ func (s *session) expectUnchangedHosts(edit *selectionEdit, hosts []model.Rollou
 
 // expectDirectory makes the wait check every host that a directory concerns, even if there is nothing to write, because
 // an earlier apply may have failed on them.
-func (s *session) expectDirectory(local *sitedir.Tree) {
+func (s *session) expectDirectory(local *site.Tree) {
 	s.expected = &expectation{
 		org:       local.Organization,
 		site:      local.Site,
@@ -221,7 +221,7 @@ func (s *session) waitForSite(ctx context.Context, r *report) error {
 
 // checkSiteApplied returns errDifferences, after printing the reason, unless the hosts have applied a site that equals
 // the server's desired state. It does not wait. Drift does not count, because it is not caused by the site.
-func (s *session) checkSiteApplied(local *sitedir.Tree) error {
+func (s *session) checkSiteApplied(local *site.Tree) error {
 	s.expectDirectory(local)
 	s.expected.withDrift = false
 	unfinished, err := s.unfinishedRollouts()

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 )
 
 func exportCommand() command {
@@ -65,10 +65,10 @@ func exportSite(s *session, dir, org string) error {
 	}
 
 	if s.on("with-secrets") {
-		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, sitedir.SecretsDir))
+		s.note("Any secrets are in %s, unencrypted. Git ignores that directory.", filepath.Join(dir, site.SecretsDir))
 	}
 
-	checkout, err := sitedir.OpenCheckout(s.ctx, dir)
+	checkout, err := site.OpenCheckout(s.ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func exportSite(s *session, dir, org string) error {
 	}
 
 	// Read the site back, because an export omits some hosts and secrets, and those must never be pruned.
-	exported, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
+	exported, err := site.ReadSite(dir, site.SiteOptions{})
 	if err != nil {
 		s.note("warning: the exported site needs corrections: %s", output.OneLine(err.Error()))
 		return nil
@@ -90,9 +90,9 @@ func exportSite(s *session, dir, org string) error {
 }
 
 // fetchExport reads an organization, including its secrets if --with-secrets is set.
-func fetchExport(s *session, org string) (*sitedir.Tree, error) {
+func fetchExport(s *session, org string) (*site.Tree, error) {
 	if !s.on("with-secrets") {
-		return s.fetchTree(org, sitedir.FetchOptions{})
+		return s.fetchTree(org, site.FetchOptions{})
 	}
 
 	_, err := s.cl.GetOrganization(s.ctx, org, client.WithRequireSecrets(true), client.WithObfuscate(true))
@@ -100,7 +100,7 @@ func fetchExport(s *session, org string) (*sitedir.Tree, error) {
 		return nil, err
 	}
 
-	tree, err := s.fetchTree(org, sitedir.FetchOptions{})
+	tree, err := s.fetchTree(org, site.FetchOptions{})
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -161,9 +161,9 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		Warn:     func([]string) { p.warned = true },
 	})
 
-	for _, tree := range []**sitedir.Tree{&p.local, &p.server} {
+	for _, tree := range []**site.Tree{&p.local, &p.server} {
 		if err == nil {
-			*tree, err = sitedir.Fetch(t.Context(), p.cl, "acme", sitedir.FetchOptions{Secrets: true})
+			*tree, err = site.Fetch(t.Context(), p.cl, "acme", site.FetchOptions{Secrets: true})
 		}
 	}
 
@@ -180,7 +180,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	}
 
 	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
-		i := slices.IndexFunc(p.local.Objects, func(o *sitedir.Object) bool {
+		i := slices.IndexFunc(p.local.Objects, func(o *site.Object) bool {
 			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
 		})
 		if i >= 0 {
@@ -193,7 +193,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			p.tryFields(&sitedir.Object{Type: typ, Doc: doc})
+			p.tryFields(&site.Object{Type: typ, Doc: doc})
 		} else if !typ.Local {
 			t.Errorf("there is no %s: add one to fillLists", typ.Title)
 		}
@@ -206,13 +206,13 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 type fieldProbe struct {
 	t             *testing.T
 	cl            *client.Client
-	local, server *sitedir.Tree
+	local, server *site.Tree
 	path          string // of the object that is being changed
 	warned        bool
 	tried         int
 }
 
-func (p *fieldProbe) tryFields(o *sitedir.Object) {
+func (p *fieldProbe) tryFields(o *site.Object) {
 	original := o.Doc
 	for _, l := range leavesOf(reflect.TypeOf(o.Type.New()).Elem(), nil, false) {
 		name := o.Type.Title + " " + strings.Join(l.path, ".")
@@ -252,18 +252,18 @@ func (p *fieldProbe) tryFields(o *sitedir.Object) {
 }
 
 // isInSite reports whether a site has a field of an object. It refuses computed fields, or reads them as children.
-func (p *fieldProbe) isInSite(o *sitedir.Object, field string) bool {
+func (p *fieldProbe) isInSite(o *site.Object, field string) bool {
 	return slices.Contains(p.local.Objects, o) && !slices.Contains(o.Type.Computed, field)
 }
 
-func (p *fieldProbe) folderNotices(o *sitedir.Object) bool {
+func (p *fieldProbe) folderNotices(o *site.Object) bool {
 	local := p.local.Only(o.Path())
 	server := p.server.Only(o.Path())
-	return sitedir.Compare(local, server) != nil
+	return site.Compare(local, server) != nil
 }
 
 // updateNotices sends the field of the document in which the path begins.
-func (p *fieldProbe) updateNotices(o *sitedir.Object, doc map[string]any, path []string, value any) bool {
+func (p *fieldProbe) updateNotices(o *site.Object, doc map[string]any, path []string, value any) bool {
 	op := client.Op{
 		Name:   o.Type.Route + ".update",
 		Params: map[string]string{"org": "acme"},

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -104,12 +104,12 @@ func initSite(s *session) error {
 	}
 
 	files := map[string][]byte{
-		sitedir.SiteFile:         fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
+		site.SiteFile:            fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
 
 	for _, kind := range []string{"site", "application"} {
-		if files[".schema/"+kind+".json"], err = sitedir.Schema(kind); err != nil {
+		if files[".schema/"+kind+".json"], err = site.Schema(kind); err != nil {
 			return err
 		}
 	}
@@ -135,6 +135,6 @@ func initSite(s *session) error {
 
 	s.note("%s",
 		output.OneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster plan %s",
-			name, org, filepath.Join(dir, sitedir.SiteFile), dir)))
+			name, org, filepath.Join(dir, site.SiteFile), dir)))
 	return nil
 }

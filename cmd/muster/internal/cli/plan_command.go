@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
+	"github.com/muster-hq/muster/core/site"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -133,7 +133,7 @@ func sitePlanText(c comparison, plan *model.Plan) string {
 	}
 
 	flags := "--plan " + output.OneLine(plan.ID)
-	if slices.ContainsFunc(c.all, func(d sitedir.Difference) bool { return d.Action == sitedir.Delete }) {
+	if slices.ContainsFunc(c.all, func(d site.Difference) bool { return d.Action == site.Delete }) {
 		flags = "--prune " + flags
 	}
 

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli/output"
-	"github.com/muster-hq/muster/cmd/muster/internal/sitecheck"
+	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/core/site/check"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -46,7 +46,7 @@ func validateSite(s *session) error {
 			return usagef("--schema does not check a directory: omit --schema or the directory")
 		}
 
-		schema, err := sitedir.Schema(of)
+		schema, err := site.Schema(of)
 		if err != nil {
 			return usageError(err)
 		}
@@ -61,7 +61,7 @@ func validateSite(s *session) error {
 	}
 
 	isStrict := s.text("strict") == "true"
-	report, err := sitecheck.Check(s.ctx, dir)
+	report, err := check.Check(s.ctx, dir)
 	if err != nil {
 		return usageError(err)
 	}
@@ -87,11 +87,11 @@ func validateSite(s *session) error {
 
 // readSite reads a site with its secrets, for comparing it with the server. It renders nothing, because the server does
 // that for the real hosts.
-func (s *session) readSite(dir string) (*sitedir.Tree, error) {
-	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{
+func (s *session) readSite(dir string) (*site.Tree, error) {
+	tree, err := site.ReadSite(dir, site.SiteOptions{
 		Getenv:         s.env,
 		CacheDir:       s.env("XDG_CACHE_HOME"),
-		CheckTemplates: sitecheck.CheckTemplates,
+		CheckTemplates: check.CheckTemplates,
 	})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		return nil, listMistakes(s, all.Messages)
@@ -101,7 +101,7 @@ func (s *session) readSite(dir string) (*sitedir.Tree, error) {
 		return nil, usageError(err)
 	}
 
-	s.noteWarnings(sitecheck.Warnings(s.ctx, tree))
+	s.noteWarnings(check.Warnings(s.ctx, tree))
 	return tree, nil
 }
 

@@ -1,0 +1,124 @@
+// Package check finds the mistakes in a site without a server or a machine. See DESIGN.md.
+package check
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/muster-hq/muster/core/change/plan"
+	"github.com/muster-hq/muster/core/site"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/yamldoc"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Report is the result of Check. Its messages start with a file and a line, and are sorted by them.
+type Report struct {
+	Tree     *site.Tree // may be nil if there are mistakes
+	Mistakes []string   // what the server would refuse, or what would fail on hosts
+	Warnings []string   // what is probably not meant
+}
+
+// Check reads the site in dir without its secrets, and returns everything that is wrong with it. It returns an error
+// only if the site can't be read, or if ctx ends.
+func Check(ctx context.Context, dir string) (Report, error) {
+	tree, err := site.ReadSitePartly(dir, site.SiteOptions{})
+	report := Report{Tree: tree}
+	if invalid, ok := errors.AsType[*model.Error](err); ok {
+		report.Mistakes = invalid.Messages
+	} else if err != nil {
+		return report, err
+	}
+
+	if tree == nil {
+		return report, nil
+	}
+
+	c := newChecker(ctx, tree)
+	c.mistakes = report.Mistakes
+	c.checkTexts()
+	c.checkAsServer()
+	c.checkSamples()
+	c.checkSecrets()
+	if err == nil { // a broken application may not have read its files
+		c.warnings = append(c.warnings, tree.IgnoredFiles()...)
+	}
+
+	return Report{tree, sortByPosition(c.mistakes), sortByPosition(c.warnings)}, ctx.Err()
+}
+
+// Warnings is like Check for a valid site, but renders nothing and returns only the warnings.
+func Warnings(ctx context.Context, tree *site.Tree) []string {
+	c := newChecker(ctx, tree)
+	c.checkTexts()
+	return sortByPosition(c.warnings)
+}
+
+// CheckTemplates returns the server's error for the first template of an application that can't be parsed. contents has
+// the contents of its files by name.
+func CheckTemplates(app *model.Application, contents map[string][]byte) error {
+	rows := state.NewStatic()
+	if err := plan.CheckApplication(rows, &model.ApplicationRow{Document: *app}); err != nil {
+		return err
+	}
+
+	for i := range app.Files {
+		if f := &app.Files[i]; f.Content == nil {
+			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
+				return model.Errorf(model.Invalid, "files[%d]: %v", i, err)
+			}
+		}
+	}
+
+	return nil
+}
+
+// findings collects messages.
+type findings struct{ mistakes, warnings []string }
+
+func (f *findings) fail(at *yamldoc.Node, format string, args ...any) {
+	f.mistakes = append(f.mistakes, at.At()+": "+fmt.Sprintf(format, args...))
+}
+
+func (f *findings) warn(at *yamldoc.Node, format string, args ...any) {
+	f.warnings = append(f.warnings, at.At()+": "+fmt.Sprintf(format, args...))
+}
+
+// failedLines returns the positions of the mistakes so far, in the form of yamldoc.Node.At.
+func (f *findings) failedLines() map[string]bool {
+	lines := map[string]bool{}
+	for _, message := range f.mistakes {
+		file, line := positionOf(message)
+		lines[file+":"+strconv.Itoa(line)] = true
+	}
+
+	return lines
+}
+
+var leadingPosition = regexp.MustCompile(`^(.*?):(\d+): `)
+
+func positionOf(message string) (file string, line int) {
+	found := leadingPosition.FindStringSubmatch(message)
+	if found == nil {
+		return "", 0
+	}
+
+	line, _ = strconv.Atoi(found[2]) // it has only digits
+	return found[1], line
+}
+
+// sortByPosition sorts messages by file and line, and removes duplicates.
+func sortByPosition(messages []string) []string {
+	slices.SortFunc(messages, func(a, b string) int {
+		fileA, lineA := positionOf(a)
+		fileB, lineB := positionOf(b)
+		return cmp.Or(cmp.Compare(fileA, fileB), cmp.Compare(lineA, lineB), cmp.Compare(a, b))
+	})
+
+	return slices.Compact(messages)
+}

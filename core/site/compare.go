@@ -1,0 +1,689 @@
+package site
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/redact"
+)
+
+// Actions of a Difference.
+const (
+	Create = "create" // only the directory has the object
+	Update = "update" // both have the object, with differences
+	Delete = "delete" // only the server has the object
+)
+
+// Difference is an object that differs between the server and the directory.
+type Difference struct {
+	Action string  `json:"action"`
+	Kind   string  `json:"kind"`
+	Path   string  `json:"path"`
+	Fields []Field `json:"fields,omitempty"` // of an update
+
+	local, server *Object
+	// all lists every object on the server, including objects outside the compared part. Only deletions set it.
+	all []*Object
+}
+
+// Field is one difference in an object. It never contains a secret.
+type Field struct {
+	Name   string `json:"field"` // "description", "settings/port", "files/nginx.conf content"
+	Server any    `json:"server,omitempty"`
+	Folder any    `json:"folder,omitempty"`
+	// Diff is a unified diff from the server's value to the local value. It replaces both for multiline strings.
+	Diff string `json:"diff,omitempty"`
+
+	// list is the list that differs, and item is the name of the item in it. For a file's content, list is contentPart,
+	// and for a tree it is treePart. Both are empty for a field of the object's own document.
+	list, item string
+	extra      bool // only the server has it
+}
+
+const contentPart = "content"
+
+// Title returns a human-readable name for the object, such as "host Dev/web1".
+func (d *Difference) Title() string {
+	if d.local != nil {
+		return d.local.Title()
+	}
+
+	return d.server.Title()
+}
+
+// Extra reports whether applying the difference would only delete things that the server has and the directory lacks.
+func (d *Difference) Extra() bool {
+	return d.Action == Delete ||
+		(d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
+}
+
+// Compare returns the differences between a local tree and the server's tree. server is nil if the organization does
+// not exist.
+//
+// The differences are in an order in which they can be applied: creations and updates first, then deletions in reverse
+// order of creation. An object is only deleted if the local tree lists its collection completely.
+func Compare(local, server *Tree) []Difference {
+	onServer := map[string]*Object{}
+	if server != nil {
+		onServer = server.byPath()
+	}
+
+	var out []Difference
+
+	// usedFirst moves each role after the roles that its selector refers to, and each environment after its source.
+	for _, o := range usedFirst(local.Objects) {
+		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: onServer[o.home]}
+		if d.server != nil {
+			d.Action = Update
+			d.Fields = diffObject(o, d.server)
+		}
+
+		if d.server == nil || len(d.Fields) > 0 {
+			out = append(out, d)
+		}
+	}
+
+	if server == nil {
+		return out
+	}
+
+	inLocal := local.byPath()
+	deleted := map[*Object]bool{}
+	var deletions []Difference
+	for _, o := range usedFirst(server.Objects) {
+		// The organization itself, which has no owner, is never deleted.
+		if o.owner == nil || inLocal[o.home] != nil {
+			continue
+		}
+
+		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
+		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
+			deletions = append(deletions, Difference{
+				Action: Delete,
+				Kind:   o.Type.Title,
+				Path:   o.home,
+				server: o,
+				all:    server.all().Objects,
+			})
+		}
+	}
+
+	slices.Reverse(deletions)
+	return append(out, deletions...)
+}
+
+// serverFields are set only by the server, in any document.
+func serverFields() []string {
+	return []string{
+		"uuid", "version", "organization", "canonicalName", "created", "creator", "canPull",
+		"canPush", "publishedAs", "purchasedAs", "locked",
+		"nextRun", "lastRun", "lastError", "lastRollout", "lastResult",
+	}
+}
+
+// isServerField reports whether the server sets a field of an item. The version of a package is a string, and is not
+// such a field.
+func isServerField(key string, value any) bool {
+	_, text := value.(string)
+	return slices.Contains(serverFields(), key) && !(key == "version" && text)
+}
+
+// optionalFields are those for which false or 0 differs from no value.
+var optionalFields = sync.OnceValue(spec.OptionalFields)
+
+// isSetOnOneSide reports whether only one of two values of an optional field is set.
+func isSetOnOneSide(key string, a, b any) bool {
+	return (a == nil) != (b == nil) && optionalFields()[key]
+}
+
+// isOwnField reports whether a field is compared and sent as part of the object's own document.
+func (o *Object) isOwnField(field string) bool {
+	return !slices.Contains(o.Type.Computed, field) && !slices.Contains(serverFields(), field) && !o.embeds(field)
+}
+
+// embeds reports whether a field is a list whose items are compared and sent one by one.
+func (o *Object) embeds(field string) bool {
+	return (field == "settings" && o.Type.Settings) || ((field == "files" || field == "parameters") && o.Type.Files)
+}
+
+// diffObject returns the differences between the local and the server's version of one object: first in its document,
+// then in its file contents and trees. Keys that the local document lacks are not compared.
+func diffObject(local, server *Object) []Field {
+	var out []Field
+	for _, key := range local.Doc.Keys() {
+		out = append(out, diffKey(local, server, key)...)
+	}
+
+	// Saving an object that has lost its owner, such as a deleted CI key, takes it over and starts it again. That is only
+	// safe if a site declares it, because the server then replaces everything that the old owner has written.
+	isDeclared := local.source != "" && !local.onlyNamed
+	if server.ownerProblem != "" && isDeclared {
+		const takeover = "whoever applies this; fields that the site omits are reset"
+		out = append(out, Field{Name: "owner", Server: server.ownerProblem, Folder: takeover})
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(local.Contents)) {
+		current := server.Contents[name]
+		desired := local.Contents[name]
+		if string(current) == string(desired) {
+			continue
+		}
+
+		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, current, desired))
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(local.trees)) {
+		out = append(out, diffTree(name, server.trees[name], local.trees[name])...)
+	}
+
+	return out
+}
+
+// diffKey returns the differences in one top-level key of an object's document. A list of settings, files or parameters
+// yields one difference per item.
+func diffKey(local, server *Object, key string) []Field {
+	// plain strips details that the server adds, for example by reducing a driver to its class.
+	current := server.plain(key)
+	desired := local.plain(key)
+
+	if local.embeds(key) && desired != nil {
+		return diffList(key, server.Doc, local)
+	}
+
+	// Labels are compared exactly. They are replaced as a whole, and a label named "version" is just a label.
+	if key == "labels" && local.Type.Name == "host" {
+		if equal(current, desired) || (current == nil && isEmpty(desired)) {
+			return nil
+		}
+
+		return []Field{newField(Field{Name: key}, current, desired)}
+	}
+
+	// ComodIT's format is either 1 or not specified.
+	isComodIT := func(format any) bool {
+		return format == nil || format == json.Number("0") || format == json.Number("1")
+	}
+
+	if key == "format" && local.Type.Name == "application" && isComodIT(current) && isComodIT(desired) {
+		return nil
+	}
+
+	// Fields that the server sets or computes cannot be applied, so they never differ.
+	if !local.isOwnField(key) {
+		return nil
+	}
+
+	// matches ignores the keys that its second argument lacks. Where the local value is complete, keys that only the
+	// server has are differences too, so it is also called in reverse. For some optional fields, an empty value differs
+	// from none, which isSetOnOneSide detects.
+	isComplete := local.whole || key == "waves"
+	differs := !matches(current, desired) || isSetOnOneSide(key, current, desired) ||
+		(isComplete && !matches(desired, current)) || local.membershipsDiffer(key, current, desired)
+
+	// A step without options is an empty object, and matches can't tell one of those from another.
+	if isWorkflow(local.Type) && key == "steps" && !isEmpty(desired) {
+		differs = !equal(current, desired)
+	}
+
+	if !differs {
+		return nil
+	}
+
+	return []Field{newField(Field{Name: key}, local.withoutSecrets(key, current), local.withoutSecrets(key, desired))}
+}
+
+// membershipsDiffer reports whether a field of the object lists the users or groups of a format 2 application, and only
+// one of its two values manages the memberships of one of them.
+func (o *Object) membershipsDiffer(key string, current, desired any) bool {
+	isFormat2 := o.Type.Name == "application" && equal(o.Doc.Get("format"), json.Number("2"))
+	return isFormat2 && (key == "users" || key == "groups") &&
+		!slices.Equal(declaredMemberships(current), declaredMemberships(desired))
+}
+
+// declaredMemberships reports for each of an application's users or groups whether it has a list of groups or members.
+// An empty list removes all memberships, so it differs from none.
+func declaredMemberships(accounts any) (declared []bool) {
+	list, _ := accounts.([]any)
+	for _, account := range list {
+		declared = append(declared, field(account, "groups") != nil || field(account, "members") != nil)
+	}
+
+	return declared
+}
+
+// contentField adds two contents to a difference, or their sizes if they are binary.
+func contentField(f Field, server, local []byte) Field {
+	f.Name += " content"
+	if utf8.Valid(server) && utf8.Valid(local) {
+		return newField(f, string(server), string(local))
+	}
+
+	return newField(f, len(server), len(local))
+}
+
+// newField adds the values to a difference.
+func newField(f Field, server, local any) Field {
+	a, okA := server.(string)
+	b, okB := local.(string)
+	if okA && okB && strings.Contains(a+b, "\n") {
+		f.Diff = udiff.Unified("server", "folder", a, b)
+	} else {
+		f.Server = server
+		f.Folder = local
+	}
+
+	return f
+}
+
+// plain returns a field without what the server adds: a platform's driver is reduced to its class.
+func (o *Object) plain(key string) any {
+	v := o.Doc.Get(key)
+	if o.Type.Name == "platform" && key == "driver" {
+		return field(v, "className")
+	}
+
+	return v
+}
+
+// diffList compares one list ("settings", "files" or "parameters") of the server's document with the same list of the
+// local object o, matching items by name.
+//
+// An item that only the server has is normally marked as extra, so it is deleted only when pruning. If o describes the
+// list completely, such an item is an ordinary difference, and so is a different order.
+func diffList(list string, server *ordered.Object, o *Object) []Field {
+	var out []Field
+	local := o.Doc
+	isComplete := o.whole && list != "settings"
+	serverItems := items(server, list)
+	localItems := items(local, list)
+	for _, name := range itemNames(local, list) {
+		serverItem := serverItems[name]
+		localItem := localItems[name]
+		f := Field{Name: list + "/" + name, list: list, item: name}
+		if list == "settings" {
+			localItem = withoutServerValues(localItem)
+			serverItem = withSealedText(serverItem, localItem)
+		}
+
+		switch {
+		case list == "settings" && serverItem == nil && isUnknownSecret(localItem):
+			// The secret cannot be created without its value. MissingSecrets reports it.
+		case list == "settings" && isAlreadyGenerated(serverItem, localItem):
+			// A secret is generated only once.
+		case serverItem == nil:
+			out = append(out, newField(f, nil, withoutSecrets(localItem)))
+		// matches ignores the fields that its second argument lacks, so a complete item is compared in both directions. A
+		// setting from a YAML site also differs if its value now comes from another source, such as a link.
+		case !matches(serverItem, localItem), isComplete && !matches(localItem, serverItem),
+			list == "settings" && o.source != "" && !sameSource(serverItem, localItem):
+			out = append(out, newField(f, displayedBeside(serverItem, localItem), displayedBeside(localItem, serverItem)))
+		}
+	}
+
+	for _, name := range itemNames(server, list) {
+		if localItems[name] == nil {
+			out = append(out, Field{
+				Name:   list + "/" + name,
+				Server: withoutSecrets(serverItems[name]),
+				list:   list,
+				item:   name,
+				extra:  !isComplete,
+			})
+		}
+	}
+
+	if isComplete && out == nil && !slices.Equal(itemNames(server, list), itemNames(local, list)) {
+		out = append(out, Field{Name: "order of " + list, Server: itemNames(server, list), Folder: itemNames(local, list)})
+	}
+
+	return out
+}
+
+// withSealedText returns the server's setting with the local sealed text, if the server has sent the digest of that
+// text in its place. server may be nil.
+func withSealedText(server, local *ordered.Object) *ordered.Object {
+	text, isSealed := local.Get("sealed").(string)
+	if server == nil || !isSealed || server.Get("sealed") != spec.SealedDigest(text) {
+		return server
+	}
+
+	server = server.Clone()
+	server.SetValueForKey("sealed", text)
+	return server
+}
+
+// displayedBeside is withoutSecrets for one of two versions of a setting or parameter. It also masks the value if only
+// the other version is secret, because both may have the same value.
+func displayedBeside(item, other *ordered.Object) any {
+	isOtherSecret := isSecret(other) || holdsSecret(other) || !isEmpty(other.Get("sealed"))
+	_, isReference := referencedKey(item.Get("value"))
+	if isOtherSecret && item.Get("value") != nil && !isReference {
+		item = item.Clone()
+		item.SetValueForKey("value", archive.Mask)
+	}
+
+	return withoutSecrets(item)
+}
+
+// sameSource reports whether two settings get their values in the same way: directly, or from a link, a property, a
+// host selector or a sealed secret.
+func sameSource(a, b *ordered.Object) bool {
+	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
+		return isEmpty(a.Get(key)) != isEmpty(b.Get(key))
+	})
+}
+
+// withoutServerValues returns a copy of a setting without the fields that the server fills in, which an export also
+// contains.
+func withoutServerValues(s *ordered.Object) *ordered.Object {
+	s = s.Clone()
+	s.RemoveValueForKey("generated")
+	s.RemoveValueForKey("problem")
+	if !isEmpty(s.Get("hosts")) {
+		s.RemoveValueForKey("value")
+	}
+
+	return s
+}
+
+// isSecret reports whether a setting or parameter is secret.
+func isSecret(item *ordered.Object) bool {
+	return field(item.Get("schema"), "secret") == true || field(item.Get("schema"), "password") == true
+}
+
+// isUnknownSecret reports whether a setting is a secret without its value.
+func isUnknownSecret(setting *ordered.Object) bool {
+	v, ok := setting.ValueForKey("value")
+	return v == archive.Mask ||
+		(isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
+}
+
+// withoutSecrets returns a copy of v that is safe to display: secrets are masked, and fields that the server sets are
+// removed. Simple settings are shortened to their value.
+func withoutSecrets(v any) any {
+	switch v := v.(type) {
+	case []any:
+		out := make([]any, len(v))
+		for i := range v {
+			out[i] = withoutSecrets(v[i])
+		}
+
+		return out
+	case *ordered.Object:
+		if short, ok := shortSetting(v); ok {
+			return short
+		}
+
+		return maskFields(v)
+	}
+
+	return v
+}
+
+// shortSetting returns the single value that displays a setting, masked if it is secret. It returns false if v is not a
+// setting, or is a setting that needs all its fields shown, such as a link.
+func shortSetting(v *ordered.Object) (any, bool) {
+	if !v.Has("key") {
+		return nil, false
+	}
+
+	if hosts, ok := v.Get("hosts").(string); ok {
+		return tagHosts + " " + hosts, true
+	}
+
+	if sealed, ok := v.Get("sealed").(string); ok {
+		// The last characters are enough to tell two sealed values apart.
+		return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):], true
+	}
+
+	value, ok := v.ValueForKey("value")
+	isParameter := v.Has("name")
+	if length := v.Get("generate"); length != nil && len(v.Keys()) == 2 {
+		return fmt.Sprint(tagGenerate, " ", length), true
+	}
+
+	if !ok || isParameter || v.Get("link") != nil || v.Get("property") != nil {
+		return nil, false
+	}
+
+	if key, isReference := referencedKey(value); isReference {
+		return tagRef + " " + key, true
+	}
+
+	if (isSecret(v) || holdsSecret(v)) && !hasOnlyReferences(v) {
+		return archive.Mask, true
+	}
+
+	return value, true
+}
+
+// hasOnlyReferences reports whether a setting has references, and nothing else that its schema marks as secret.
+func hasOnlyReferences(setting *ordered.Object) bool {
+	value := model.ToJSON(setting.Get("value"))
+	keys, _ := model.ReferencedKeys(value)
+	return len(keys) > 0 && !model.ParseSecrecy(model.ToJSON(setting.Get("schema"))).HasLiteralSecret(value)
+}
+
+// maskFields is withoutSecrets for an object that is displayed with all its fields.
+func maskFields(v *ordered.Object) *ordered.Object {
+	out := ordered.New()
+	for _, key := range v.Keys() {
+		item := v.Get(key)
+		switch {
+		case isServerField(key, item):
+			continue
+		case !isEmpty(item) && isSecretField(v, key):
+			out.SetValueForKey(key, archive.Mask)
+		default:
+			out.SetValueForKey(key, withoutSecrets(item))
+		}
+	}
+
+	return out
+}
+
+// isSecretField reports whether the given field of v holds a secret.
+func isSecretField(v *ordered.Object, key string) bool {
+	if key == "value" {
+		return isSecret(v) || holdsSecret(v) || isSecretPair(v)
+	}
+
+	return isCredential(key, v.Get(key))
+}
+
+// withoutSecrets returns a field's value without secrets.
+func (o *Object) withoutSecrets(key string, v any) any {
+	if address, ok := v.(string); ok && key == "endpoint" {
+		return redact.URLPasswords(address, archive.Mask)
+	}
+
+	if !slices.Contains(o.Type.Secrets(), key) && !isCredential(key, v) {
+		return withoutSecrets(v)
+	}
+
+	if isEmpty(v) {
+		return nil
+	}
+
+	return archive.Mask
+}
+
+// isCredential reports whether a field is secret in any object. A boolean is a mark, not a secret.
+func isCredential(name string, value any) bool {
+	_, isMark := value.(bool)
+	return !isMark && redact.IsSecretField(name)
+}
+
+// isSecretPair reports whether an object is a header or parameter of a webhook with a secret value.
+func isSecretPair(v *ordered.Object) bool {
+	name, _ := v.Get("name").(string)
+	marked, pair := v.Get("secret").(bool)
+	return pair && model.Pair{Name: name, Secret: marked}.Hidden()
+}
+
+// matches reports whether the server's value satisfies the local value. The comparison is loose: fields that the local
+// value lacks are ignored, and null, false, 0 and empty values are all equal. A local mask matches anything, because
+// the secret behind it is unknown. See fieldMatches for the fields that are compared exactly.
+func matches(server, local any) bool {
+	switch local := local.(type) {
+	case *ordered.Object:
+		if server, ok := server.(*ordered.Object); ok {
+			return objectMatches(server, local)
+		}
+	case []any:
+		if server, ok := server.([]any); ok {
+			return slices.EqualFunc(server, local, matches)
+		}
+	}
+
+	return local == archive.Mask || (isEmpty(local) && isEmpty(server)) || equal(server, local)
+}
+
+// objectMatches is matches for two objects.
+func objectMatches(server, local *ordered.Object) bool {
+	// An entry of an application's "resources" is compared exactly, including the keys that only the server has.
+	keys := local.Keys()
+	isResource := local.Has("collection")
+	if isResource {
+		keys = slices.Concat(keys, server.Keys())
+	}
+
+	for _, key := range keys {
+		if !fieldMatches(key, server.Get(key), local.Get(key), isResource) {
+			return false
+		}
+	}
+
+	return true
+}
+
+// fieldMatches is matches for one field of an object. The comparison is exact if exact is set, and for fields in which
+// an empty value has a meaning, such as the value of a setting.
+func fieldMatches(key string, server, local any, exact bool) bool {
+	switch {
+	case key == "risky":
+		// Both true and {} mean "risky, with the default options".
+		isShorthand := (server == true && equal(local, ordered.New())) || (local == true && equal(server, ordered.New()))
+		return isShorthand || equal(server, local)
+	case exact, key == "when", key == "each":
+		return equal(server, local)
+	case isServerField(key, local) && isServerField(key, server):
+		return true
+	case isSetOnOneSide(key, server, local):
+		return false
+	case key == "value" || key == "schema":
+		return server == archive.Mask || local == archive.Mask || equal(server, local)
+	}
+
+	return matches(server, local)
+}
+
+func isEmpty(v any) bool {
+	switch v := v.(type) {
+	case json.Number:
+		return equal(v, json.Number("0"))
+	case []any:
+		return len(v) == 0
+	case *ordered.Object:
+		return len(v.Keys()) == 0
+	}
+
+	return v == nil || v == "" || v == false
+}
+
+// equal reports whether two decoded JSON values are the same. Numbers are compared by value, so 1 equals 1.0, and the
+// order of an object's keys does not matter.
+func equal(a, b any) bool {
+	switch a := a.(type) {
+	case json.Number:
+		b, ok := b.(json.Number)
+		if !ok || a == b {
+			return ok
+		}
+
+		fa, _, errA := big.ParseFloat(a.String(), 10, 512, big.ToNearestEven)
+		fb, _, errB := big.ParseFloat(b.String(), 10, 512, big.ToNearestEven)
+		return errA == nil && errB == nil && !fa.IsInf() && fa.Cmp(fb) == 0
+	case []any:
+		b, ok := b.([]any)
+		return ok && slices.EqualFunc(a, b, equal)
+	case *ordered.Object:
+		b, ok := b.(*ordered.Object)
+		return ok && len(a.Keys()) == len(b.Keys()) && !slices.ContainsFunc(a.Keys(), func(k string) bool {
+			return !b.Has(k) || !equal(a.Get(k), b.Get(k))
+		})
+	}
+
+	switch b.(type) {
+	case []any, *ordered.Object:
+		return false
+	}
+
+	return a == b
+}
+
+// field returns a field of v; nil if v is not an object.
+func field(v any, key string) any {
+	if o, ok := v.(*ordered.Object); ok {
+		return o.Get(key)
+	}
+
+	return nil
+}
+
+// idOf returns the field that identifies the items of a list.
+func idOf(list string) string {
+	if list == "settings" {
+		return "key"
+	}
+
+	return "name"
+}
+
+// items returns the items of a list by name.
+func items(doc *ordered.Object, list string) map[string]*ordered.Object {
+	out := map[string]*ordered.Object{}
+	all, _ := doc.Get(list).([]any)
+	for _, item := range all {
+		if name, ok := field(item, idOf(list)).(string); ok {
+			out[name] = item.(*ordered.Object)
+		}
+	}
+
+	return out
+}
+
+// itemNames returns the names of the items of a list in order.
+func itemNames(doc *ordered.Object, list string) []string {
+	var out []string
+	all, _ := doc.Get(list).([]any)
+	for _, item := range all {
+		if name, ok := field(item, idOf(list)).(string); ok {
+			out = append(out, name)
+		}
+	}
+
+	return out
+}
+
+// isAlreadyGenerated reports whether the local setting asks for a generated secret that the server already has. server
+// may be nil.
+func isAlreadyGenerated(server, local *ordered.Object) bool {
+	if server == nil || isEmpty(local.Get("generate")) || local.Has("value") {
+		return false
+	}
+
+	return isSecret(server) && sameSource(server, local) && !hasOnlyReferences(server)
+}

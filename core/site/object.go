@@ -1,0 +1,272 @@
+package site
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/model/ordered"
+)
+
+// Object is an object of an organization with its document and files.
+type Object struct {
+	Type     model.Type
+	Doc      *ordered.Object
+	Contents map[string][]byte // by path in the object's directory: "files/nginx.conf", "thumb"
+	Machine  *ordered.Object   // a host's machine, if it has one; never applied
+
+	trees      map[string]*filetree.Tree // of an application, by name
+	name       string
+	home       string // path in the layout, from archive.Path
+	owner      *Object
+	tag        string // ETag of the server's response
+	hasSecrets bool   // the document has the secrets, not masks
+	hasDigests bool   // it was fetched with FetchOptions.SealedDigests
+	source     string // file and line in a site
+	// whole means that Doc is complete, so fields that it omits are cleared on the server.
+	whole bool
+	// onlyNamed means that a site declares none of the object's own fields, although it may declare settings and children.
+	onlyNamed bool
+	// wantsMachine means that a site declares a machine for the host.
+	wantsMachine bool
+	// usesDefaults means that the server adds its driver's parameters and templates to the platform.
+	usesDefaults bool
+
+	// ownerProblem says why a job, webhook or channel on the server has stopped acting, or is "".
+	ownerProblem string
+
+	renamedFrom  string  // the earlier name that a site specifies, or ""
+	beforeRename *Object // for a server's object that a rename affects, the object as the server has it now
+}
+
+// newObject returns an object without a document. owner is nil for the organization.
+func newObject(t model.Type, owner *Object, name string) *Object {
+	o := &Object{Type: t, owner: owner, name: name, Contents: map[string][]byte{}, trees: map[string]*filetree.Tree{}}
+	above := ""
+	if owner != nil {
+		above = owner.home
+	}
+
+	o.home = archive.Path(t, above, name)
+	return o
+}
+
+// unusedParts returns a message for each part of the document that would have no effect.
+func (o *Object) unusedParts() []string {
+	return model.UnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(o.Doc))
+}
+
+// within reports whether the object is another one, or belongs to it.
+func (o *Object) within(other *Object) bool {
+	return o != nil && (o == other || o.owner.within(other))
+}
+
+// Path returns the object's path in the layout, like "environments/Dev/hosts/web1"; "" for the organization.
+func (o *Object) Path() string { return o.home }
+
+// Title returns a human-readable name for the object, such as "host Dev/web1".
+func (o *Object) Title() string {
+	var names []string
+	for at := o; at.owner != nil; at = at.owner {
+		if !at.Type.Single {
+			names = append([]string{at.name}, names...)
+		}
+	}
+
+	return strings.TrimSpace(o.Type.Title + " " + strings.Join(names, "/"))
+}
+
+// op returns the named API operation with the path parameters that identify o. more optionally holds the name and value
+// of one additional path parameter.
+func (o *Object) op(name, org string, more ...string) client.Op {
+	op := client.Op{Name: name, Params: map[string]string{"org": org}}
+	if word, _, _ := strings.Cut(name, "."); slices.Contains([]string{"settings", "files", "parameters", "thumb"}, word) {
+		op.Level = o.Type.Name // several types share these operations
+	}
+
+	for at := o; at.owner != nil; at = at.owner {
+		if at.Type.Param != "" {
+			op.Params[at.Type.Param] = at.name
+		}
+	}
+
+	if len(more) == 2 {
+		op.Params[more[0]] = more[1]
+	}
+
+	return op
+}
+
+// settingsOp returns an operation on the object's settings.
+func (o *Object) settingsOp(verb, org string, more ...string) client.Op {
+	if o.Type.Name == "hostgroup" {
+		return o.op("hostgroups.settings."+verb, org, more...)
+	}
+
+	return o.op("settings."+verb, org, more...)
+}
+
+// contentOp returns an operation on a file or the picture of the object.
+func (o *Object) contentOp(verb, org, content string) client.Op {
+	if file, ok := strings.CutPrefix(content, archive.FilesDir+"/"); ok {
+		return o.op("files.content."+verb, org, "file", file)
+	}
+
+	return o.op("thumb."+verb, org)
+}
+
+// collection returns the path of the collection with objects of type t that belong to owner.
+func collection(owner *Object, t model.Type) string { return owner.home + "/" + t.Path }
+
+// Tree is an organization or a part of one.
+type Tree struct {
+	Organization string
+	Site         string          // name of the site that it is from, or ""
+	Dir          string          // directory of that site
+	Objects      []*Object       // in the order of creation
+	Declarations []Declaration   // of a site, with each owner before its objects
+	secrets      secretFiles     // nil until FetchSecrets is called
+	ignored      []string        // files in the directory that describe nothing
+	whole        *Tree           // the tree that Only selected this one from, or nil
+	complete     map[string]bool // the collections of which the tree has all objects
+}
+
+// all returns the full tree, including the objects that Only filtered out.
+func (t *Tree) all() *Tree { return cmp.Or(t.whole, t) }
+
+// byPath returns the objects by path.
+func (t *Tree) byPath() map[string]*Object {
+	all := make(map[string]*Object, len(t.Objects))
+	for _, o := range t.Objects {
+		all[o.home] = o
+	}
+
+	return all
+}
+
+// Only returns a tree with just the objects at or below the given paths, or t itself if there are no paths. Collections
+// outside the paths no longer count as complete, so nothing in them is pruned.
+func (t *Tree) Only(paths ...string) *Tree {
+	if len(paths) == 0 {
+		return t
+	}
+
+	isSelected := func(path string) bool {
+		return slices.ContainsFunc(paths, func(p string) bool {
+			return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/")
+		})
+	}
+
+	out := &Tree{
+		Organization: t.Organization,
+		Site:         t.Site,
+		Dir:          t.Dir,
+		whole:        t.all(),
+		complete:     maps.Clone(t.complete),
+	}
+
+	for _, file := range t.ignored {
+		if isSelected(file) {
+			out.ignored = append(out.ignored, file)
+		}
+	}
+
+	for _, o := range t.Objects {
+		if isSelected(o.home) {
+			out.Objects = append(out.Objects, o)
+		}
+	}
+
+	maps.DeleteFunc(out.complete, func(path string, _ bool) bool { return !isSelected(strings.Trim(path, "/")) })
+	return out
+}
+
+// HasCollection reports whether the tree has all objects of some collection, even if there are none.
+func (t *Tree) HasCollection() bool {
+	return slices.Contains(slices.Collect(maps.Values(t.complete)), true)
+}
+
+// Rename changes the organization's name, also in links.
+func (t *Tree) Rename(org string) {
+	for _, o := range t.Objects {
+		archive.RenameOrganization(o.Doc, t.Organization, org)
+		if o.owner == nil {
+			o.Doc.SetValueForKey("name", org)
+		}
+	}
+
+	t.Organization = org
+}
+
+// Concerns reports whether the tree describes the host h, one of its applications, or settings that apply to it.
+func (t *Tree) Concerns(h model.HostSummary) bool {
+	return slices.ContainsFunc(t.Objects, func(o *Object) bool {
+		hasSettings := !isEmpty(o.Doc.Get("settings"))
+		switch o.Type.Name {
+		case "organization":
+			return hasSettings
+		case "environment":
+			return hasSettings && o.name == h.Environment
+		case "application":
+			return slices.Contains(h.Applications, o.name)
+		case "hostgroup":
+			members, _ := o.Doc.Get("hosts").([]any)
+			return hasSettings && slices.ContainsFunc(members, func(m any) bool {
+				return field(m, "environment") == h.Environment && field(m, "host") == h.Name
+			})
+		case "context":
+			o = o.owner
+		}
+
+		return o.Type.Name == "host" && o.name == h.Name && o.owner.name == h.Environment
+	})
+}
+
+// HostOwners returns the environments, roles and applications whose hosts the tree concerns, as TYPE:NAME. If it
+// concerns all hosts, it returns nil and true.
+func (t *Tree) HostOwners() (owners []string, isAll bool) {
+	for _, o := range t.Objects {
+		hasSettings := !isEmpty(o.Doc.Get("settings"))
+		switch kind := o.Type.Name; {
+		case hasSettings && (kind == "organization" || kind == "hostgroup"):
+			return nil, true
+		case kind == "application", kind == "environment" && hasSettings && !t.IsPromoted(o.name):
+			owners = append(owners, kind+":"+o.name)
+		}
+	}
+
+	for _, name := range t.AssigningRoles() {
+		owners = append(owners, "role:"+name)
+	}
+
+	return owners, false
+}
+
+// AssigningRoles returns the names of the roles that assign applications or settings.
+func (t *Tree) AssigningRoles() (names []string) {
+	for _, o := range t.Objects {
+		if o.Type.Name == "role" && (!isEmpty(o.Doc.Get("applications")) || !isEmpty(o.Doc.Get("settings"))) {
+			names = append(names, o.name)
+		}
+	}
+
+	return names
+}
+
+// Masked returns the paths of the masked secrets, like "environments/Dev settings/password".
+func (t *Tree) Masked() []string {
+	var out []string
+	for _, o := range t.Objects {
+		for _, name := range archive.MaskedFields("", o.Doc) {
+			out = append(out, strings.TrimSpace(o.home+" "+name))
+		}
+	}
+
+	return out
+}

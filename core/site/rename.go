@@ -1,0 +1,202 @@
+package site
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// keyRenamedFrom is the key with which a site specifies an object's earlier name.
+const keyRenamedFrom = "renamedFrom"
+
+// renamePart is the Field.list of the difference in a renamed object's name.
+const renamePart = "rename"
+
+func isRenamable(t model.Type) bool {
+	return t.Name == "application" || t.Name == "environment" || t.Name == "role"
+}
+
+// typedName identifies an application, environment or role.
+type typedName struct{ typeName, name string }
+
+// checkRenames records the mistakes that involve renamedFrom. An earlier name must not be used anywhere in the site. A
+// selector or link that kept it would select nothing, so hosts would lose applications or settings.
+func (r *siteReader) checkRenames() {
+	newNames := map[typedName]string{}
+	for _, o := range r.tree.Objects {
+		if o.renamedFrom == "" {
+			continue
+		}
+
+		old := typedName{o.Type.Name, o.renamedFrom}
+		if other, taken := newNames[old]; taken {
+			r.Add(r.nodes[o].Get(keyRenamedFrom), "%s %q is also renamed from %.80q: keep one", o.Type.Title, other, old.name)
+		}
+
+		newNames[old] = o.name
+	}
+
+	if len(newNames) == 0 {
+		return
+	}
+
+	for _, o := range r.tree.Objects {
+		for _, used := range o.usedNames() {
+			if newName, renamed := newNames[used]; renamed {
+				r.Add(r.nodes[o], "%s still uses the name %q of the %s that is renamed to %q: "+
+					"use the new name, or remove %s if the rename has been applied",
+					o.Title(), used.name, used.typeName, newName, keyRenamedFrom)
+			}
+		}
+	}
+}
+
+// usedNames returns the object's own name, and the names in its selector and in its settings' selectors and links.
+func (o *Object) usedNames() []typedName {
+	used := []typedName{{o.Type.Name, o.name}}
+	used = append(used, namesInSelector(o.Doc.Get("q"))...)
+	if isWorkflow(o.Type) {
+		stages, _ := o.Doc.Get("stages").([]any)
+		for _, part := range append([]any{o.Doc}, stages...) {
+			used = append(used, namesInSelector(field(part, "hosts"))...)
+		}
+	}
+
+	if after, ok := o.Doc.Get("after").([]any); ok && o.Type.Name == "role" {
+		for _, name := range after {
+			used = append(used, typedName{"role", fmt.Sprint(name)})
+		}
+	}
+
+	settings := items(o.Doc, "settings")
+	for _, key := range itemNames(o.Doc, "settings") {
+		used = append(used, namesInSelector(settings[key].Get("hosts"))...)
+		link, _ := settings[key].Get("link").(string)
+		if target, err := model.ParseLink(link); err == nil {
+			used = append(used, typedName{"environment", target.Environment}, typedName{"application", target.Application})
+		}
+	}
+
+	return used
+}
+
+// namesInSelector returns the environments, roles and applications that v names, if it is a valid selector.
+func namesInSelector(v any) (used []typedName) {
+	text, _ := v.(string)
+	parsed, _ := selector.Parse(text) // other checks report errors
+	for _, key := range []string{"env", "environment", "role", "app", "application"} {
+		typeName := cmp.Or(map[string]string{"env": "environment", "app": "application"}[key], key)
+		for _, value := range selector.ValuesOf(parsed, key) {
+			used = append(used, typedName{typeName, value.Text})
+		}
+	}
+
+	return used
+}
+
+// WithRenames returns the server's tree t with the paths that its objects have after the renames in a site, so that a
+// comparison pairs them with the site's objects. A rename has no effect unless the server has the old name and lacks
+// the new one, so it can stay in the site after it has been applied. References in documents keep the old names.
+func (t *Tree) WithRenames(site *Tree) *Tree {
+	exists := map[typedName]bool{}
+	for _, o := range t.Objects {
+		exists[typedName{o.Type.Name, o.name}] = true
+	}
+
+	newNames := map[typedName]string{}
+	for _, o := range site.Objects {
+		old := typedName{o.Type.Name, o.renamedFrom}
+		if o.renamedFrom == "" || !exists[old] || exists[typedName{o.Type.Name, o.name}] {
+			continue
+		}
+
+		newNames[old] = o.name
+
+		// A context has the name of its application.
+		if o.Type.Name == "application" {
+			newNames[typedName{"context", old.name}] = o.name
+		}
+	}
+
+	out := *t
+	out.Objects = slices.Clone(t.Objects)
+	out.complete = maps.Clone(t.complete)
+	moved := map[*Object]*Object{}
+
+	// An owner precedes its children, so it has already been moved.
+	for i, o := range t.Objects {
+		o = o.withRenamedSettings(newNames) // a role has no children
+		out.Objects[i] = o
+		name, renamed := newNames[typedName{o.Type.Name, o.name}]
+		if !renamed && moved[o.owner] == nil {
+			continue
+		}
+
+		moved[o] = o.movedTo(moved[o.owner], name)
+		out.Objects[i] = moved[o]
+		for _, child := range archive.NewSiteLayout().Children(o.Type) {
+			out.complete[collection(moved[o], child)] = true
+		}
+	}
+
+	return &out
+}
+
+// movedTo returns a copy of a server's object with another owner or name. A nil owner or an empty name stays as it is.
+func (o *Object) movedTo(owner *Object, name string) *Object {
+	out := *o
+	out.beforeRename = cmp.Or(o.beforeRename, o)
+	if owner != nil {
+		out.owner = owner
+	}
+
+	if name != "" {
+		out.name = name
+		out.Doc = o.Doc.Clone()
+		out.Doc.SetValueForKey(o.Type.NameField, name)
+	}
+
+	out.home = archive.Path(o.Type, out.owner.home, out.name)
+	return &out
+}
+
+// withRenameFields adds the name of each renamed object to the differences. onServer has the server's objects by their
+// new paths.
+func withRenameFields(all []Difference, desired *Tree, onServer map[string]*Object) []Difference {
+	for _, o := range desired.Objects {
+		server := onServer[o.home]
+		if server == nil || server.beforeRename == nil || server.beforeRename.name == o.name || !isRenamable(o.Type) {
+			continue
+		}
+
+		i := slices.IndexFunc(all, func(d Difference) bool { return d.server == server })
+		if i < 0 {
+			i = 0
+			all = slices.Insert(all, i, Difference{Action: Update, Kind: o.Type.Title, Path: o.home, local: o, server: server})
+		}
+
+		name := Field{Name: "name", Server: server.beforeRename.name, Folder: o.name, list: renamePart}
+		all[i].Fields = slices.Insert(all[i].Fields, 0, name)
+	}
+
+	return all
+}
+
+// withoutRenameFields reverses withRenameFields. It modifies all.
+func withoutRenameFields(all []Difference) []Difference {
+	for i := range all {
+		if all[i].renames() {
+			all[i].Fields = all[i].Fields[1:]
+		}
+	}
+
+	return slices.DeleteFunc(all, func(d Difference) bool { return d.Action == Update && len(d.Fields) == 0 })
+}
+
+// renames reports whether the object's name is one of its differences.
+func (d *Difference) renames() bool { return len(d.Fields) > 0 && d.Fields[0].list == renamePart }

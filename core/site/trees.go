@@ -1,0 +1,164 @@
+package site
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+)
+
+// treePart is the list of a Field for an entry of an application's tree. Its item is the name of the tree.
+const treePart = "tree"
+
+// treeNames returns the names of the trees that an object declares.
+func (o *Object) treeNames() []string {
+	if o.Type.Name != "application" {
+		return nil
+	}
+
+	return itemNames(o.Doc, "trees")
+}
+
+// trees reads the directory trees that an application deploys, from the trees/ subdirectory of its own directory. Each
+// tree is stored as a directory or an archive. A tree that the application's document does not declare is an error.
+func (r *reader) trees(o *Object, dir string) error {
+	dir = path.Join(dir, archive.TreesDir)
+	entries, err := r.list(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	names := o.treeNames()
+	for _, e := range entries {
+		treePath := path.Join(dir, e.Name())
+		i := slices.IndexFunc(names, func(name string) bool { return archive.FileName(name, "") == e.Name() })
+		if i < 0 && isForeign(e.Name()) {
+			continue
+		}
+
+		if i < 0 {
+			return r.errorf(treePath, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
+		}
+
+		tree, err := filetree.Read(r.root.FS(), treePath)
+		if err != nil {
+			return r.errorf(treePath, "%s", err)
+		}
+
+		for _, content := range tree.Contents {
+			r.bytes += int64(len(content))
+		}
+
+		r.entries += len(tree.Entries)
+		if r.entries > maxEntries || r.bytes > maxBytes {
+			return r.errorf(treePath, "the directory holds more than %d files or %d bytes", maxEntries, maxBytes)
+		}
+
+		o.trees[names[i]] = tree
+	}
+
+	return nil
+}
+
+// trees downloads the trees of an application.
+func (f *fetcher) trees(ctx context.Context, o *Object) error {
+	for _, name := range o.treeNames() {
+		var packed []byte
+		_, err := f.call(ctx, o.op("trees.content.show", f.org, "tree", name), &packed)
+		if err != nil {
+			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
+		}
+
+		o.trees[name], err = filetree.Unpack(packed)
+		if err != nil {
+			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
+		}
+	}
+
+	return nil
+}
+
+// uploadTrees uploads the trees of a new application, or those that differ.
+func (a *applier) uploadTrees() error {
+	o := a.d.local
+	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool {
+			return f.list == treePart && f.item == name
+		}) {
+			continue
+		}
+
+		packed, err := o.trees[name].Pack()
+		if err != nil {
+			return fmt.Errorf("tree %s: %w", name, err)
+		}
+
+		if err := a.record(o.op("trees.content.set", a.org, "tree", name), packed); err != nil {
+			return fmt.Errorf("tree %s: %w", name, err)
+		}
+	}
+
+	return nil
+}
+
+// diffTree compares two versions of an application's directory tree. It returns a difference for each entry that was
+// added or removed or changed its type or mode, and for each changed file content. server is nil if the server does not
+// have the tree.
+func diffTree(name string, server, local *filetree.Tree) (out []Field) {
+	if server == nil {
+		server = &filetree.Tree{}
+	}
+
+	// pairs maps each path to the server's entry and the local one. A missing entry is the zero value.
+	pairs := map[string][2]model.TreeEntry{}
+	for _, e := range server.Entries {
+		pairs[e.Path] = [2]model.TreeEntry{e}
+	}
+
+	for _, e := range local.Entries {
+		pairs[e.Path] = [2]model.TreeEntry{pairs[e.Path][0], e}
+	}
+
+	for _, entryPath := range slices.Sorted(maps.Keys(pairs)) {
+		serverEntry := pairs[entryPath][0]
+		localEntry := pairs[entryPath][1]
+		f := Field{Name: path.Join(archive.TreesDir, name, entryPath), list: treePart, item: name}
+		before := describeEntry(serverEntry)
+		after := describeEntry(localEntry)
+		if before != after {
+			out = append(out, newField(f, before, after))
+		}
+
+		isEdited := serverEntry.IsFile() && localEntry.IsFile() && serverEntry.Digest != localEntry.Digest
+		switch {
+		case !isEdited:
+		case serverEntry.Vault != "" || localEntry.Vault != "": // plans end up in the logs of CI jobs
+			out = append(out, newField(f, "Vault file", "edited Vault file"))
+		default:
+			out = append(out, contentField(f, server.Contents[serverEntry.Digest], local.Contents[localEntry.Digest]))
+		}
+	}
+
+	return out
+}
+
+// describeEntry returns the type and mode of an entry; nil for none.
+func describeEntry(e model.TreeEntry) any {
+	switch {
+	case e.Path == "":
+		return nil
+	case e.Link != "":
+		return "link to " + e.Link
+	case e.IsDir():
+		return fmt.Sprintf("directory, mode %o", e.Mode)
+	}
+
+	return fmt.Sprintf("file, mode %o", e.Mode)
+}
