@@ -425,12 +425,12 @@ roles:
 
 func TestExamplesAndLibraryHaveNoFindings(t *testing.T) {
 	t.Parallel()
-	sites, _ := filepath.Glob("../../../../examples/*/muster.yaml") // the pattern is valid
+	sites, _ := filepath.Glob("../../../examples/*/muster.yaml") // the pattern is valid
 	if len(sites) < 3 {
 		t.Fatalf("found only %v", sites)
 	}
 
-	for _, file := range append(sites, "../../../../examples/muster.yaml") {
+	for _, file := range append(sites, "../../../examples/muster.yaml") {
 		expect(t, checkDirectory(t, filepath.Dir(file)))
 	}
 
@@ -475,4 +475,16 @@ func TestContainersNeedARecentPodman(t *testing.T) {
 	const withSecret = "containers: [{name: shop, image: registry.example.org/shop:1, command: [serve, '${token}']}]\n" +
 		"packages: [podman]\nparameters: [{key: token, generate: 32}]\n"
 	expect(t, checkRole(t, withSecret+onlyNew, ""), mistake+" web.yaml:2…every user of the host could see")
+}
+
+func TestEnvironmentSettingThatRolesOverrideIsReported(t *testing.T) {
+	const top = `site: s
+applications: {motd: {files: [{path: /etc/motd, content: "${greeting}"}]}}
+environments: {Prod: {settings: {greeting: prod}}}
+roles:
+  web: {hosts: role=web, applications: [motd], settings: {greeting: web}}
+`
+	expect(t, check(t, "muster.yaml", top),
+		`warning muster.yaml:3: the setting "greeting" of environment Prod has no effect, because role web sets it`)
+	expect(t, check(t, "muster.yaml", top+"  db: {hosts: role=db, applications: [motd]}\n"))
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/core/change/orchestrate"
+	"github.com/muster-hq/muster/core/change/revision"
 	"github.com/muster-hq/muster/core/host/fleet"
 	"github.com/muster-hq/muster/core/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -214,4 +215,62 @@ func (c *checker) checkLiteral(s *setting, n *yamldoc.Node, used map[string]bool
 	for _, inner := range slices.Concat(n.Items, slices.Collect(maps.Values(n.Fields))) {
 		c.checkLiteral(s, inner, used)
 	}
+}
+
+// checkEnvironmentSettings warns about an environment's settings that roles override for every application.
+func (c *checker) checkEnvironmentSettings() {
+	for _, s := range c.settings {
+		if s.owner.Type.Name != "environment" {
+			continue
+		}
+
+		if r := c.overridingRole(s.owner.Name, s.Key); r != nil {
+			c.warn(s.node, "the setting %q of %s has no effect, because %s sets it too, and roles take precedence: "+
+				"move the role's value to the settings at the top of the site", s.Key, s.owner.Title(), r.Title())
+		}
+	}
+}
+
+// overridingRole returns a role that sets a key, if roles set it wherever the site assigns an application that reads it
+// in an environment. Otherwise it returns nil.
+func (c *checker) overridingRole(environment, key string) (found *role) {
+	assignments := slices.Clone(c.roles)
+	for _, h := range c.hosts {
+		row := &model.RoleRow{Selector: model.Term("env", h.environment.Name)}
+		assignments = append(assignments, &role{row: row, applications: h.applications})
+	}
+
+	for _, assigning := range assignments {
+		for _, name := range assigning.applications {
+			if !c.application(name).reads(key) || !revision.CanMatchIn(assigning.row.Selector, environment) {
+				continue
+			}
+
+			covering := []string{"*", model.Term("env", environment), assigning.row.Selector}
+			i := slices.IndexFunc(c.roles, func(r *role) bool {
+				return slices.Contains(covering, r.row.Selector) && r.replaces(name, key)
+			})
+			if i < 0 {
+				return nil
+			}
+
+			found = c.roles[i]
+		}
+	}
+
+	return found
+}
+
+// reads reports whether an application, which may be nil, declares a key or uses it in a template.
+func (app *application) reads(key string) bool {
+	return app != nil && (slices.Contains(app.keys, key) ||
+		slices.ContainsFunc(app.templates, func(t *template) bool { return t.uses.Names[key] }))
+}
+
+// replaces reports whether a role sets a key for an application, without referring to another value of that key.
+func (r *role) replaces(application, key string) bool {
+	return slices.ContainsFunc(r.settings, func(s *setting) bool {
+		referenced, _ := model.ReferencedKeys(s.Value)
+		return (s.Key == key || s.Key == model.QualifiedKey(application, key)) && !slices.Contains(referenced, key)
+	})
 }

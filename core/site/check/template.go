@@ -54,6 +54,7 @@ func (c *checker) checkTexts() {
 	}
 
 	c.checkSettingTexts()
+	c.checkEnvironmentSettings()
 	c.checkSettingReferences()
 	c.checkSharedKeys()
 }
